@@ -1,24 +1,22 @@
-//! Measures the server's CPU time per HTTP request, and the memory that an idle connection and a watcher take.
+//! Measures the server's CPU time per HTTP request, and the memory that an idle connection and a
+//! watcher take.
 //!
-//! For the CPU time, 1, 16 and 64 clients with persistent connections get a constant response over loopback. All clients run in
-//! one thread that polls, and only the CPU time of the server's thread counts.
+//! For the CPU time, 1, 16 and 64 clients with persistent connections get a constant response over
+//! loopback. All clients run in one thread that polls, and only the CPU time of the server's thread
+//! counts.
 //!
 //! Run it with `cargo bench --bench http`.
 
-use std::{
-    io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    os::fd::AsFd,
-    rc::Rc,
-    sync::mpsc::channel,
-    thread,
-    time::{Duration, Instant},
-};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
+use std::rc::Rc;
+use std::sync::mpsc::channel;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use rustix::{
-    event::{PollFd, PollFlags, poll},
-    time::{ClockId, clock_gettime},
-};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::time::{ClockId, clock_gettime};
 use smol::{LocalExecutor, channel as messages};
 use solder_server::http::*;
 
@@ -50,7 +48,8 @@ impl Handler for Constant {
 }
 
 fn main() {
-    // Memory is measured first: later, connections could reuse memory that the allocator has kept from earlier ones.
+    // Memory is measured first: later, connections could reuse memory that the allocator has kept
+    // from earlier ones.
     println!("what waits      bytes of anonymous memory a connection");
     for (name, request) in [("idle", REQUEST), ("watchers", WATCH)] {
         let (bytes, _) = with_server(|address| waiting(address, request));
@@ -64,7 +63,8 @@ fn main() {
     }
 }
 
-/// Runs `clients` with the address of a new server. Returns their result and the CPU time of the server's thread.
+/// Runs `clients` with the address of a new server. Returns their result and the CPU time of the
+/// server's thread.
 fn with_server<T>(clients: impl FnOnce(SocketAddr) -> T) -> (T, Duration) {
     let (stop, stopped) = messages::bounded::<()>(1);
     let (tell, told) = channel();
@@ -74,7 +74,8 @@ fn with_server<T>(clients: impl FnOnce(SocketAddr) -> T) -> (T, Duration) {
         let executor = Rc::new(LocalExecutor::new());
         let stop = async move { _ = stopped.recv().await };
         let start = cpu();
-        let serving = serve(vec![listener], Options::default(), Rc::new(Constant), executor.clone(), stop);
+        let serving =
+            serve(vec![listener], Options::default(), Rc::new(Constant), executor.clone(), stop);
         async_io::block_on(executor.run(serving));
         cpu() - start
     });
@@ -125,8 +126,10 @@ fn ask(address: SocketAddr, clients: usize) -> u64 {
 }
 
 fn ready(streams: &[TcpStream]) -> Vec<usize> {
-    let mut fds: Vec<PollFd<'_>> =
-        streams.iter().map(|stream| PollFd::from_borrowed_fd(stream.as_fd(), PollFlags::IN)).collect();
+    let mut fds: Vec<PollFd<'_>> = streams
+        .iter()
+        .map(|stream| PollFd::from_borrowed_fd(stream.as_fd(), PollFlags::IN))
+        .collect();
     poll(&mut fds, None).expect("sockets");
     (0..fds.len()).filter(|&place| !fds[place].revents().is_empty()).collect()
 }

@@ -1,28 +1,22 @@
-//! Measures what https costs clients of a server in the same process: a put on a connection that stays open, beside plain HTTP in the
-//! same run; a handshake; and the memory of an idle connection.
+//! Measures what https costs clients of a server in the same process: a put on a connection that
+//! stays open, beside plain HTTP in the same run; a handshake; and the memory of an idle
+//! connection.
 //!
 //! Run it with `cargo bench --bench https`. Only the ratios hold on another machine.
 
-use std::{
-    fs,
-    rc::Rc,
-    sync::{Arc, RwLock, mpsc},
-    thread,
-    time::{Duration, Instant},
-};
+use std::rc::Rc;
+use std::sync::{Arc, RwLock, mpsc};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use smol::LocalExecutor;
 use solder_base::tls::{FIXED_CLOCK, ServerTlsSettings, Trust};
-use solder_client::{
-    client::{Client, Endpoint, Options, Security},
-    rpc::PutRequest,
-};
+use solder_client::client::{Client, Endpoint, Options, Security};
+use solder_client::rpc::PutRequest;
 use solder_node::member;
-use solder_server::{
-    api::{self, Api},
-    http::{self, Listener},
-};
+use solder_server::api::{self, Api};
+use solder_server::http::{self, Listener};
 
 const PUTS: u32 = 3000;
 const ROUNDS: usize = 5;
@@ -81,7 +75,8 @@ fn client(endpoint: &Endpoint) -> Client {
 /// The time of one put, and the processor's.
 fn puts(endpoint: &Endpoint) -> [Duration; 2] {
     let client = client(endpoint);
-    let request = PutRequest { key: b"key".into(), value: vec![7; 128].into(), ..PutRequest::default() };
+    let request =
+        PutRequest { key: b"key".into(), value: vec![7; 128].into(), ..PutRequest::default() };
     async_io::block_on(client.put(&request)).expect("it serves");
     let (begun, cpu) = (Instant::now(), cpu());
     for _ in 0..PUTS {
@@ -124,10 +119,14 @@ fn serve(data: std::path::PathBuf) -> u16 {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
         let chain = vec![params.self_signed(&key).expect("a certificate").der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let config =
-            ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy: Default::default() }
-                .config(FIXED_CLOCK)
-                .expect("they fit");
+        let config = ServerTlsSettings {
+            chain,
+            key,
+            client_authorities: Vec::new(),
+            policy: Default::default(),
+        }
+        .config(FIXED_CLOCK)
+        .expect("they fit");
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         let mut options = member::Options::new(data);
         options.https.pin = Some([0; 32]);

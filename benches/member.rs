@@ -1,9 +1,13 @@
 //! Measures the throughput and the CPU time of puts and ranges at a single member, without HTTP.
 //!
-//! Run it with `cargo bench --bench member [-- SECONDS]`. Each load runs for `SECONDS`, by default 2. The data is in `TMPDIR`. The
-//! CPU time is that of the whole process, with all its threads.
+//! Run it with `cargo bench --bench member [-- SECONDS]`. Each load runs for `SECONDS`, by
+//! default 2. The data is in `TMPDIR`. The CPU time is that of the whole process, with all its
+//! threads.
 
-use std::{cell::Cell, env, rc::Rc, time::Duration, time::Instant};
+use std::cell::Cell;
+use std::env;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use async_io::block_on;
 use futures_lite::future;

@@ -23,7 +23,8 @@ fn main() {
     for (voters, operations) in CASES {
         let knobs = Knobs::calm(voters, operations, SIMULATED_S * SECOND);
         let started = Instant::now();
-        let report = simulator::run_with(1, knobs, Bugs::default()).expect("a run without faults succeeds");
+        let report =
+            simulator::run_with(1, knobs, Bugs::default()).expect("a run without faults succeeds");
         let simulated_s = report.simulated as f64 / 1e6;
         println!(
             "{voters:8}  {operations:12}  {:29.0}  {:.1}/s",

@@ -1,31 +1,28 @@
-//! Measures the store with a million keys: the cost of a put with its share of the flushes, the cost of a get, the time of a
-//! flush, and the memory in use.
+//! Measures the store with a million keys: the cost of a put with its share of the flushes, the
+//! cost of a get, the time of a flush, and the memory in use.
 //!
-//! Run it with `cargo bench --bench store`. `KEYS=` sets the number of keys, and `DIR=` the directory. Without `DIR`, everything is
-//! measured twice:
+//! Run it with `cargo bench --bench store`. `KEYS=` sets the number of keys, and `DIR=` the
+//! directory. Without `DIR`, everything is measured twice:
 //!
 //! - in memory (/dev/shm), where all CPU time is spent by the store and LMDB themselves
-//! - on the disk of the build directory, where the kernel also works for the file system and the device
+//! - on the disk of the build directory, where the kernel also works for the file system and the
+//!   device
 //!
-//! The last line of each run shows how much of the kernel's work does not depend on the database: it is the cost of writing pages
-//! at random places of a file of the same size.
+//! The last line of each run shows how much of the kernel's work does not depend on the database:
+//! it is the cost of writing pages at random places of a file of the same size.
 
-use std::{
-    fmt, fs,
-    fs::File,
-    os::unix::fs::FileExt,
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{fmt, fs};
 
-use rustix::{
-    fs::{Advice, fadvise, statfs},
-    time::{ClockId, clock_gettime},
-};
+use rustix::fs::{Advice, fadvise, statfs};
+use rustix::time::{ClockId, clock_gettime};
 use solder_base::types::{
-    Bytes, ClusterId, Command, Entry, EntryId, Index, KeyRange, Membership, NodeId, Payload, ProposalId,
-    PutRequest, RangeRequest,
+    Bytes, ClusterId, Command, Entry, EntryId, Index, KeyRange, Membership, NodeId, Payload,
+    ProposalId, PutRequest, RangeRequest,
 };
 use solder_core::store::{Backend, Lmdb, LmdbOptions, Options, RangeCursor, SliceLimits, Store};
 
@@ -38,7 +35,8 @@ const GETS: u64 = 300_000;
 const PAGES_PER_SYNC: u64 = 1000;
 
 fn main() {
-    let keys: u64 = std::env::var("KEYS").map_or(1_000_000, |keys| keys.parse().expect("KEYS is a number"));
+    let keys: u64 =
+        std::env::var("KEYS").map_or(1_000_000, |keys| keys.parse().expect("KEYS is a number"));
     println!(
         "CPU time is that of this process, including its system calls, but without interrupts and kernel threads."
     );
@@ -57,12 +55,18 @@ fn run(keys: u64, place: &str) {
     let mut bench = Bench::new(dir.path());
     let mut rng = fastrand::Rng::with_seed(1);
 
-    show("load, new keys in scattered order", &bench.measure(keys, |bench, n| bench.put(scattered(n))));
+    show(
+        "load, new keys in scattered order",
+        &bench.measure(keys, |bench, n| bench.put(scattered(n))),
+    );
     bench.show_puts("put over a key, after the load", keys, &mut rng);
     println!("{:36} {}", "memory", memory());
 
     bench = bench.reopen(dir.path());
-    show("each key got once, after a restart", &bench.measure(keys, |bench, n| bench.get(scattered(n))));
+    show(
+        "each key got once, after a restart",
+        &bench.measure(keys, |bench, n| bench.get(scattered(n))),
+    );
     bench.show_puts("put over a key, after a restart", keys, &mut rng);
     let gets = median(|| bench.measure(GETS, |bench, _| bench.get(scattered(rng.u64(..keys)))));
     show("latest get of a key", &gets);
@@ -71,7 +75,10 @@ fn run(keys: u64, place: &str) {
     println!("{:36} {} MB", "database", usage.used_bytes >> 20);
     drop(bench);
     let pages = usage.used_bytes / u64::from(usage.page_bytes);
-    show("a page written without a database", &bare_writes(dir.path(), pages, u64::from(usage.page_bytes)));
+    show(
+        "a page written without a database",
+        &bare_writes(dir.path(), pages, u64::from(usage.page_bytes)),
+    );
 }
 
 struct Bench {
@@ -93,10 +100,13 @@ struct Figure {
 impl Bench {
     fn new(dir: &Path) -> Bench {
         let options = LmdbOptions { map_bytes: 1 << 30, ..LmdbOptions::default() };
-        let backend = Arc::new(Lmdb::open(dir, &options).expect("a directory that no other process uses"));
+        let backend =
+            Arc::new(Lmdb::open(dir, &options).expect("a directory that no other process uses"));
         let mut store = Store::open(backend.clone(), Options::default()).expect("a sound database");
         if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
+            store
+                .init(ClusterId(1), Membership::from_voters([NodeId(1)]))
+                .expect("a fresh database");
         }
         Bench { backend, store, flush_times: Vec::new() }
     }
@@ -123,7 +133,10 @@ impl Bench {
     }
 
     fn show_puts(&mut self, what: &str, keys: u64, rng: &mut fastrand::Rng) {
-        show(what, &median(|| self.measure(PUTS, |bench, _| bench.put(scattered(rng.u64(..keys))))));
+        show(
+            what,
+            &median(|| self.measure(PUTS, |bench, _| bench.put(scattered(rng.u64(..keys))))),
+        );
     }
 
     fn flush(&mut self) {
@@ -145,15 +158,20 @@ impl Bench {
 
     fn get(&mut self, key: Bytes) {
         let request = RangeRequest { range: KeyRange::single(key), ..RangeRequest::default() };
-        let mut cursor = RangeCursor::new(self.store.range_at(&request).expect("the newest revision"));
+        let mut cursor =
+            RangeCursor::new(self.store.range_at(&request).expect("the newest revision"));
         let limits = SliceLimits { rows: 16, bytes: 1 << 16 };
         let slice = self.store.range(&mut cursor, limits).expect("a range");
-        assert_eq!((slice.rows.len(), slice.end.map(|end| end.count)), (1, Some(1)), "every key is stored");
+        assert_eq!(
+            (slice.rows.len(), slice.end.map(|end| end.count)),
+            (1, Some(1)),
+            "every key is stored"
+        );
     }
 }
 
-/// Measures the baseline without a database: repeatedly writes `PAGES_PER_SYNC` pages at random places of a file, and syncs it.
-/// Each page counts as one operation.
+/// Measures the baseline without a database: repeatedly writes `PAGES_PER_SYNC` pages at random
+/// places of a file, and syncs it. Each page counts as one operation.
 fn bare_writes(dir: &Path, pages: u64, page_bytes: u64) -> Figure {
     let file = File::create_new(dir.join("bare")).expect("a fresh file");
     let page = vec![7; page_bytes as usize];
@@ -228,10 +246,11 @@ impl Cpu {
     fn now() -> Cpu {
         let time = clock_gettime(ClockId::ProcessCPUTime);
         let stat = fs::read_to_string("/proc/self/stat").expect("Linux");
-        // See proc(5): field 15 is stime, in ticks of 10 ms. The process name may contain spaces, so fields are counted from its
-        // closing bracket.
+        // See proc(5): field 15 is stime, in ticks of 10 ms. The process name may contain spaces,
+        // so fields are counted from its closing bracket.
         let fields = stat.rsplit(')').next().expect("a name in brackets");
-        let ticks: u64 = fields.split_whitespace().nth(12).expect("stime").parse().expect("a number");
+        let ticks: u64 =
+            fields.split_whitespace().nth(12).expect("stime").parse().expect("a number");
         let all = Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
         Cpu { all, kernel: Duration::from_millis(ticks * 10) }
     }
@@ -263,16 +282,22 @@ impl Written {
     }
 }
 
-/// Returns key number `n`, which has 16 bytes. The keys of consecutive numbers are far apart in the key order.
+/// Returns key number `n`, which has 16 bytes. The keys of consecutive numbers are far apart in the
+/// key order.
 fn scattered(n: u64) -> Bytes {
     format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).into_bytes().into()
 }
 
 fn memory() -> String {
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
-    let kb =
-        |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).expect("such a line").trim();
-    format!("{} anonymous, {} with the pages of the file that are mapped", kb("RssAnon:"), kb("VmRSS:"))
+    let kb = |name: &str| {
+        status.lines().find_map(|line| line.strip_prefix(name)).expect("such a line").trim()
+    };
+    format!(
+        "{} anonymous, {} with the pages of the file that are mapped",
+        kb("RssAnon:"),
+        kb("VmRSS:")
+    )
 }
 
 fn file_system(dir: &Path) -> String {

@@ -1,20 +1,19 @@
-//! Measures the write-ahead log: the number of syncs for a group of proposals, the bytes that reach the device for a single small
-//! record, and the time of a sync.
+//! Measures the write-ahead log: the number of syncs for a group of proposals, the bytes that reach
+//! the device for a single small record, and the time of a sync.
 //!
-//! Run it with `cargo bench --bench wal`. Bytes are counted at the block device, below the file system. This needs root, because
-//! the benchmark mounts a new ext4 on a loop device. Without root, it skips this part and says so. (The kernel's I/O counters of
-//! the process are useless here, because they count whole folios of the page cache.)
+//! Run it with `cargo bench --bench wal`. Bytes are counted at the block device, below the file
+//! system. This needs root, because the benchmark mounts a new ext4 on a loop device. Without root,
+//! it skips this part and says so. (The kernel's I/O counters of the process are useless here,
+//! because they count whole folios of the page cache.)
 
-use std::{
-    env, fs, io,
-    path::{Path, PathBuf},
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, fs, io};
 
 use solder_base::types::{
-    Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload, ProposalId,
-    PutRequest,
+    Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload,
+    ProposalId, PutRequest,
 };
 use solder_core::wal::{Options, Record, StoreCheckpoint, Wal, WalDirectory};
 
@@ -61,16 +60,24 @@ fn open<D: solder_core::wal::Disk>(disk: D) -> Wal<D> {
 /// A put whose record is about `RECORD_BYTES` long.
 fn record(index: u64) -> Record {
     let (key, value) = (format!("bench/{index:010}"), "v".repeat(RECORD_BYTES - 40));
-    let request =
-        PutRequest { key: key.as_str().into(), value: value.as_str().into(), ..PutRequest::default() };
+    let request = PutRequest {
+        key: key.as_str().into(),
+        value: value.as_str().into(),
+        ..PutRequest::default()
+    };
     let id = ProposalId { origin: NodeId(1), number: index };
     let payload = Payload::Command { id, data: Asked::Put(request).encode() };
     Record::Entry(Entry { id: EntryId::new(1, index), payload })
 }
 
-/// Writes `count` records, beginning with `index`, and syncs them as one group. Then releases the log up to `index`, as for a store
-/// that keeps up.
-fn group<D: solder_core::wal::Disk>(wal: &mut Wal<D>, index: u64, count: u64, members: &Membership) {
+/// Writes `count` records, beginning with `index`, and syncs them as one group. Then releases the
+/// log up to `index`, as for a store that keeps up.
+fn group<D: solder_core::wal::Disk>(
+    wal: &mut Wal<D>,
+    index: u64,
+    count: u64,
+    members: &Membership,
+) {
     let records: Vec<Record> = (index..index + count).map(record).collect();
     wal.write(&records, members).expect("room");
     wal.sync().expect("a good disk");
@@ -152,7 +159,10 @@ impl LoopDevice {
         let device = run(Command::new("losetup").args(["--find", "--show"]).arg(&image))?;
         let device = device.trim().to_owned();
         let mounted = LoopDevice { mount, device, _directory: directory };
-        run(Command::new("mount").args(["-o", "noatime"]).arg(&mounted.device).arg(&mounted.mount))?;
+        run(Command::new("mount")
+            .args(["-o", "noatime"])
+            .arg(&mounted.device)
+            .arg(&mounted.mount))?;
         Ok(mounted)
     }
 
@@ -161,8 +171,8 @@ impl LoopDevice {
         std::thread::sleep(Duration::from_secs(6));
     }
 
-    /// Returns the number of bytes written to the device so far. The seventh number in `stat` counts sectors of 512 bytes
-    /// (Documentation/block/stat.rst).
+    /// Returns the number of bytes written to the device so far. The seventh number in `stat`
+    /// counts sectors of 512 bytes (Documentation/block/stat.rst).
     fn written(&self) -> u64 {
         let name = self.device.trim_start_matches("/dev/");
         let stat = fs::read_to_string(format!("/sys/block/{name}/stat")).expect("a block device");

@@ -1,9 +1,8 @@
-//! Writes a key, reads it and watches a prefix. Start `solder serve` or `solder demo`, then run `cargo run --example lamps`.
+//! Writes a key, reads it and watches a prefix. Start `solder serve` or `solder demo`, then run
+//! `cargo run --example lamps`.
 
-use solder::{
-    client::{Client, ClientError, Options},
-    rpc::{PutRequest, RangeRequest, WatchCreateRequest},
-};
+use solder::client::{Client, ClientError, Options};
+use solder::rpc::{PutRequest, RangeRequest, WatchCreateRequest};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // With several endpoints, the client tries the next one if a board is unreachable.
@@ -16,10 +15,18 @@ async fn lamps(client: &Client) -> Result<(), ClientError> {
     let (key, value) = (b"lamp/kitchen".into(), b"on".into());
     client.put(&PutRequest { key, value, ..PutRequest::default() }).await?;
 
-    let all = RangeRequest { key: b"lamp/".into(), range_end: b"lamp0".into(), ..RangeRequest::default() };
+    let all = RangeRequest {
+        key: b"lamp/".into(),
+        range_end: b"lamp0".into(),
+        ..RangeRequest::default()
+    };
     let found = client.range(&all).await?;
     for row in &found.kvs {
-        println!("{} is {}", String::from_utf8_lossy(&row.key), String::from_utf8_lossy(&row.value));
+        println!(
+            "{} is {}",
+            String::from_utf8_lossy(&row.key),
+            String::from_utf8_lossy(&row.value)
+        );
     }
 
     // Start at the revision after the read, so that no change is missed.
@@ -35,7 +42,11 @@ async fn lamps(client: &Client) -> Result<(), ClientError> {
     loop {
         // The first response only confirms the watch, and has no events.
         if let Some(row) = watch.next().await?.events.into_iter().find_map(|event| event.kv) {
-            println!("{} is {}", String::from_utf8_lossy(&row.key), String::from_utf8_lossy(&row.value));
+            println!(
+                "{} is {}",
+                String::from_utf8_lossy(&row.key),
+                String::from_utf8_lossy(&row.value)
+            );
             return Ok(());
         }
     }

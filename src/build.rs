@@ -1,7 +1,9 @@
-//! Prepares a release build: chooses the linker options that make the binary smaller, and records the commit, so that
-//! `solder version` can distinguish two builds of one version.
+//! Prepares a release build: chooses the linker options that make the binary smaller, and records
+//! the commit, so that `solder version` can distinguish two builds of one version.
 
-use std::{env, fs, path::Path, process::Command};
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
 
 fn main() {
     println!("cargo::rerun-if-changed=src/build.rs");
@@ -31,12 +33,15 @@ fn shrink_binary(dir: &Path) {
     let links = |option: &str| {
         let mut rustc = Command::new(variable("RUSTC"));
         rustc.arg(&source).arg("--out-dir").arg(dir).args(["--target", &variable("TARGET")]);
-        rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
+        rustc.args(
+            variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()),
+        );
         rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
         succeeds(rustc.arg(format!("-Clink-arg={option}")))
     };
     let mut options = vec![script, "-Wl,--icf=all".to_owned()];
-    // Packed relocations need glibc 2.36 at run time. Only a build for this machine can test for that.
+    // Packed relocations need glibc 2.36 at run time. Only a build for this machine can test for
+    // that.
     let packed = "-Wl,-z,pack-relative-relocs";
     let is_native = variable("HOST") == variable("TARGET") && variable("RUSTC_LINKER").is_empty();
     if is_native && links(packed) && succeeds(&mut Command::new(dir.join("probe"))) {
@@ -54,7 +59,7 @@ fn commit() -> Option<String> {
         done.status.success().then_some(text)
     };
     let commit = git(&["log", "-1", "--format=%h of %cs"])?;
-    let is_changed =
-        git(&["status", "--porcelain", "--untracked-files=no"]).is_some_and(|text| !text.is_empty());
+    let is_changed = git(&["status", "--porcelain", "--untracked-files=no"])
+        .is_some_and(|text| !text.is_empty());
     Some(if is_changed { format!("{commit}, changed") } else { commit })
 }

@@ -1,6 +1,8 @@
-//! Integration tests, grouped by subject. Most of them start real servers and then wait, so many run at once.
+//! Integration tests, grouped by subject. Most of them start real servers and then wait, so many
+//! run at once.
 //!
-//! `cargo test --test integration joining::` runs one subject. `docs/internals/testing.md` describes the other test programs.
+//! `cargo test --test integration joining::` runs one subject. `docs/internals/testing.md`
+//! describes the other test programs.
 
 mod api;
 pub mod checkers;
@@ -16,8 +18,8 @@ mod web_ui;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Together, the tests open more files than the usual soft limit of 1024 allows. The test runner has no setup function, so the loader
-/// raises the limit before `main`.
+/// Together, the tests open more files than the usual soft limit of 1024 allows. The test runner
+/// has no setup function, so the loader raises the limit before `main`.
 #[used]
 #[allow(unsafe_code)]
 // SAFETY: the function makes only two system calls, and needs nothing that `main` sets up.

@@ -1,17 +1,16 @@
-//! Fuzz targets for the log and for snapshots: files that may be damaged, or written by another board or a user.
+//! Fuzz targets for the log and for snapshots: files that may be damaged, or written by another
+//! board or a user.
 //!
-//! Random bytes hardly ever have valid checksums, so they would not reach the code after the checks. So the targets write valid
-//! checksums into the input, unless its first byte is 0.
+//! Random bytes hardly ever have valid checksums, so they would not reach the code after the
+//! checks. So the targets write valid checksums into the input, unless its first byte is 0.
 
 use std::fs;
 
 use sha2::{Digest, Sha256};
 use solder_base::types::{ClusterId, Index, Membership, NodeId};
-use solder_core::{
-    snapshot::{self, RestoreOptions},
-    store::LmdbOptions,
-    wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory, peek},
-};
+use solder_core::snapshot::{self, RestoreOptions};
+use solder_core::store::LmdbOptions;
+use solder_core::wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory, peek};
 use tempfile::TempDir;
 
 /// Returns a temporary directory, in memory if possible, because its files need not survive.
@@ -21,8 +20,8 @@ fn scratch() -> TempDir {
 
 /// Opens a log of one segment, which must be read or refused without a panic.
 ///
-/// If the first byte is 0, the others are the whole segment. Otherwise it is the number of records in the segment's only batch, and
-/// the others are these records.
+/// If the first byte is 0, the others are the whole segment. Otherwise it is the number of records
+/// in the segment's only batch, and the others are these records.
 pub fn wal_records(data: &[u8]) {
     let Some((&how, bytes)) = data.split_first() else { return };
     let segment = if how == 0 { bytes.to_vec() } else { segment_with(u32::from(how), bytes) };
@@ -37,7 +36,11 @@ pub fn wal_records(data: &[u8]) {
     let Ok(Some((_, recovered))) = peek(&mut disk, known) else { return };
     let seen = seen.expect("a log that can be opened can be inspected");
     let last = recovered.entries.last().map_or(recovered.start, |entry| entry.id);
-    assert_eq!((last, recovered.hard_state), (seen.last, seen.hard_state), "`peek` and `Inspector` disagree");
+    assert_eq!(
+        (last, recovered.hard_state),
+        (seen.last, seen.hard_state),
+        "`peek` and `Inspector` disagree"
+    );
     let holds = |id| recovered.entries.iter().any(|entry| entry.id == id);
     assert!(
         recovered.committed.is_none_or(holds),
@@ -46,8 +49,8 @@ pub fn wal_records(data: &[u8]) {
     );
 }
 
-/// Returns a segment with these records as its only batch, and with valid checksums. For the format, see `src/core/wal/header.rs` and
-/// `src/core/wal/batch.rs`.
+/// Returns a segment with these records as its only batch, and with valid checksums. For the
+/// format, see `src/core/wal/header.rs` and `src/core/wal/batch.rs`.
 fn segment_with(records: u32, payload: &[u8]) -> Vec<u8> {
     const SEED: u32 = 7;
     let block = BLOCK as usize;
@@ -67,7 +70,9 @@ fn segment_with(records: u32, payload: &[u8]) -> Vec<u8> {
     let mut batch = b"SolderBt".to_vec();
     batch.extend([1u64, 1].iter().flat_map(|number| number.to_le_bytes()));
     let length = u32::try_from(payload.len()).expect("inputs are small");
-    batch.extend([length, records, crc(SEED, &[payload])].iter().flat_map(|number| number.to_le_bytes()));
+    batch.extend(
+        [length, records, crc(SEED, &[payload])].iter().flat_map(|number| number.to_le_bytes()),
+    );
     let sum = crc(SEED, &[&batch]);
     batch.extend(sum.to_le_bytes());
     batch.extend(payload);
@@ -88,11 +93,15 @@ pub fn snapshot_stream(data: &[u8]) {
     fs::write(&file, bytes).expect("room in memory");
     let verified = snapshot::verify(&file, false);
     let dir = scratch.path().join("data");
-    let restored = snapshot::restore(&file, &dir, &options(), fastrand::Rng::with_seed(1), |_| Ok(()));
+    let restored =
+        snapshot::restore(&file, &dir, &options(), fastrand::Rng::with_seed(1), |_| Ok(()));
     match restored {
         Ok(restored) => {
             let summary = verified.expect("a snapshot that can be restored can be verified");
-            assert_eq!((restored.records, restored.revision), (summary.total_keys, summary.revision));
+            assert_eq!(
+                (restored.records, restored.revision),
+                (summary.total_keys, summary.revision)
+            );
         }
         Err(_) => assert!(!dir.exists(), "the failed restore left a directory"),
     }
@@ -115,7 +124,8 @@ fn options() -> RestoreOptions {
     }
 }
 
-/// Treats the bytes as the blocks of a snapshot, and writes valid checksums for each block and for the whole file.
+/// Treats the bytes as the blocks of a snapshot, and writes valid checksums for each block and for
+/// the whole file.
 fn correct_checksums(bytes: &mut Vec<u8>) {
     let Some(begin) = bytes.get(..12) else { return };
     let mut sum = crc(0, &[begin]);
@@ -123,7 +133,9 @@ fn correct_checksums(bytes: &mut Vec<u8>) {
     while let Some(header) = bytes.get(at..at + 9) {
         let length = u32::from_le_bytes(header[1..5].try_into().expect("four bytes")) as usize;
         let kind = header[0];
-        let Some(items) = bytes.get(at + 9..at.saturating_add(9).saturating_add(length)) else { break };
+        let Some(items) = bytes.get(at + 9..at.saturating_add(9).saturating_add(length)) else {
+            break;
+        };
         sum = crc(sum, &[&bytes[at..at + 5], items]);
         bytes[at + 5..at + 9].copy_from_slice(&sum.to_le_bytes());
         at += 9 + length;

@@ -22,21 +22,32 @@ impl BoardIdentity for Nameless {
     }
 }
 
-/// Parses a head. Bytes after it must not change the result, and any part of it must count as incomplete. Its fields must be
-/// readable without a panic.
+/// Parses a head. Bytes after it must not change the result, and any part of it must count as
+/// incomplete. Its fields must be readable without a panic.
 pub fn http_head(data: &[u8]) {
     let whole = parse_head(data, HEAD_BYTES_MAX);
     let Ok(Some(head)) = &whole else { return };
     let length = head.length();
     assert!(length <= data.len().min(HEAD_BYTES_MAX), "{length} bytes of {}", data.len());
-    assert_eq!(parse_head(&data[..length], HEAD_BYTES_MAX), whole, "bytes after the head change the result");
+    assert_eq!(
+        parse_head(&data[..length], HEAD_BYTES_MAX),
+        whole,
+        "bytes after the head change the result"
+    );
     let step = length / 64 + 1;
     for end in (0..length).step_by(step) {
-        assert_eq!(parse_head(&data[..end], HEAD_BYTES_MAX), Ok(None), "the first {end} of {length} bytes");
+        assert_eq!(
+            parse_head(&data[..end], HEAD_BYTES_MAX),
+            Ok(None),
+            "the first {end} of {length} bytes"
+        );
     }
     assert!(!head.method(data).is_empty());
     let (host, origin) = (head.header(data, "Host"), head.header(data, "origin"));
-    assert!(host.into_iter().chain(origin).all(|value| !value.contains(&b'\n')), "{host:?} {origin:?}");
+    assert!(
+        host.into_iter().chain(origin).all(|value| !value.contains(&b'\n')),
+        "{host:?} {origin:?}"
+    );
     for to in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(10, 0, 0, 1)] {
         let caller = RequestSource {
             local_ip: to.into(),
@@ -45,7 +56,8 @@ pub fn http_head(data: &[u8]) {
             origin,
             user_agent: head.header(data, "user-agent"),
         };
-        if let Err(refusal) = OriginGuard::new(&["board".to_owned()], &[]).check(&caller, &Nameless) {
+        if let Err(refusal) = OriginGuard::new(&["board".to_owned()], &[]).check(&caller, &Nameless)
+        {
             assert!(!refusal.to_string().is_empty());
         }
     }
@@ -56,8 +68,8 @@ pub fn http_head(data: &[u8]) {
     let _ = head.query(data).map(decode_query);
 }
 
-/// Decodes a chunked body. The result must not depend on how the body is split. The first byte of the input sets the size of the
-/// pieces.
+/// Decodes a chunked body. The result must not depend on how the body is split. The first byte of
+/// the input sets the size of the pieces.
 pub fn http_chunked(data: &[u8]) {
     let Some((&cut, body)) = data.split_first() else { return };
     let whole = read(&[body]);

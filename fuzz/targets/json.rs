@@ -2,7 +2,8 @@
 
 use solder_client::rpc::*;
 
-/// Decodes a JSON body and checks that the message survives a round trip. The first byte selects the type of the message.
+/// Decodes a JSON body and checks that the message survives a round trip. The first byte selects
+/// the type of the message.
 pub fn json_bodies(data: &[u8]) {
     let Some((&choice, body)) = data.split_first() else { return };
     let (reader, _) = READERS[usize::from(choice) % READERS.len()];
@@ -75,7 +76,7 @@ fn all<M: Message + Value>(body: &[u8]) {
 /// Asserts that an encoded message is decoded as the same message.
 pub(super) fn check_round_trip<M: Message + Value>(message: &M) {
     let bytes = encode(message);
-    let again: M =
-        decode(&bytes).unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&bytes)));
+    let again: M = decode(&bytes)
+        .unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&bytes)));
     assert_eq!(encode(&again), bytes, "{}", String::from_utf8_lossy(&bytes));
 }

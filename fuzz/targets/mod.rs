@@ -1,4 +1,5 @@
-//! The fuzz targets: what must hold for any bytes from outside. `fuzz/fuzz_targets` and `tests/project/fuzz` run them.
+//! The fuzz targets: what must hold for any bytes from outside. `fuzz/fuzz_targets` and
+//! `tests/project/fuzz` run them.
 //!
 //! A target panics if the tested code panics or contradicts itself.
 
@@ -11,14 +12,12 @@ mod txn;
 
 use solder_base::types::Command;
 
-pub use self::{
-    disk::{snapshot_stream, wal_records},
-    http::{http_chunked, http_head},
-    json::{json_bodies, proto_messages},
-    peer::{peer_frames, peer_greeting},
-    raft::raft_step,
-    txn::txn_text,
-};
+pub use self::disk::{snapshot_stream, wal_records};
+pub use self::http::{http_chunked, http_head};
+pub use self::json::{json_bodies, proto_messages};
+pub use self::peer::{peer_frames, peer_greeting};
+pub use self::raft::raft_step;
+pub use self::txn::txn_text;
 
 pub type Target = fn(&[u8]);
 

@@ -4,8 +4,8 @@ use solder_node::peer::{FRAME_HEADER_BYTES, Frame, GREETING_BYTES, Greeting, Val
 
 const FRAME_BYTES_MAX: u32 = 1 << 16;
 
-/// Decodes the first bytes of an unauthenticated peer: a certificate or a greeting. A greeting is also decoded with a valid
-/// checksum.
+/// Decodes the first bytes of an unauthenticated peer: a certificate or a greeting. A greeting is
+/// also decoded with a valid checksum.
 pub fn peer_greeting(data: &[u8]) {
     let _ = Validity::parse(data);
     greeting(data);
@@ -26,11 +26,16 @@ fn greeting(bytes: &[u8]) {
     assert_eq!(Greeting::decode(&again), Ok(greeting));
 }
 
-/// Decodes the input as a sequence of frames, and as the payload of a single frame with a valid checksum.
+/// Decodes the input as a sequence of frames, and as the payload of a single frame with a valid
+/// checksum.
 pub fn peer_frames(data: &[u8]) {
     let mut rest = data;
     while let Ok(Some((frame, length))) = Frame::decode(rest, FRAME_BYTES_MAX) {
-        assert!((FRAME_HEADER_BYTES..=rest.len()).contains(&length), "{length} bytes of {}", rest.len());
+        assert!(
+            (FRAME_HEADER_BYTES..=rest.len()).contains(&length),
+            "{length} bytes of {}",
+            rest.len()
+        );
         check_round_trip(&frame);
         rest = &rest[length..];
     }
@@ -44,7 +49,8 @@ pub fn peer_frames(data: &[u8]) {
 /// Asserts that an encoded frame is decoded as the same frame.
 fn check_round_trip(frame: &Frame) {
     let mut bytes = Vec::new();
-    // The length may differ from the input, which may have encoded numbers with more bytes than necessary. It is never greater.
+    // The length may differ from the input, which may have encoded numbers with more bytes than
+    // necessary. It is never greater.
     frame.encode(&mut bytes, FRAME_BYTES_MAX).expect("a decoded frame is within the limit");
     let (again, length) = Frame::decode(&bytes, FRAME_BYTES_MAX).expect("valid").expect("complete");
     assert_eq!((format!("{again:?}"), length), (format!("{frame:?}"), bytes.len()));

@@ -10,10 +10,12 @@
 //! ```
 
 use solder_base::types::{
-    Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
-    Term,
+    Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload,
+    ProposalId, Term,
 };
-use solder_core::raft::{Envelope, InitialState, Message, Node, Options, RejectReason, WriteTicket};
+use solder_core::raft::{
+    Envelope, InitialState, Message, Node, Options, RejectReason, WriteTicket,
+};
 
 const ME: NodeId = NodeId(1);
 
@@ -21,19 +23,21 @@ const ME: NodeId = NodeId(1);
 const ADDRESSED: u8 = 0x80;
 /// A bit of a message's step: the message has the node's term, or the next one.
 const IN_TERM: u8 = 0x40;
-/// A bit of a message's step: if the message is an Append, its entries continue the node's log or replace the last ones.
+/// A bit of a message's step: if the message is an Append, its entries continue the node's log or
+/// replace the last ones.
 const FOLLOWING: u8 = 0x20;
 
 struct Board {
     node: Node,
     ticket: Option<WriteTicket>,
     applied: Option<Index>,
-    /// The number of entries that the node may hold at most: the initial ones, those it received, and those it may have appended
-    /// for requests and elections.
+    /// The number of entries that the node may hold at most: the initial ones, those it received,
+    /// and those it may have appended for requests and elections.
     entries_max: u64,
 }
 
-/// Runs the steps. None of them may make the node panic, create work without end, or hold more entries than `entries_max`.
+/// Runs the steps. None of them may make the node panic, create work without end, or hold more
+/// entries than `entries_max`.
 pub fn raft_step(data: &[u8]) {
     let Some((state, mut rest)) = data.split_first() else { return };
     let mut board = Board::new(*state);
@@ -46,8 +50,9 @@ pub fn raft_step(data: &[u8]) {
 }
 
 impl Board {
-    /// Creates a board with up to three entries. It is one of three voters, one of two, a single voter, a learner, or a board that
-    /// does not know the membership yet. It may also be a candidate or leader, or be catching up.
+    /// Creates a board with up to three entries. It is one of three voters, one of two, a single
+    /// voter, a learner, or a board that does not know the membership yet. It may also be a
+    /// candidate or leader, or be catching up.
     fn new(state: u8) -> Board {
         let mut membership = match state % 5 {
             0 => Membership::from_voters([1, 2, 3].map(NodeId)),
@@ -60,7 +65,10 @@ impl Board {
             membership.learners.insert(ME);
         }
         let entries: Vec<Entry> = (1..=u64::from(state >> 6))
-            .map(|index| Entry { id: EntryId::new(index.div_ceil(2), index), payload: Payload::Empty })
+            .map(|index| Entry {
+                id: EntryId::new(index.div_ceil(2), index),
+                payload: Payload::Empty,
+            })
             .collect();
         let hard_state = HardState { term: Term(2), vote: None };
         let restored = InitialState { hard_state, membership, entries, ..InitialState::default() };
@@ -108,7 +116,9 @@ impl Board {
         match step >> 2 & 7 {
             0 => self.node.propose(id, Bytes::from(vec![0; 100])),
             1 => self.node.read_index(id),
-            2 => self.node.change_members(id, MembershipChange::AddLearner(NodeId(4)), Bytes::new()),
+            2 => {
+                self.node.change_members(id, MembershipChange::AddLearner(NodeId(4)), Bytes::new())
+            }
             3 => self.node.change_members(id, MembershipChange::Remove(peer), Bytes::new()),
             4 => drop(self.node.transfer_leader(Some(peer))),
             5 => {
@@ -125,8 +135,11 @@ impl Board {
         let (bytes, rest) = rest.split_at(usize::from(length).min(rest.len()));
         if let Ok(mut envelope) = postcard::from_bytes::<Envelope>(bytes) {
             self.make_plausible(step, &mut envelope);
-            let told =
-                if let Message::Append { entries, .. } = &envelope.message { entries.len() } else { 1 };
+            let told = if let Message::Append { entries, .. } = &envelope.message {
+                entries.len()
+            } else {
+                1
+            };
             self.entries_max += told as u64 + 1;
             self.node.step(envelope);
         }
@@ -140,10 +153,14 @@ impl Board {
         if step & IN_TERM != 0 {
             envelope.term = Term(self.node.term().0 + u64::from(step >> 1 & 1));
         }
-        if let (true, Message::Append { prev, entries, .. }) = (step & FOLLOWING != 0, &mut envelope.message)
+        if let (true, Message::Append { prev, entries, .. }) =
+            (step & FOLLOWING != 0, &mut envelope.message)
         {
             let last = self.node.last();
-            *prev = EntryId { index: Index(last.index.0.saturating_sub(u64::from(step >> 2 & 3))), ..last };
+            *prev = EntryId {
+                index: Index(last.index.0.saturating_sub(u64::from(step >> 2 & 3))),
+                ..last
+            };
             prev.term = self.node.term_at(prev.index).unwrap_or(last.term);
             for (entry, index) in entries.iter_mut().zip(prev.index.0 + 1..) {
                 entry.id = EntryId { term: envelope.term, index: Index(index) };
@@ -180,8 +197,14 @@ impl Board {
             "{held} entries held, at most {} expected: {status:?}",
             self.entries_max
         );
-        assert!(status.durable <= status.last.index && status.commit <= status.last.index, "{status:?}");
-        assert!(status.before.index <= status.applied && status.applied <= status.commit, "{status:?}");
+        assert!(
+            status.durable <= status.last.index && status.commit <= status.last.index,
+            "{status:?}"
+        );
+        assert!(
+            status.before.index <= status.applied && status.applied <= status.commit,
+            "{status:?}"
+        );
     }
 }
 

@@ -6,8 +6,8 @@ use solder_client::rpc::*;
 
 use super::json::check_round_trip;
 
-/// Parses a transaction. If it is valid, an equivalent text must be parsed as the same transaction. Otherwise, the error must have
-/// exactly one line.
+/// Parses a transaction. If it is valid, an equivalent text must be parsed as the same transaction.
+/// Otherwise, the error must have exactly one line.
 pub fn txn_text(data: &[u8]) {
     match parse_txn(data) {
         Ok(txn) => {
@@ -19,10 +19,12 @@ pub fn txn_text(data: &[u8]) {
     }
 }
 
-/// Returns the transaction as text, with one line for each part. All bytes of keys and values are escaped.
+/// Returns the transaction as text, with one line for each part. All bytes of keys and values are
+/// escaped.
 fn written(txn: &TxnRequest) -> String {
     let compares: String = txn.compare.iter().map(compare).collect();
-    let operations = |operations: &[RequestOp]| operations.iter().map(operation).collect::<String>();
+    let operations =
+        |operations: &[RequestOp]| operations.iter().map(operation).collect::<String>();
     format!("{compares}\n{}\n{}\n", operations(&txn.success), operations(&txn.failure))
 }
 
@@ -81,7 +83,10 @@ fn get(request: &RangeRequest) -> String {
         format!(" --consistency={}", if request.serializable { "s" } else { "l" }),
         flag(request.keys_only, "keys-only"),
         flag(request.count_only, "count-only"),
-        format!(" --min-mod-rev={} --max-mod-rev={}", request.min_mod_revision, request.max_mod_revision),
+        format!(
+            " --min-mod-rev={} --max-mod-rev={}",
+            request.min_mod_revision, request.max_mod_revision
+        ),
         format!(" --min-create-rev={}", request.min_create_revision),
         format!(" --max-create-rev={}", request.max_create_revision),
     ];

@@ -3,8 +3,11 @@
 //! A task that holds a share must not wait for another share, or two such tasks could deadlock.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::mem;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::{collections::VecDeque, future::poll_fn, mem, rc::Rc};
 
 pub struct Budget {
     bytes_max: usize,
@@ -30,7 +33,8 @@ impl Budget {
         Rc::new(Budget { bytes_max, used, waiters, next_ticket })
     }
 
-    /// Waits for a share of `bytes`. A request larger than the whole budget is granted once nothing else is in use.
+    /// Waits for a share of `bytes`. A request larger than the whole budget is granted once nothing
+    /// else is in use.
     pub async fn acquire(self: &Rc<Budget>, bytes: usize) -> BudgetPermit {
         let mut guard = QueueGuard { budget: self, ticket: None };
         poll_fn(|context| guard.poll(bytes, context)).await;
@@ -66,8 +70,8 @@ impl Budget {
         used == 0 || used + bytes <= self.bytes_max
     }
 
-    /// Wakes the first waiter. The queue must not be borrowed while a waker is woken or dropped, because during
-    /// shutdown that can drop another waiting task.
+    /// Wakes the first waiter. The queue must not be borrowed while a waker is woken or dropped,
+    /// because during shutdown that can drop another waiting task.
     fn wake_first(&self) {
         let first = self.waiters.borrow().front().map(|first| first.waker.clone());
         first.into_iter().for_each(Waker::wake);
@@ -105,8 +109,8 @@ struct QueueGuard<'a> {
 }
 
 impl QueueGuard<'_> {
-    /// Ready once no other task is ahead in the queue and `bytes` fit. Otherwise joins the queue, or updates this
-    /// task's waker there.
+    /// Ready once no other task is ahead in the queue and `bytes` fit. Otherwise joins the queue,
+    /// or updates this task's waker there.
     fn poll(&mut self, bytes: usize, context: &mut Context<'_>) -> Poll<()> {
         let mut waiting = self.budget.waiters.borrow_mut();
         let is_first = waiting.front().is_none_or(|first| Some(first.ticket) == self.ticket);
@@ -184,7 +188,8 @@ mod tests {
         });
     }
 
-    /// When a server stops, its executor drops all tasks, and a task may live only in the waker of another one.
+    /// When a server stops, its executor drops all tasks, and a task may live only in the waker of
+    /// another one.
     #[test]
     fn tasks_in_the_line_are_dropped_together() {
         let budget = Budget::new(10);

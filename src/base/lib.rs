@@ -1,7 +1,7 @@
-//! Types and helpers that every other Solder crate uses. This crate is internal, and its API may change at any time.
+//! Types and helpers that every other Solder crate uses. This crate is internal, and its API may
+//! change at any time.
 
 pub mod budget;
-pub mod collections;
 pub mod dbus;
 pub mod input;
 pub mod logging;

@@ -1,6 +1,6 @@
-//! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not Unix signals.
+//! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not
+//! Unix signals.
 
-use std::any::Any;
 use std::future::{Future, pending};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::{or, yield_now};
 use futures_lite::{StreamExt as _, stream};
+use smol::LocalExecutor;
 use smol::channel::{Receiver, Sender, bounded};
-use smol::{LocalExecutor, Task};
 
-/// Lets one task wake another. If it is raised while no task waits, the next wait returns immediately. Several raises
-/// before a wait count as one.
+/// Lets one task wake another. If it is raised while no task waits, the next wait returns
+/// immediately. Several raises before a wait count as one.
 #[derive(Debug)]
 pub struct Signal(Sender<()>, Receiver<()>);
 
@@ -42,8 +42,9 @@ impl Signal {
     }
 }
 
-/// Waits until `deadline`, or forever if it is `None`. Always yields, even if `deadline` has passed. All tasks share
-/// the main thread, so a loop on an expired deadline would otherwise block the whole member.
+/// Waits until `deadline`, or forever if it is `None`. Always yields, even if `deadline` has
+/// passed. All tasks share the main thread, so a loop on an expired deadline would otherwise block
+/// the whole member.
 pub async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => drop(Timer::at(deadline).await),
@@ -70,32 +71,8 @@ pub async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> O
 /// Runs all futures concurrently, and returns their results in the same order.
 pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let executor = LocalExecutor::new();
-    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn_boxed(future)).collect();
+    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn(future)).collect();
     executor.run(stream::iter(tasks).then(|task| task).collect()).await
-}
-
-/// Like `smol::unblock`, which compiles to about 3 kB for each closure. Here, all callers share one copy.
-pub fn unblock<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> impl Future<Output = T> + Send + 'static {
-    let task = unblock_any(Box::new(|| Box::new(work())));
-    async { *task.await.downcast().expect("the closure returns a `T`") }
-}
-
-fn unblock_any(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Task<Box<dyn Any + Send>> {
-    smol::unblock(work)
-}
-
-/// Like `LocalExecutor::spawn`, which compiles to about 3 kB for each future. This costs one more allocation, and
-/// futures with the same output share one copy.
-pub trait SpawnBoxed<'a> {
-    fn spawn_boxed<T: 'a>(&self, future: impl Future<Output = T> + 'a) -> Task<T>;
-}
-
-impl<'a> SpawnBoxed<'a> for LocalExecutor<'a> {
-    fn spawn_boxed<T: 'a>(&self, future: impl Future<Output = T> + 'a) -> Task<T> {
-        self.spawn(Box::pin(future) as Pin<Box<dyn Future<Output = T> + 'a>>)
-    }
 }
 
 /// A boxed future that a task polls alongside its other work.
@@ -111,8 +88,8 @@ pub async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Output {
     done
 }
 
-/// Wraps a future so that it is polled only after its own waker has fired. It then costs almost nothing to race it
-/// against a future that is woken for every request.
+/// Wraps a future so that it is polled only after its own waker has fired. It then costs almost
+/// nothing to race it against a future that is woken for every request.
 pub struct PollOnWake<F> {
     future: Pin<Box<F>>,
     flag: Arc<WakeFlag>,
@@ -125,7 +102,8 @@ struct WakeFlag {
 
 impl<F> PollOnWake<F> {
     pub fn new(future: F) -> PollOnWake<F> {
-        let flag = WakeFlag { is_woken: AtomicBool::new(true), waker: Mutex::new(Waker::noop().clone()) };
+        let flag =
+            WakeFlag { is_woken: AtomicBool::new(true), waker: Mutex::new(Waker::noop().clone()) };
         PollOnWake { future: Box::pin(future), flag: flag.into() }
     }
 }
@@ -169,7 +147,8 @@ pub async fn first_finished<F: Future + Unpin>(jobs: &mut Vec<F>) -> F::Output {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, future::poll_fn};
+    use std::cell::Cell;
+    use std::future::poll_fn;
 
     use futures_lite::future::or;
 
@@ -191,7 +170,11 @@ mod tests {
             pending().await
         };
         async_io::block_on(or(busy, apart));
-        assert_eq!((are_done.get(), polls.get()), (true, 2), "the other future was polled during the wait");
+        assert_eq!(
+            (are_done.get(), polls.get()),
+            (true, 2),
+            "the other future was polled during the wait"
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Solder's command line: parses the arguments, runs the command and prints the result. This crate is internal.
+//! Solder's command line: parses the arguments, runs the command and prints the result. This crate
+//! is internal.
 //!
 //! - `commands` has one module for each command, grouped by subject.
 //! - `output` formats responses, and writes to standard output and standard error.
@@ -9,9 +10,9 @@
 //!                                 +--> local commands (serve, join, wal, ..)
 //! ```
 //!
-//! Results go to standard output, and an error is one line on standard error. Exit statuses follow etcdctl (see
-//! `Status`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl mode, which is when the binary
-//! is invoked as `etcdctl`.
+//! Results go to standard output, and an error is one line on standard error. Exit statuses follow
+//! etcdctl (see `Status`). A command line that cannot be parsed exits with 2, or with 1 in etcdctl
+//! mode, which is when the binary is invoked as `etcdctl`.
 
 #[macro_use]
 mod output;
@@ -19,21 +20,28 @@ mod output;
 mod commands;
 mod support;
 
-use std::{ffi::OsString, path::Path, process::ExitCode, sync::OnceLock};
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::OnceLock;
 
-use clap::{CommandFactory as _, Parser, Subcommand, error::ContextKind};
+use clap::error::ContextKind;
+use clap::{CommandFactory as _, Parser, Subcommand};
 use solder_base::logging::hide_secrets;
 use solder_server::config;
 
+use self::commands::client;
+// The other modules import the most common of these items from here, as in
+// `use crate::{Output, Session, go}`.
+use self::commands::cluster::{discovery, join, login, restore, snapshot};
 #[cfg(feature = "gpio")]
 use self::commands::edge::gpio::{fail_safe, run_device};
 pub use self::commands::keys::txn::parse as parse_txn;
-// The other modules import the most common of these items from here, as in `use crate::{Output, Session, go}`.
-use self::commands::cluster::{discovery, join, login, restore, snapshot};
 use self::commands::server::{check_config, copy_config, serve, wal};
-use self::commands::{client, tools::demo};
+use self::commands::tools::demo;
 use self::output::print::{Format, Response};
-use self::output::{Output, go, help, print_line, progress, progress::Progress};
+use self::output::progress::Progress;
+use self::output::{Output, go, help, print_line, progress};
 use self::support::error::{CliError, CliResult, Status};
 use self::support::session::{GlobalArgs, Session, os_bytes};
 use self::support::{argument_file, child, flags, store, values, verbs};
@@ -41,7 +49,8 @@ use self::support::{argument_file, child, flags, store, values, verbs};
 /// The commit that the executable was built from, if it is known.
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
 
-/// Join Raspberry Pis into a cluster that shares devices, services and an etcd-compatible key-value store.
+/// Join Raspberry Pis into a cluster that shares devices, services and an etcd-compatible key-value
+/// store.
 #[derive(Parser)]
 #[command(name = "solder", version)]
 struct Cli {
@@ -59,24 +68,25 @@ enum Command {
     Serve(config::Flags),
     /// Join a cluster using an invite URL
     ///
-    /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd service on this
-    /// board.
+    /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd
+    /// service on this board.
     Join(join::JoinArgs),
     /// Back up the whole store to a snapshot file
     ///
-    /// This is like 'solder snapshot save', but uses the first endpoint that works. To restore the file, run 'sudo
-    /// solder restore FILE'.
+    /// This is like 'solder snapshot save', but uses the first endpoint that works. To restore the
+    /// file, run 'sudo solder restore FILE'.
     #[command(mut_arg("file", |file| file.required(true)))]
     Backup(snapshot::SnapshotSaveArgs),
     /// Restore this board from a snapshot
     ///
-    /// The board's current data is moved to a backup. Solder must run as a systemd service on this board.
+    /// The board's current data is moved to a backup. Solder must run as a systemd service on this
+    /// board.
     Restore(restore::RestoreArgs),
     /// Recover from a lost quorum using only this board
     ///
-    /// Use this as a last resort, when the other boards are permanently lost. Writes that only the other boards have
-    /// received are lost. The old data directory is kept as a backup. Solder must run as a systemd service on this
-    /// board.
+    /// Use this as a last resort, when the other boards are permanently lost. Writes that only the
+    /// other boards have received are lost. The old data directory is kept as a backup. Solder must
+    /// run as a systemd service on this board.
     Recover(restore::recover::RecoverArgs),
     /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::LoginArgs),
@@ -88,8 +98,8 @@ enum Command {
     CheckConfig(config::Flags),
     /// Save the configuration that the service starts with
     ///
-    /// The systemd service runs this command as root before each start. Device programs and 'solder fail-safe' use the
-    /// copy, so that editing the config file cannot keep an output on.
+    /// The systemd service runs this command as root before each start. Device programs and 'solder
+    /// fail-safe' use the copy, so that editing the config file cannot keep an output on.
     CopyConfig(copy_config::CopyConfigArgs),
     /// Run the program configured for a device on this board
     ///
@@ -98,7 +108,8 @@ enum Command {
     RunDevice(run_device::RunDeviceArgs),
     /// Set outputs to their safe level after a server crash
     ///
-    /// The systemd service runs this command automatically. With another supervisor, run it whenever the server exits.
+    /// The systemd service runs this command automatically. With another supervisor, run it
+    /// whenever the server exits.
     #[cfg(feature = "gpio")]
     FailSafe(fail_safe::FailSafeArgs),
     /// Start a temporary cluster on this machine.
@@ -176,7 +187,8 @@ fn hide_global_flags(command: clap::Command) -> clap::Command {
     let globals = command.get_arguments().filter(|argument| argument.is_global_set());
     let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
     let hide = |command: clap::Command| command.args(&hidden);
-    let setup = ["serve", "join", "restore", "recover", "login", "logout", "check-config", "copy-config"];
+    let setup =
+        ["serve", "join", "restore", "recover", "login", "logout", "check-config", "copy-config"];
     let tools = ["demo", "wal", "completion", "man"];
     let devices = ["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio"));
     let names = setup.into_iter().chain(tools).chain(devices);
@@ -213,8 +225,8 @@ fn run(args: Cli) -> CliResult {
     }
 }
 
-/// Parses the arguments. For `--help` and `--version`, prints the text and exits successfully. For invalid arguments,
-/// reports the error and fails with `status`.
+/// Parses the arguments. For `--help` and `--version`, prints the text and exits successfully. For
+/// invalid arguments, reports the error and fails with `status`.
 fn parse<T: clap::FromArgMatches>(
     command: clap::Command,
     args: Vec<OsString>,
@@ -230,7 +242,8 @@ fn parse<T: clap::FromArgMatches>(
             std::process::exit(0)
         }
         let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-        let (flag, command) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidSubcommand));
+        let (flag, command) =
+            (context(ContextKind::InvalidArg), context(ContextKind::InvalidSubcommand));
         if let Some(reason) = flags::unsupported_command(&command) {
             return CliError::new(status, format_args!("unknown command {command:?}. {reason}"));
         }

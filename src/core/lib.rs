@@ -1,5 +1,5 @@
-//! Consensus and storage: Raft, the WAL and the MVCC store. This crate opens no sockets and starts no threads.
-//! It is internal, and its API may change at any time.
+//! Consensus and storage: Raft, the WAL and the MVCC store. This crate opens no sockets and starts
+//! no threads. It is internal, and its API may change at any time.
 
 pub mod autopilot;
 pub mod lease;

@@ -1,5 +1,5 @@
-//! What a board offers besides the store: devices, services, DNS, MQTT and pigpio. This crate is internal, and its API
-//! may change at any time.
+//! What a board offers besides the store: devices, services, DNS, MQTT and pigpio. This crate is
+//! internal, and its API may change at any time.
 
 #[cfg(feature = "gpio")]
 pub mod devices;

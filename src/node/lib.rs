@@ -1,5 +1,5 @@
-//! One cluster member: its storage threads, its connections to peers, and joining. This crate is internal, and its API
-//! may change at any time.
+//! One cluster member: its storage threads, its connections to peers, and joining. This crate is
+//! internal, and its API may change at any time.
 
 pub mod auth;
 pub mod clock;

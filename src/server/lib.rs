@@ -1,5 +1,5 @@
-//! The server process: its configuration, its startup, and the HTTP and gRPC APIs. This crate is internal, and its API
-//! may change at any time.
+//! The server process: its configuration, its startup, and the HTTP and gRPC APIs. This crate is
+//! internal, and its API may change at any time.
 
 pub mod api;
 pub mod config;

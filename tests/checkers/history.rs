@@ -1,9 +1,11 @@
 //! The record of what clients asked and were told, which the judges check.
 //!
-//! Times may be any numbers that never decrease, because only their order matters. A call and an answer at the same time count as
-//! concurrent, so a clock that stands still hides faults. The caller should therefore count steps.
+//! Times may be any numbers that never decrease, because only their order matters. A call and an
+//! answer at the same time count as concurrent, so a clock that stands still hides faults. The
+//! caller should therefore count steps.
 //!
-//! Each value that is written must be unique in its history, because a write is recognized by its value.
+//! Each value that is written must be unique in its history, because a write is recognized by its
+//! value.
 
 use std::fmt;
 
@@ -24,8 +26,8 @@ pub enum Op {
         at: At,
         serializable: bool,
     },
-    /// A transaction: if the key's mod revision is `expect` (0 means that the key does not exist), it puts the value. Otherwise
-    /// it reads the key.
+    /// A transaction: if the key's mod revision is `expect` (0 means that the key does not exist),
+    /// it puts the value. Otherwise it reads the key.
     Cas {
         key: Bytes,
         expect: Revision,
@@ -43,8 +45,9 @@ pub enum At {
     Revision(Revision),
 }
 
-/// What a client was told. `revision` is the one in the answer's header. For a write that had an effect, it is the write's own
-/// revision; for everything else, it is the newest revision of the store at that moment.
+/// What a client was told. `revision` is the one in the answer's header. For a write that had an
+/// effect, it is the write's own revision; for everything else, it is the newest revision of the
+/// store at that moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Put {
@@ -84,7 +87,8 @@ pub struct Kv {
     pub version: i64,
 }
 
-/// One call. Without an answer, its result is unknown, and it may take effect at any time after `invoked`.
+/// One call. Without an answer, its result is unknown, and it may take effect at any time after
+/// `invoked`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     pub client: u64,
@@ -129,7 +133,10 @@ impl Op {
     /// The key of the call.
     pub fn key(&self) -> Option<&Bytes> {
         match self {
-            Op::Put { key, .. } | Op::Delete { key } | Op::Get { key, .. } | Op::Cas { key, .. } => Some(key),
+            Op::Put { key, .. }
+            | Op::Delete { key }
+            | Op::Get { key, .. }
+            | Op::Cas { key, .. } => Some(key),
             Op::Compact { .. } => None,
         }
     }

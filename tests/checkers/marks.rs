@@ -1,7 +1,8 @@
 //! Checks that a board, when it starts, knows again what its disk has marked as committed.
 //!
-//! The judge is told of each mark that a sync has made durable, over all starts of the board, and how much of its log the board
-//! takes for committed when it starts. A member that finds no leader shows clients no more than that.
+//! The judge is told of each mark that a sync has made durable, over all starts of the board, and
+//! how much of its log the board takes for committed when it starts. A member that finds no leader
+//! shows clients no more than that.
 
 use solder_base::types::{EntryId, Index};
 
@@ -30,7 +31,9 @@ impl Marks {
     /// The board has started, and no other board is filling it.
     pub fn started(&self, committed: Index) -> Verdict {
         match committed < self.newest.index {
-            true => Err(format!("starts with {committed} committed, its disk says {}", self.newest)),
+            true => {
+                Err(format!("starts with {committed} committed, its disk says {}", self.newest))
+            }
             false => Ok(()),
         }
     }

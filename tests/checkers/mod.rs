@@ -12,11 +12,13 @@
 //!   voters, and boards that run ----> roles::step, Roles          at each change by autopilot, and at the end
 //! ```
 //!
-//! A judge is told what has happened, and returns `Err` with the reason if that must not be. It uses the terms of
-//! `solder_base::types`, but none of the code under test, so that it cannot contain the same mistakes. A judge must never refuse a
-//! legal run. Faults that it cannot find are listed at the top of its file.
+//! A judge is told what has happened, and returns `Err` with the reason if that must not be. It
+//! uses the terms of `solder_base::types`, but none of the code under test, so that it cannot
+//! contain the same mistakes. A judge must never refuse a legal run. Faults that it cannot find are
+//! listed at the top of its file.
 //!
-//! Not here: raft, wal, store, random numbers and clocks. Times are any numbers that the caller counts.
+//! Not here: raft, wal, store, random numbers and clocks. Times are any numbers that the caller
+//! counts.
 
 pub mod history;
 pub mod linearizable;

@@ -1,7 +1,7 @@
 //! Checks that the cluster serves again within a time limit after the faults have stopped.
 //!
-//! The judge is asked repeatedly while time passes. It answers yes, not yet, or with an error that says what is missing after the
-//! limit.
+//! The judge is asked repeatedly while time passes. It answers yes, not yet, or with an error that
+//! says what is missing after the limit.
 
 use solder_base::types::{Index, NodeId, Term};
 
@@ -29,8 +29,8 @@ impl Deadline {
         Deadline { start: now, end: now + bound }
     }
 
-    /// `Ok(true)`: there is one leader in the newest term, every probe is acknowledged, and all members have applied the same.
-    /// `Ok(false)`: not yet.
+    /// `Ok(true)`: there is one leader in the newest term, every probe is acknowledged, and all
+    /// members have applied the same. `Ok(false)`: not yet.
     pub fn check(&self, now: u64, members: &[Standing]) -> Result<bool, String> {
         let missing = missing(members);
         if missing.is_empty() {

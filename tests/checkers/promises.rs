@@ -1,7 +1,8 @@
 //! Checks that a board promises only what its disk holds.
 //!
-//! The judge is told what each sync has made durable, and what the board sends to its peers. An acknowledged entry and a granted
-//! vote must be on the disk, because others rely on them even after a power cut.
+//! The judge is told what each sync has made durable, and what the board sends to its peers. An
+//! acknowledged entry and a granted vote must be on the disk, because others rely on them even
+//! after a power cut.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,11 @@ pub struct Promises {
 
 impl Promises {
     /// The board has started with this on its disk.
-    pub fn new(start: Index, entries: impl IntoIterator<Item = EntryId>, hard_state: HardState) -> Promises {
+    pub fn new(
+        start: Index,
+        entries: impl IntoIterator<Item = EntryId>,
+        hard_state: HardState,
+    ) -> Promises {
         let entries = entries.into_iter().map(|id| (id.index, id.term)).collect();
         Promises { start, entries, hard_state }
     }

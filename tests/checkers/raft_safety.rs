@@ -1,16 +1,16 @@
 //! Checks Raft's guarantees after every step (Raft thesis, figure 3.2).
 //!
 //! - Election safety: there is at most one leader in a term.
-//! - State machine safety: the entry that was committed at an index is the same on all members, at all times, even after
-//!   restarts.
+//! - State machine safety: the entry that was committed at an index is the same on all members, at
+//!   all times, even after restarts.
 //! - Leader completeness: a new leader has every entry that was committed in an earlier term.
 //! - Equal states: members that have applied the same index have the same state hash.
-//! - Order: applied <= commit <= the last entry. Commit and applied never decrease until a member restarts, and each committed
-//!   entry is handed out once and in order.
+//! - Order: applied <= commit <= the last entry. Commit and applied never decrease until a member
+//!   restarts, and each committed entry is handed out once and in order.
 //! - At the end, every live member has applied everything that was acknowledged to clients.
 //!
-//! Memory is limited: entries are forgotten once `KEPT` more are committed. What a late member reports about a forgotten entry is
-//! only counted (`unchecked`).
+//! Memory is limited: entries are forgotten once `KEPT` more are committed. What a late member
+//! reports about a forgotten entry is only counted (`unchecked`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +18,8 @@ use solder_base::types::{Entry, EntryId, Index, NodeId, Term};
 
 use super::Verdict;
 
-/// The number of committed entries that are remembered. They take 2 MiB, and a simulated run commits fewer.
+/// The number of committed entries that are remembered. They take 2 MiB, and a simulated run
+/// commits fewer.
 const KEPT: usize = 65_536;
 
 /// The state of one member after one step.
@@ -49,7 +50,8 @@ pub struct Safety {
 struct Committed {
     term: Term,
     crc: u32,
-    /// The entry was committed in this term or earlier: it is the lowest term in which a member was seen to know of the commit.
+    /// The entry was committed in this term or earlier: it is the lowest term in which a member was
+    /// seen to know of the commit.
     known_in: Term,
     state_hash: Option<u32>,
 }
@@ -86,7 +88,8 @@ impl Safety {
     /// The member has started. The next entry that it is given must be the one after `applied`.
     pub fn started(&mut self, node: NodeId, applied: Index) -> Verdict {
         self.check_start(node, applied)?;
-        self.members.insert(node, Member { handed_out: applied, commit: applied, applied, term: Term(0) });
+        self.members
+            .insert(node, Member { handed_out: applied, commit: applied, applied, term: Term(0) });
         Ok(())
     }
 
@@ -95,7 +98,10 @@ impl Safety {
         self.check_start(node, applied)?;
         let member = self.members.entry(node).or_default();
         if applied < member.applied || applied < member.handed_out {
-            return Err(format!("{node} was placed at {applied}, handed out was {}", member.handed_out));
+            return Err(format!(
+                "{node} was placed at {applied}, handed out was {}",
+                member.handed_out
+            ));
         }
         member.handed_out = applied;
         Ok(())
@@ -108,7 +114,8 @@ impl Safety {
         }
     }
 
-    /// To be called after every step of a member. `has_entry` tells whether exactly this entry is in its log.
+    /// To be called after every step of a member. `has_entry` tells whether exactly this entry is
+    /// in its log.
     pub fn stepped(&mut self, view: &View, has_entry: impl Fn(EntryId) -> bool) -> Verdict {
         self.check_order(view)?;
         if view.is_leader && self.leaders.get(&view.term) != Some(&view.node) {
@@ -143,7 +150,8 @@ impl Safety {
         Ok(())
     }
 
-    /// A member has applied `index`, or a transfer has moved it there, and its state now has this hash.
+    /// A member has applied `index`, or a transfer has moved it there, and its state now has this
+    /// hash.
     pub fn applied(&mut self, node: NodeId, index: Index, state_hash: u32) -> Verdict {
         if index > self.end() {
             return Err(format!("{node} has applied {index}, only {} is committed", self.end()));
@@ -153,7 +161,9 @@ impl Safety {
             None => known.state_hash = Some(state_hash),
             Some(other) if other == state_hash => {}
             Some(other) => {
-                return Err(format!("{node} has state {state_hash:08x} at {index}, another had {other:08x}"));
+                return Err(format!(
+                    "{node} has state {state_hash:08x} at {index}, another had {other:08x}"
+                ));
             }
         }
         Ok(())
@@ -162,7 +172,10 @@ impl Safety {
     /// A client was told that the request of entry `index` has been carried out.
     pub fn acknowledged(&mut self, index: Index) -> Verdict {
         if index > self.end() {
-            return Err(format!("entry {index} was acknowledged, only {} is committed", self.end()));
+            return Err(format!(
+                "entry {index} was acknowledged, only {} is committed",
+                self.end()
+            ));
         }
         self.acknowledged = self.acknowledged.max(index);
         Ok(())
@@ -187,7 +200,9 @@ impl Safety {
     fn check_order(&mut self, view: &View) -> Verdict {
         let View { node, term, commit, applied, last, .. } = *view;
         if applied > commit || commit > last.index {
-            return Err(format!("{node} has applied {applied}, commit {commit}, last entry {last}"));
+            return Err(format!(
+                "{node} has applied {applied}, commit {commit}, last entry {last}"
+            ));
         }
         let member = self.members.entry(node).or_default();
         for (what, before, now) in [
@@ -208,13 +223,19 @@ impl Safety {
         if let Some(other) = self.leaders.insert(term, node) {
             return Err(format!("{other} and {node} both lead in term {term}"));
         }
-        // The applied entries were compared when the member was given them, and its log may no longer contain them.
+        // The applied entries were compared when the member was given them, and its log may no
+        // longer contain them.
         let first = view.applied.max(self.forgotten);
-        for (index, committed) in (first.0 + 1..).zip(self.committed.range(self.place(first.next())..)) {
+        for (index, committed) in
+            (first.0 + 1..).zip(self.committed.range(self.place(first.next())..))
+        {
             let id = EntryId { term: committed.term, index: Index(index) };
-            // A leader of an old term may be elected late. It need not have what later terms have committed.
+            // A leader of an old term may be elected late. It need not have what later terms have
+            // committed.
             if committed.known_in < term && !has_entry(id) {
-                return Err(format!("{node} leads in term {term} without {id}, which is committed"));
+                return Err(format!(
+                    "{node} leads in term {term} without {id}, which is committed"
+                ));
             }
         }
         Ok(())
@@ -224,7 +245,12 @@ impl Safety {
         if let Some(before) = self.committed.back().filter(|before| before.term > id.term) {
             return Err(format!("{node} was handed {id} behind an entry of term {}", before.term));
         }
-        self.committed.push_back(Committed { term: id.term, crc, known_in: term, state_hash: None });
+        self.committed.push_back(Committed {
+            term: id.term,
+            crc,
+            known_in: term,
+            state_hash: None,
+        });
         if self.committed.len() > self.kept {
             self.committed.pop_front();
             self.forgotten = self.forgotten.next();

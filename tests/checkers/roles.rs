@@ -1,5 +1,5 @@
-//! For clusters that choose their voters automatically: checks that such a cluster keeps its majority, and that it ends with the
-//! right roles.
+//! For clusters that choose their voters automatically: checks that such a cluster keeps its
+//! majority, and that it ends with the right roles.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,17 @@ use solder_base::types::NodeId;
 
 use super::Verdict;
 
-/// Checks a change of the voters: if a majority of them was available before, a majority must be available after it. `was_there`
-/// tells whether a member had power and a connection to the leader in both directions, at any moment that the leader may still
-/// rely on.
+/// Checks a change of the voters: if a majority of them was available before, a majority must be
+/// available after it. `was_there` tells whether a member had power and a connection to the leader
+/// in both directions, at any moment that the leader may still rely on.
 pub fn step(
     before: &BTreeSet<NodeId>,
     after: &BTreeSet<NodeId>,
     was_there: impl Fn(NodeId) -> bool,
 ) -> Verdict {
-    let has_majority =
-        |voters: &BTreeSet<NodeId>| voters.iter().filter(|id| was_there(**id)).count() > voters.len() / 2;
+    let has_majority = |voters: &BTreeSet<NodeId>| {
+        voters.iter().filter(|id| was_there(**id)).count() > voters.len() / 2
+    };
     match has_majority(before) && !has_majority(after) {
         true => Err(format!("a majority of {before:?} was there, and of {after:?} none is")),
         false => Ok(()),
@@ -35,7 +36,8 @@ impl Mesh<'_> {
         self.voters.iter().all(|voter| Some(*voter) == except || (self.are_connected)(id, *voter))
     }
 
-    /// Tells whether this voter lacks a connection to another voter, while a learner in its place would lack none.
+    /// Tells whether this voter lacks a connection to another voter, while a learner in its place
+    /// would lack none.
     pub fn has_better_learner(&self, voter: NodeId) -> bool {
         !self.reaches_voters(voter, None)
             && self.learners.iter().any(|id| self.reaches_voters(*id, Some(voter)))

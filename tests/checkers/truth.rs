@@ -1,7 +1,9 @@
-//! What has really happened: every change of every key since the empty store, from the histories of the members.
+//! What has really happened: every change of every key since the empty store, from the histories of
+//! the members.
 //!
-//! The truth grows during the run: whenever a member has applied something, the judge reads the member's history. The first
-//! member to report a revision determines it, and all others must agree.
+//! The truth grows during the run: whenever a member has applied something, the judge reads the
+//! member's history. The first member to report a revision determines it, and all others must
+//! agree.
 
 use solder_base::types::{Bytes, KeyRev, Revision};
 
@@ -26,8 +28,8 @@ pub struct Truth {
 }
 
 impl Truth {
-    /// Adds or compares what a member has. The events must be whole revisions in order. They may be any part of the past, but new
-    /// ones must follow directly on the last.
+    /// Adds or compares what a member has. The events must be whole revisions in order. They may be
+    /// any part of the past, but new ones must follow directly on the last.
     pub fn learn(&mut self, told: &[Event]) -> Verdict {
         for revision in told.chunk_by(|a, b| a.at.main == b.at.main) {
             self.learn_revision(revision)?;
@@ -49,7 +51,9 @@ impl Truth {
             return Err(format!("revision {} is followed by revision {revision}", self.last()));
         }
         if !told.iter().map(|event| event.at.sub).eq(0..told.len() as u32) {
-            return Err(format!("the changes of revision {revision} are not numbered from 0 on: {told:?}"));
+            return Err(format!(
+                "the changes of revision {revision} are not numbered from 0 on: {told:?}"
+            ));
         }
         self.events.extend_from_slice(told);
         Ok(())

@@ -1,21 +1,21 @@
 //! Checks that watchers get every change once, in order, and in whole revisions.
 //!
-//! A watcher is checked at every delivery, so a failure names the delivery that was wrong. It remains the same watcher when it
-//! moves from member to member, and resumes from its own next revision.
+//! A watcher is checked at every delivery, so a failure names the delivery that was wrong. It
+//! remains the same watcher when it moves from member to member, and resumes from its own next
+//! revision.
 
 use solder_base::types::{KeyRange, Revision};
 
-use super::{
-    Verdict,
-    truth::{Event, Truth},
-};
+use super::Verdict;
+use super::truth::{Event, Truth};
 
 /// A client that follows the changes of a range of keys.
 #[derive(Clone, Debug)]
 pub struct Watcher {
     name: String,
     range: KeyRange,
-    /// The watcher has received all changes before this revision, unless they were compacted before it could get them.
+    /// The watcher has received all changes before this revision, unless they were compacted before
+    /// it could get them.
     next: Revision,
 }
 
@@ -37,7 +37,10 @@ impl Watcher {
         };
         let told_to = last.at.main;
         if told_to < self.next {
-            return Err(format!("{}: told again of revision {told_to}, {} is next", self.name, self.next));
+            return Err(format!(
+                "{}: told again of revision {told_to}, {} is next",
+                self.name, self.next
+            ));
         }
         let due = self.due(truth, told_to);
         if !due.iter().copied().eq(events) {
@@ -60,14 +63,18 @@ impl Watcher {
             ));
         }
         if let Some(missed) = self.due(truth, revision).first() {
-            return Err(format!("{}: told to be at revision {revision} but never of {missed:?}", self.name));
+            return Err(format!(
+                "{}: told to be at revision {revision} but never of {missed:?}",
+                self.name
+            ));
         }
         self.next = self.next.max(revision.next());
         Ok(())
     }
 
-    /// The watcher was told that the revisions that it asks for are compacted up to `compacted`, and continues from there.
-    /// `asked` is the highest revision for which a compaction has been requested so far.
+    /// The watcher was told that the revisions that it asks for are compacted up to `compacted`,
+    /// and continues from there. `asked` is the highest revision for which a compaction has been
+    /// requested so far.
     pub fn compacted(&mut self, compacted: Revision, asked: Revision) -> Verdict {
         if compacted > asked {
             return Err(format!(
@@ -76,7 +83,10 @@ impl Watcher {
             ));
         }
         if self.next >= compacted {
-            return Err(format!("{}: refused revision {}, compacted is {compacted}", self.name, self.next));
+            return Err(format!(
+                "{}: refused revision {}, compacted is {compacted}",
+                self.name, self.next
+            ));
         }
         self.next = compacted;
         Ok(())
@@ -92,6 +102,10 @@ impl Watcher {
 
     /// The events up to `to` that the watcher has not received yet.
     fn due<'a>(&self, truth: &'a Truth, to: Revision) -> Vec<&'a Event> {
-        truth.between(self.next, to).iter().filter(|event| self.range.contains(&event.key)).collect()
+        truth
+            .between(self.next, to)
+            .iter()
+            .filter(|event| self.range.contains(&event.key))
+            .collect()
     }
 }

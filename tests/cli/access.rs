@@ -1,17 +1,13 @@
 //! What accesses can do and not do, with a running server.
 
-use std::{
-    fs,
-    io::{Read as _, Write as _},
-    net::{SocketAddr, TcpListener},
-    path::Path,
-    process::Stdio,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustls::{ServerConnection, StreamOwned};
@@ -19,14 +15,20 @@ use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_node::peer::{HttpsIdentity, TlsIdentity};
 
 use super::board::Board;
-use crate::support::{server::Server, wait::until};
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 /// It can be reached by https, and has simulated lines.
 pub(crate) fn kitchen() -> Board {
-    Board(Server::with(&["--listen-peer-urls=http://127.0.0.1:0", "--name=kitchen", "--gpio=simulated"]))
+    Board(Server::with(&[
+        "--listen-peer-urls=http://127.0.0.1:0",
+        "--name=kitchen",
+        "--gpio=simulated",
+    ]))
 }
 
-/// The URL of a new access. The server listens on loopback as well, whatever addresses this machine has.
+/// The URL of a new access. The server listens on loopback as well, whatever addresses this machine
+/// has.
 pub(crate) fn new_access(board: &Board, flags: &[&str]) -> String {
     let output = board.ok(&[&["access", "new", "guest"], flags].concat());
     let url = output.lines().find(|line| line.contains("/access/")).expect("a URL");
@@ -40,7 +42,8 @@ fn left_s(board: &Board) -> i64 {
     list["accesses"][0]["TTL"].as_i64().expect("a number")
 }
 
-/// A board publishes its HTTPS URL before it has a certificate. A FIFO in place of the certificate imitates a stalled SD card.
+/// A board publishes its HTTPS URL before it has a certificate. A FIFO in place of the certificate
+/// imitates a stalled SD card.
 #[test]
 fn the_first_token_waits_for_the_certificate() {
     const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,7 +88,10 @@ fn a_guest_commands_the_devices_of_its_room() {
         assert_eq!(status, 0, "{command:?}: {errors}");
     }
     let (status, _, errors) = as_guest(&["put", "devices/kitchen/GPIO4/info", "{}"]);
-    assert!(status == 1 && errors.contains("`set`, `press`, `label`, `schedule` and `wire/..`"), "{errors}");
+    assert!(
+        status == 1 && errors.contains("`set`, `press`, `label`, `schedule` and `wire/..`"),
+        "{errors}"
+    );
     let (status, _, errors) = as_guest(&["snapshot", "save", "/nowhere/file"]);
     assert!(status != 0 && !errors.contains("saved"), "{errors}");
     let (status, output, errors) = board.run(&["access", "revoke", "guest"]);
@@ -101,7 +107,17 @@ fn a_token_for_one_device_can_schedule_only_that_device() {
     }
     let url = new_access(&board, &["--prefix", "devices/kitchen/GPIO17"]);
     let schedule = |line| {
-        board.run(&["--endpoints", &url, "gpio", "schedule", line, "--from", "18:00", "--to", "19:00"])
+        board.run(&[
+            "--endpoints",
+            &url,
+            "gpio",
+            "schedule",
+            line,
+            "--from",
+            "18:00",
+            "--to",
+            "19:00",
+        ])
     };
     let (status, _, errors) = schedule("kitchen/GPIO17");
     assert_eq!(status, 0, "{errors}");
@@ -117,9 +133,12 @@ fn no_error_shows_the_secret_of_an_access() {
     let url = new_access(&board, &[]);
     let secret = url.split_once('#').expect("a secret").1[..32].to_owned();
     let cut = url.strip_suffix(|_: char| true).expect("text");
-    for wrong in
-        [cut.to_owned(), url.replace("/access/", "/"), url.replace("https", "gopher"), format!("{url},b:1")]
-    {
+    for wrong in [
+        cut.to_owned(),
+        url.replace("/access/", "/"),
+        url.replace("https", "gopher"),
+        format!("{url},b:1"),
+    ] {
         let (status, _, errors) = board.run(&["--endpoints", &wrong, "get", "a"]);
         assert!(status != 0 && !errors.contains(&secret[..8]), "{errors}");
     }
@@ -135,11 +154,15 @@ fn one_guest_does_not_fill_the_store() {
     let value = vec![b'x'; 1 << 20];
     let put = |key: &str| board.feed(&["--endpoints", &url, "put", key], &value).2;
     let refused = (0..64).find_map(|_| Some(put("diary")).filter(|errors| !errors.is_empty()));
-    assert!(refused.as_ref().is_some_and(|errors| errors.contains("90% of its quota")), "{refused:?}");
+    assert!(
+        refused.as_ref().is_some_and(|errors| errors.contains("90% of its quota")),
+        "{refused:?}"
+    );
     assert!(put("devices/kitchen/GPIO17/set").contains("at most 256 bytes"));
-    for command in
-        [&["gpio", "set", "kitchen/GPIO17", "on"][..], &["put", "devices/kitchen/GPIO17/set", "off"]]
-    {
+    for command in [
+        &["gpio", "set", "kitchen/GPIO17", "on"][..],
+        &["put", "devices/kitchen/GPIO17/set", "off"],
+    ] {
         let (status, _, errors) = board.run(&[&["--endpoints", &url], command].concat());
         assert_eq!(status, 0, "{command:?}: {errors}");
     }
@@ -149,8 +172,8 @@ fn one_guest_does_not_fill_the_store() {
     );
 }
 
-/// A listener with a key of its own and a certificate of the cluster's CA, as a board has it that was removed, or whose card was stolen.
-/// Returns its address; it counts the requests that it gets.
+/// A listener with a key of its own and a certificate of the cluster's CA, as a board has it that
+/// was removed, or whose card was stolen. Returns its address; it counts the requests that it gets.
 fn removed_board(data_dir: &Path) -> (SocketAddr, Arc<AtomicUsize>) {
     let folder = tempfile::tempdir().expect("a directory");
     for file in ["ca.crt", "ca.key", "member.key", "member.crt"] {
@@ -164,8 +187,12 @@ fn removed_board(data_dir: &Path) -> (SocketAddr, Arc<AtomicUsize>) {
         .install_certificate(&board.issue_https_certificate(&request).expect("it has the CA key"))
         .expect("it fits");
     let (chain, key) = listener.chain_and_key().expect("it was just made");
-    let listening =
-        ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy: Default::default() };
+    let listening = ServerTlsSettings {
+        chain,
+        key,
+        client_authorities: Vec::new(),
+        policy: Default::default(),
+    };
     let config = listening.config(Clock(SystemTime::now)).expect("they fit");
     let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (address, asked) = (socket.local_addr().expect("bound"), Arc::new(AtomicUsize::new(0)));
@@ -204,7 +231,9 @@ fn a_login_shows_its_secret_to_no_removed_board() {
     assert!(is_done, "{said}");
     let begun = Instant::now();
     let knows = || {
-        fs::read_to_string(home.path().join(".config/solder/login.toml")).expect("a login").contains("keys")
+        fs::read_to_string(home.path().join(".config/solder/login.toml"))
+            .expect("a login")
+            .contains("keys")
     };
     while !knows() {
         assert!(begun.elapsed() < Duration::from_secs(60), "it learns no key");

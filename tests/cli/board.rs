@@ -1,13 +1,12 @@
 //! A server, and commands that use it as their endpoint.
 
-use std::{
-    io::Write as _,
-    process::{Command, Stdio},
-};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::support::{runner, server::Server};
+use crate::support::runner;
+use crate::support::server::Server;
 
 /// Status, standard output, standard error.
 pub(crate) type Ended = (i32, String, String);
@@ -32,7 +31,8 @@ impl Board {
     }
 
     pub(crate) fn feed(&self, arguments: &[&str], input: &[u8]) -> Ended {
-        let mut child = self.command(arguments).stdin(Stdio::piped()).spawn().expect("the command starts");
+        let mut child =
+            self.command(arguments).stdin(Stdio::piped()).spawn().expect("the command starts");
         child.stdin.take().expect("an input").write_all(input).expect("it reads");
         let ended = child.wait_with_output().expect("the command ends");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -55,15 +55,22 @@ impl Board {
     /// The details of the condition with this code, if `solder status` reports it.
     pub(crate) fn condition(&self, code: &str) -> Option<String> {
         let (_, output, errors) = self.run(&["status", "-w", "json"]);
-        let status: Value = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
-        let found =
-            status["conditions"].as_array().expect("a list").iter().find(|one| one["code"] == code)?;
+        let status: Value =
+            serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
+        let found = status["conditions"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .find(|one| one["code"] == code)?;
         Some(found["details"].as_str().expect("a string").to_owned())
     }
 
     pub(crate) fn revision(&self) -> i64 {
         let fields = self.ok(&["get", "none", "-w", "fields"]);
-        let line = fields.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).expect("a revision");
+        let line = fields
+            .lines()
+            .find_map(|line| line.strip_prefix("\"Revision\" : "))
+            .expect("a revision");
         line.parse().expect("a number")
     }
 }

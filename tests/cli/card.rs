@@ -1,16 +1,18 @@
-//! `solder invite --card`, with a directory as the boot partition. tests/system/first-boot.sh boots such partitions.
+//! `solder invite --card`, with a directory as the boot partition. tests/system/first-boot.sh boots
+//! such partitions.
 
-use std::{collections::BTreeMap, fs, path::PathBuf, process::Command};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{
-    access::kitchen,
-    board::{Board, Ended},
-    moves::solder,
-    scripted::{Reply, Scripted},
-};
+use super::access::kitchen;
+use super::board::{Board, Ended};
+use super::moves::solder;
+use super::scripted::{Reply, Scripted};
 use crate::support::skip;
 
 const CLOUD_INIT: &[(&str, &str)] = &[
@@ -46,13 +48,18 @@ impl Card {
     }
 
     fn files(&self) -> BTreeMap<String, String> {
-        let entries =
-            fs::read_dir(self.path("boot")).expect("a directory").map(|entry| entry.expect("a file"));
-        let read = |path| String::from_utf8_lossy(&fs::read(path).expect("a readable file")).into_owned();
-        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), read(entry.path()))).collect()
+        let entries = fs::read_dir(self.path("boot"))
+            .expect("a directory")
+            .map(|entry| entry.expect("a file"));
+        let read =
+            |path| String::from_utf8_lossy(&fs::read(path).expect("a readable file")).into_owned();
+        entries
+            .map(|entry| (entry.file_name().to_string_lossy().into_owned(), read(entry.path())))
+            .collect()
     }
 
-    /// Writes files that look like packages to a machine without dpkg-deb, and runs the command on such a machine.
+    /// Writes files that look like packages to a machine without dpkg-deb, and runs the command on
+    /// such a machine.
     fn invite(&self, arguments: &str) -> Ended {
         for name in ["solder_arm64.deb", "solder_armhf.deb", "solder_amd64.deb"] {
             fs::write(self.path(name), "!<arch>\ndebian-binary").expect("a writable file");
@@ -71,7 +78,10 @@ impl Card {
     fn prepare(&self, arguments: &str) -> BTreeMap<String, String> {
         let (status, output, errors) = self.invite(arguments);
         assert_eq!(status, 0, "{errors}");
-        assert!(!format!("{output}{errors}").contains('#'), "the secret is printed: {output}{errors}");
+        assert!(
+            !format!("{output}{errors}").contains('#'),
+            "the secret is printed: {output}{errors}"
+        );
         self.files()
     }
 
@@ -100,7 +110,10 @@ fn cloud_init_files_are_kept_and_a_second_run_replaces_only_the_invitation() {
     assert_ne!(first.remove("solder.toml").as_ref(), Some(&config));
     assert_eq!(first, second);
     assert!(config.starts_with("name = \"shed\"\ndiscovery = \"https://"), "{config}");
-    assert!(config.ends_with("[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n"), "{config}");
+    assert!(
+        config.ends_with("[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n"),
+        "{config}"
+    );
     let invitations = card.invitations();
     assert_eq!(invitations.len(), 1, "{invitations:?}");
     let listed = card.board.ok(&["invite", "list"]);
@@ -121,7 +134,8 @@ fn firstrun_is_extended_or_created_once() {
     let hook = "sh /boot/firmware/solder-install.sh enable";
     let imager = "set +e\nrm -f /boot/firstrun.sh\nexit 0\n";
     let cmdline = "rootwait systemd.run=/boot/firstrun.sh systemd.unit=kernel-command-line.target";
-    let card = Card::with(&[("cmdline.txt", cmdline), ("firstrun.sh", &format!("#!/bin/bash\n{imager}"))]);
+    let card =
+        Card::with(&[("cmdline.txt", cmdline), ("firstrun.sh", &format!("#!/bin/bash\n{imager}"))]);
     for _ in 0..2 {
         let files = card.prepare("--name shed --package solder_armhf.deb");
         assert_eq!(files["firstrun.sh"], format!("#!/bin/bash\n{hook}\n{imager}"));
@@ -151,18 +165,34 @@ fn invalid_input_changes_neither_the_card_nor_the_cluster() {
         (CLOUD_INIT, "--name shed --config missing.toml", "missing.toml"),
         (CLOUD_INIT, "--name shed --package typo.toml", "not a Solder package"),
         (CLOUD_INIT, "--name shed --package solder_armhf.deb", "Use the arm64 package"),
-        (&[("config.txt", ""), ("kernel7.img", ""), ("kernel8.img", "")], arm64, "Use the armhf package"),
+        (
+            &[("config.txt", ""), ("kernel7.img", ""), ("kernel8.img", "")],
+            arm64,
+            "Use the armhf package",
+        ),
         (
             &[("config.txt", "arm_64bit=1\n")],
             "--name shed --package solder_armhf.deb",
             "Use the arm64 package",
         ),
-        (&[("config.txt", "")], "--name shed --package solder_amd64.deb", "Use the arm64 or armhf package"),
+        (
+            &[("config.txt", "")],
+            "--name shed --package solder_amd64.deb",
+            "Use the arm64 or armhf package",
+        ),
         (&[("config.txt", "")], arm64, "neither cloud-init's user-data nor cmdline.txt"),
         (&[("config.txt", ""), ("solder.toml.txt", "")], "--name shed", "Rename it"),
-        (&[("user-data", ""), ("solder-status.txt", "Solder is running")], arm64, "has already booted"),
+        (
+            &[("user-data", ""), ("solder-status.txt", "Solder is running")],
+            arm64,
+            "has already booted",
+        ),
         (&[("user-data", ""), ("vendor-data", "#cloud-config\n")], arm64, "its own vendor-data"),
-        (&[("cmdline.txt", "systemd.run=/boot/mine.sh")], arm64, "already has systemd.run=/boot/mine.sh"),
+        (
+            &[("cmdline.txt", "systemd.run=/boot/mine.sh")],
+            arm64,
+            "already has systemd.run=/boot/mine.sh",
+        ),
     ];
     for (files, arguments, expected) in cases {
         card.flash(files);
@@ -190,13 +220,18 @@ fn a_failed_revocation_is_reported_with_the_failed_write() {
     fs::create_dir(card.path().join("solder.toml.new")).expect("a new directory");
     let ok = |body: &str| Reply::Whole(200, body.to_owned());
     let invitation = ok(r#"{"id":"89ab","url":"https://127.0.0.1:2380/join/89ab"}"#);
-    let denied = Reply::Whole(403, r#"{"code":7,"message":"etcdserver: permission denied"}"#.to_owned());
+    let denied =
+        Reply::Whole(403, r#"{"code":7,"message":"etcdserver: permission denied"}"#.to_owned());
     // The responses to the member list, the invitation list, the new invitation and its revocation.
     let server = Scripted::new(vec![ok("{}"), ok("{}"), invitation, denied]);
-    let mut command = solder(&[server.address.to_string()], &["invite", "--name", "shed", "--card"]);
+    let mut command =
+        solder(&[server.address.to_string()], &["invite", "--name", "shed", "--card"]);
     let output = command.arg(card.path()).output().expect("solder runs");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && errors.starts_with("Error: cannot write"), "{errors}");
+    assert!(
+        output.status.code() == Some(1) && errors.starts_with("Error: cannot write"),
+        "{errors}"
+    );
     assert!(
         errors.contains("permission denied") && errors.contains("`solder invite remove 89ab`"),
         "{errors}"
@@ -219,8 +254,11 @@ fn dpkg_checks_the_content_of_the_package() {
             printf 'Package: solder\nVersion: 1\nArchitecture: {architecture}\n' >tree/DEBIAN/control
             dpkg-deb --build tree solder_arm64.deb"
         );
-        let built =
-            Command::new("sh").args(["-ec", &script]).current_dir(&card.dir).output().expect("sh runs");
+        let built = Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(&card.dir)
+            .output()
+            .expect("sh runs");
         assert!(built.status.success(), "{built:?}");
         let path = std::env::var("PATH").expect("a PATH");
         let (_, _, errors) = card.invite_with_path("--name shed --package solder_arm64.deb", &path);

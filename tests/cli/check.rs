@@ -2,16 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    board::Board,
-    scripted::{Reply, Scripted},
-    trace::{run, spawn, three},
-};
-use crate::support::{
-    cluster::Cluster,
-    server::Server,
-    wait::{TIMEOUT, until, until_ok},
-};
+use super::board::Board;
+use super::scripted::{Reply, Scripted};
+use super::trace::{run, spawn, three};
+use crate::support::cluster::Cluster;
+use crate::support::server::Server;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 fn report(endpoint: impl ToString, flags: &str) -> (i32, Value) {
     let (status, output, errors) = run(endpoint, &format!("check perf -w json{flags}"));
@@ -19,7 +15,10 @@ fn report(endpoint: impl ToString, flags: &str) -> (i32, Value) {
 }
 
 fn board<'a>(report: &'a Value, name: &str) -> &'a Value {
-    report["boards"].as_array().and_then(|all| all.iter().find(|one| one["name"] == name)).expect(name)
+    report["boards"]
+        .as_array()
+        .and_then(|all| all.iter().find(|one| one["name"] == name))
+        .expect(name)
 }
 
 #[test]
@@ -34,8 +33,9 @@ fn every_board_is_reported_even_without_a_quorum() {
     let healthy = until_ok(TIMEOUT, || {
         let (status, healthy) = report(hall, "");
         assert_eq!((status, healthy["through"].as_str()), (0, Some("hall")), "{healthy}");
-        let all_synced =
-            ["hall", "attic", "shed"].iter().all(|name| !board(&healthy, name)["sync_ms"].is_null());
+        let all_synced = ["hall", "attic", "shed"]
+            .iter()
+            .all(|name| !board(&healthy, name)["sync_ms"].is_null());
         if all_synced { Ok(healthy) } else { Err(healthy) }
     });
     for kind in ["put", "get"] {
@@ -83,8 +83,10 @@ fn earlier_syncs_do_not_hide_a_disk_that_has_stalled() {
 fn a_failed_put_does_not_hide_the_latency_of_earlier_puts() {
     // This response is valid as a member list, a lease grant and a put.
     let success = Reply::Whole(200, json!({ "header": {}, "ID": "1", "TTL": "30" }).to_string());
-    let failure =
-        Reply::Whole(403, json!({ "code": 7, "message": "etcdserver: permission denied" }).to_string());
+    let failure = Reply::Whole(
+        403,
+        json!({ "code": 7, "message": "etcdserver: permission denied" }).to_string(),
+    );
     let server = Scripted::new([vec![success; 10], vec![failure; 10]].concat());
     let (status, report) = report(server.address, "");
     let (put, get) = (&report["put"], &report["get"]);
@@ -102,7 +104,10 @@ fn the_check_writes_little_and_leaves_nothing() {
     board.ok(&["check", "perf"]);
     assert!((old + 3..=old + 102).contains(&board.revision()));
     assert_eq!(board.ok(&["get", "", "--prefix"]), "solder-check-perf/mine\nnew\n");
-    assert_eq!(board.ok(&["get", "", "--prefix", &format!("--rev={old}")]), "solder-check-perf/mine\nold\n");
+    assert_eq!(
+        board.ok(&["get", "", "--prefix", &format!("--rev={old}")]),
+        "solder-check-perf/mine\nold\n"
+    );
     assert!(board.ok(&["lease", "list"]).starts_with("found 0 leases"));
 }
 
@@ -143,7 +148,10 @@ fn missing_permissions_are_reported() {
     }
     assert!(board.refused(&["check", "perf"]).contains("authentication is enabled"));
     let (status, denied) = report(at, " --user=alice:secret");
-    assert!(status == 1 && denied["put"]["error"].to_string().contains("permission denied"), "{denied}");
+    assert!(
+        status == 1 && denied["put"]["error"].to_string().contains("permission denied"),
+        "{denied}"
+    );
     let (status, allowed) = report(at, " --user=alice:secret --prefix=hall/");
     assert!(status == 0 && allowed["put"]["median_ms"].is_number(), "{allowed}");
     assert!(!format!("{denied}{allowed}").contains("secret"));

@@ -1,10 +1,8 @@
 //! Commands and a server, end to end.
 
-use std::{
-    fs,
-    io::{BufRead as _, BufReader},
-    process::{Child, ChildStdout, Command},
-};
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, ChildStdout, Command};
 
 use super::board::Board;
 use crate::support::server::Server;
@@ -14,8 +12,9 @@ fn conditional_puts() {
     let board = Board::new();
     assert_eq!(board.ok(&["put", "k", "1", "--if-absent"]), "OK\n");
     let revision = board.revision();
-    let since =
-        format!("Error: nothing was changed: \"k\" has the value \"1\", written at revision {revision}\n");
+    let since = format!(
+        "Error: nothing was changed: \"k\" has the value \"1\", written at revision {revision}\n"
+    );
     assert_eq!(board.refused(&["put", "k", "2", "--if-absent"]), since);
     assert_eq!(board.refused(&["put", "k", "2", "--if-value", "0"]), since);
     assert_eq!(board.refused(&["del", "k", "--if-rev", "1"]), since);
@@ -74,12 +73,16 @@ fn values_of_any_bytes_and_with_a_ttl() {
     let board = Board::new();
     let bytes: Vec<u8> = (0..=255).collect();
     assert_eq!(board.feed(&["put", "bytes"], &bytes).0, 0);
-    let printed = board.command(&["get", "bytes", "--print-value-only"]).output().expect("it runs").stdout;
+    let printed =
+        board.command(&["get", "bytes", "--print-value-only"]).output().expect("it runs").stdout;
     assert_eq!(printed, [&bytes[..], b"\n"].concat());
     board.ok(&["put", "brief", "v", "--ttl", "90s"]);
     let leases = board.ok(&["lease", "list"]);
     let id = leases.lines().nth(1).expect("a lease");
-    assert!(board.ok(&["lease", "timetolive", id, "--keys"]).contains("granted with TTL(90s)"), "{leases}");
+    assert!(
+        board.ok(&["lease", "timetolive", id, "--keys"]).contains("granted with TTL(90s)"),
+        "{leases}"
+    );
     board.ok(&["lease", "revoke", id]);
     assert_eq!(board.ok(&["get", "brief"]), "");
     board.refused(&["put", "none", "v", "--ttl", "90s", "--if-value", "x"]);

@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use super::recover::{board, cluster, invite, recover, wait_for};
 use super::systemd::Service;
-use crate::support::{disk::SmallDisk, skip};
+use crate::support::disk::SmallDisk;
+use crate::support::skip;
 
 /// Stands for the service's user.
 const NOBODY: u32 = 65534;
@@ -20,7 +21,8 @@ struct BindMount(PathBuf);
 impl BindMount {
     fn new(dir: &Path, options: &str) -> Option<BindMount> {
         skip::require_root("to mount a file system").then_some(())?;
-        if !Command::new("mount").args(["-o", options]).args([dir, dir]).status().unwrap().success() {
+        if !Command::new("mount").args(["-o", options]).args([dir, dir]).status().unwrap().success()
+        {
             skip::unsupported("the kernel does not allow bind mounts");
             return None;
         }
@@ -39,7 +41,10 @@ impl BindMount {
         let names = names(&self.0);
         let count = |prefix| names.iter().filter(|name| name.starts_with(prefix)).count();
         assert_eq!((count("solder.old-"), count("replace.")), (backups, 0), "{names:?}");
-        assert!(self.0.join("lost+found/#12").exists() && self.0.join("notes.txt").exists(), "{names:?}");
+        assert!(
+            self.0.join("lost+found/#12").exists() && self.0.join("notes.txt").exists(),
+            "{names:?}"
+        );
     }
 }
 
@@ -51,7 +56,8 @@ impl Drop for BindMount {
 
 fn names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
-    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<_> =
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
     names
 }
@@ -74,7 +80,15 @@ fn value(service: &Service) -> String {
 /// Moves the data of a service to `target`, and leaves a symbolic link.
 fn move_data(service: &Service, target: &Path) {
     service.systemctl("stop");
-    assert!(Command::new("cp").arg("-aT").arg(service.path("data")).arg(target).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("-aT")
+            .arg(service.path("data"))
+            .arg(target)
+            .status()
+            .unwrap()
+            .success()
+    );
     fs::remove_dir_all(service.path("data")).unwrap();
     symlink(target, service.path("data")).unwrap();
     service.systemctl("restart");
@@ -88,7 +102,10 @@ fn restores_and_rolls_back_at_a_mount_point() {
 
     fs::write(service.path("broken"), "").unwrap();
     let (_, _, stderr) = service.run(&["restore", &backup]);
-    assert!(stderr.contains("it is broken\nNothing was restored. The data is unchanged"), "{stderr}");
+    assert!(
+        stderr.contains("it is broken\nNothing was restored. The data is unchanged"),
+        "{stderr}"
+    );
     assert_eq!(value(&service), "current");
     mount.assert_tidy(0);
 
@@ -135,7 +152,8 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new_data() {
     for step in ["filled", "created", "out-member.toml", "out-wal", "out-services.toml", "out-db"] {
         crash_at(&format!("swap-{step}"), "current");
     }
-    let committed = ["committed", "backed-up", "in-db", "in-services.toml", "in-wal", "in-member.toml"];
+    let committed =
+        ["committed", "backed-up", "in-db", "in-services.toml", "in-wal", "in-member.toml"];
     for step in committed {
         crash_at(&format!("swap-{step}"), "restored");
     }

@@ -1,8 +1,11 @@
 //! What `solder demo` prints. `tests/cluster/startup/demo.rs` tests its cluster.
 
-use std::{fs, net::TcpListener, path::Path};
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
 
-use super::{moves::solder, pty::OnTerminal};
+use super::moves::solder;
+use super::pty::OnTerminal;
 use crate::support::server::free_address;
 
 fn demo(dir: &Path, flags: &[&str]) -> OnTerminal {
@@ -22,7 +25,10 @@ fn a_small_demo_is_quiet_and_promises_no_failover() {
     for size in ["1", "2"] {
         let dir = tempfile::tempdir().expect("a directory");
         let shown = instructions(&demo(dir.path(), &["--size", size]));
-        assert!(shown.contains("Failover needs at least 3 members") && !shown.contains("kill"), "{shown}");
+        assert!(
+            shown.contains("Failover needs at least 3 members") && !shown.contains("kill"),
+            "{shown}"
+        );
         assert!(!shown.contains("-- | ") && !shown.contains("n1 | "), "{shown}");
     }
 }
@@ -31,7 +37,10 @@ fn a_small_demo_is_quiet_and_promises_no_failover() {
 fn verbose_prints_the_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let shown = instructions(&demo(dir.path(), &["--size", "1", "--verbose"]));
-    assert!(shown.lines().any(|line| line.starts_with("n1 | ") && line.contains(" info ")), "{shown}");
+    assert!(
+        shown.lines().any(|line| line.starts_with("n1 | ") && line.contains(" info ")),
+        "{shown}"
+    );
     assert!(shown.lines().any(|line| line.starts_with("-- | ")), "{shown}");
 }
 
@@ -40,7 +49,8 @@ fn the_demo_reports_why_a_member_failed() {
     let dir = tempfile::tempdir().expect("a directory");
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = taken.local_addr().expect("an address").port();
-    fs::write(dir.path().join("ports"), format!("{port} {}\n", free_address().port())).expect("a file");
+    fs::write(dir.path().join("ports"), format!("{port} {}\n", free_address().port()))
+        .expect("a file");
     let shown = demo(dir.path(), &["--size", "1"]).finish();
     let (before, _) = shown.split_once("n1 exited").unwrap_or_else(|| panic!("{shown}"));
     assert!(
@@ -56,12 +66,16 @@ fn an_address_that_several_boards_share_is_resolved_once() {
     let demo = demo(dir.path(), &[]);
     let shown = instructions(&demo);
     assert!(shown.contains("The others keep running"), "{shown}");
-    let endpoints = shown.lines().find_map(|line| line.split_once("SOLDER_ENDPOINTS=")).expect("endpoints").1;
+    let endpoints =
+        shown.lines().find_map(|line| line.split_once("SOLDER_ENDPOINTS=")).expect("endpoints").1;
     let run = |verb| {
-        let output = solder(&[endpoints.to_owned()], &["service", verb, "music"]).output().expect("it runs");
+        let output =
+            solder(&[endpoints.to_owned()], &["service", verb, "music"]).output().expect("it runs");
         String::from_utf8(output.stdout).expect("UTF-8")
     };
-    crate::support::wait::until("all boards serve music", || run("list").matches("healthy").count() == 3);
+    crate::support::wait::until("all boards serve music", || {
+        run("list").matches("healthy").count() == 3
+    });
     assert_eq!(run("resolve").lines().count(), 1);
 }
 

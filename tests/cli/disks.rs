@@ -1,12 +1,12 @@
 //! Commands that write files, with and without enough disk space.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use super::board::Board;
-use crate::support::{disk::SmallDisk, server::Server, wait::until};
+use crate::support::disk::SmallDisk;
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 const MIB: u64 = 1 << 20;
 
@@ -24,8 +24,9 @@ fn text(path: &Path) -> &str {
 
 fn names(dir: &Path) -> Vec<String> {
     let files = fs::read_dir(dir).expect("it can be listed");
-    let mut names: Vec<String> =
-        files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned()).collect();
+    let mut names: Vec<String> = files
+        .map(|file| file.expect("a file").file_name().to_string_lossy().into_owned())
+        .collect();
     names.sort();
     names
 }
@@ -47,7 +48,10 @@ fn a_data_directory_is_defragmented_without_a_server() {
     board.0.terminate();
     let before = file_bytes(&board.0);
     let done = board.ok(&["defrag", "--data-dir", text(&dir)]);
-    assert!(done.starts_with(&format!("Finished defragmenting etcd data[{}]: ", dir.display())), "{done}");
+    assert!(
+        done.starts_with(&format!("Finished defragmenting etcd data[{}]: ", dir.display())),
+        "{done}"
+    );
     let after = file_bytes(&board.0);
     assert!(before > 3 * MIB && after < MIB, "{before} -> {after}");
     assert_eq!(names(&dir.join("db")), ["LOCK", "data.mdb"]);
@@ -82,7 +86,10 @@ fn an_incomplete_snapshot_is_removed() {
     board.0.terminate();
     let offline = ["snapshot", "save", text(&file), "--data-dir", text(&dir)];
     let refused = board.refused(&offline);
-    assert!(refused.contains("snapshot.partial cannot be written: No space left on device"), "{refused}");
+    assert!(
+        refused.contains("snapshot.partial cannot be written: No space left on device"),
+        "{refused}"
+    );
     assert_eq!(names(disk.path()), Vec::<String>::new());
 }
 
@@ -135,11 +142,15 @@ fn defragmenting_a_full_disk_is_refused_and_changes_nothing() {
     disk.free();
     board.ok(&["defrag", "--data-dir", text(&dir)]);
     board.0.start();
-    assert_eq!(board.ok(&["defrag"]), format!("Finished defragmenting etcd member[{}]\n", board.0.address()));
+    assert_eq!(
+        board.ok(&["defrag"]),
+        format!("Finished defragmenting etcd member[{}]\n", board.0.address())
+    );
     assert_eq!(board.ok(&["get", "k", "--prefix", "--keys-only"]).matches('k').count(), 40);
 }
 
-/// On a disk where even changing a file needs space, a full disk must not stop the board: reads, deletes and restarts still work.
+/// On a disk where even changing a file needs space, a full disk must not stop the board: reads,
+/// deletes and restarts still work.
 #[test]
 fn a_full_disk_that_copies_on_write_stops_nothing() {
     let Some(disk) = SmallDisk::copying_on_write() else { return };

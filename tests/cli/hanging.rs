@@ -1,26 +1,23 @@
-//! `lock` at a board that stops answering at any step, but still accepts connections and does what it is asked.
+//! `lock` at a board that stops answering at any step, but still accepts connections and does what
+//! it is asked.
 
-use std::{
-    io::{self, Read, Write as _},
-    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::{Duration, Instant},
-};
+use std::io::{self, Read, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{board::Board, locks::Running, moves::solder};
-use crate::support::{
-    client::{Client, b64},
-    wait::until,
-};
+use super::board::Board;
+use super::locks::Running;
+use super::moves::solder;
+use crate::support::client::{Client, b64};
+use crate::support::wait::until;
 
-/// Passes connections on to a server. From the first request for `path` on, no answer comes back, but for that of one renewal of the
-/// lease.
+/// Passes connections on to a server. From the first request for `path` on, no answer comes back,
+/// but for that of one renewal of the lease.
 fn hanging_at(path: &'static str, server: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -36,7 +33,9 @@ fn hanging_at(path: &'static str, server: SocketAddr) -> SocketAddr {
             let is_exempt = renews.clone();
             thread::spawn(move || {
                 pass(client, asked, |request| {
-                    let is_for = |path: &str| request.windows(path.len()).any(|part| part == path.as_bytes());
+                    let is_for = |path: &str| {
+                        request.windows(path.len()).any(|part| part == path.as_bytes())
+                    };
                     if is_for("/v3/lease/keepalive") && !is_renewed.swap(true, Ordering::SeqCst) {
                         renews.store(true, Ordering::SeqCst);
                     }
@@ -47,7 +46,9 @@ fn hanging_at(path: &'static str, server: SocketAddr) -> SocketAddr {
                 })
             });
             thread::spawn(move || {
-                pass(server, answered, |_| is_exempt.load(Ordering::SeqCst) || !hangs.load(Ordering::SeqCst))
+                pass(server, answered, |_| {
+                    is_exempt.load(Ordering::SeqCst) || !hangs.load(Ordering::SeqCst)
+                })
             });
         }
     });
@@ -55,7 +56,11 @@ fn hanging_at(path: &'static str, server: SocketAddr) -> SocketAddr {
 }
 
 /// Copies what may pass, until one side ends.
-fn pass(mut from: TcpStream, mut to: TcpStream, mut may_pass: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
+fn pass(
+    mut from: TcpStream,
+    mut to: TcpStream,
+    mut may_pass: impl FnMut(&[u8]) -> bool,
+) -> io::Result<()> {
     let mut room = [0; 16 * 1024];
     loop {
         match from.read(&mut room)? {
@@ -75,13 +80,17 @@ fn a_lock_at_a_board_that_hangs_at_any_step() {
     let steps = ["/v3/kv/txn", "/v3/kv/range", "/v3/watch"];
     let mut waiting = Vec::new();
     for path in steps {
-        client.call("/v3/lock/lock", &json!({"name": b64(path.as_bytes()), "lease": "7"})).expect("the lock");
+        client
+            .call("/v3/lock/lock", &json!({"name": b64(path.as_bytes()), "lease": "7"}))
+            .expect("the lock");
         let endpoints = [hanging_at(path, server), server].map(|address| address.to_string());
         waiting.push(Running::start(solder(&endpoints, &["lock", "--ttl", "6s", path])));
     }
     for (path, waiting) in steps.into_iter().zip(&mut waiting) {
         let below = format!("{path}/");
-        until("it waits", || client.prefix(below.as_bytes()).is_ok_and(|found| found.rows.len() == 2));
+        until("it waits", || {
+            client.prefix(below.as_bytes()).is_ok_and(|found| found.rows.len() == 2)
+        });
         client
             .call("/v3/lock/unlock", &json!({"key": b64(format!("{path}/7").as_bytes())}))
             .expect("an answer");

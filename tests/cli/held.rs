@@ -1,11 +1,10 @@
 //! A board that its cluster does not admit, as a service.
 
-use std::{os::unix::net::UnixDatagram, time::Duration};
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
-use crate::support::{
-    http::{Connection, Request},
-    server::{Server, free_address},
-};
+use crate::support::http::{Connection, Request};
+use crate::support::server::{Server, free_address};
 
 #[test]
 fn a_refused_board_waits_and_says_what_to_do() {
@@ -38,11 +37,19 @@ fn a_refused_board_waits_and_says_what_to_do() {
             break told;
         }
     };
-    assert!(told.contains("STATUS=does not serve: ") && told.contains("solder member add"), "{told}");
+    assert!(
+        told.contains("STATUS=does not serve: ") && told.contains("solder member add"),
+        "{told}"
+    );
     let mut connection = Connection::open(refused.address()).expect("it accepts");
     let answer = connection.call(&Request::get("/readyz")).expect("an answer");
-    assert!(answer.status == 503 && answer.text().contains("solder member add"), "{}", answer.text());
+    assert!(
+        answer.status == 503 && answer.text().contains("solder member add"),
+        "{}",
+        answer.text()
+    );
     assert!(refused.terminate().success());
-    let errors = refused.log_text().lines().filter(|line| line.contains("retries in 1 min")).count();
+    let errors =
+        refused.log_text().lines().filter(|line| line.contains("retries in 1 min")).count();
     assert_eq!(errors, 1, "{}", refused.log_text());
 }

@@ -3,7 +3,8 @@
 use std::process::Command;
 
 fn help() -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_solder")).arg("--help").output().expect("solder runs");
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_solder")).arg("--help").output().expect("solder runs");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
 }
@@ -12,7 +13,8 @@ fn help() -> String {
 fn help_starts_with_how_to_begin() {
     let help = help();
     let (start, _) = help.split_once("Usage:").expect("a usage line");
-    let commands = start.lines().filter_map(|line| line.strip_prefix("  solder ")?.split(' ').next());
+    let commands =
+        start.lines().filter_map(|line| line.strip_prefix("  solder ")?.split(' ').next());
     assert_eq!(commands.collect::<Vec<_>>(), ["demo", "serve", "status"], "{help}");
 }
 

@@ -1,11 +1,9 @@
 //! `solder join` on a board where Solder runs as a service; a script stands for systemd.
 
-use std::{
-    fs,
-    io::Write as _,
-    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
-    process::Stdio,
-};
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::process::Stdio;
 
 use tempfile::TempDir;
 
@@ -34,8 +32,10 @@ struct Service {
 
 impl Service {
     fn new(state: &str, settings: &str) -> Service {
-        let service = Service { board: Board::new(), dir: TempDir::new().expect("a temporary directory") };
-        let write = |name: &str, text: &str| fs::write(service.dir.path().join(name), text).expect("room");
+        let service =
+            Service { board: Board::new(), dir: TempDir::new().expect("a temporary directory") };
+        let write =
+            |name: &str, text: &str| fs::write(service.dir.path().join(name), text).expect("room");
         crate::support::runner::write_script(&service.dir.path().join("systemctl"), SYSTEMCTL);
         write("restarts", "");
         fs::create_dir(service.dir.path().join("data")).expect("room");
@@ -51,7 +51,9 @@ impl Service {
     fn join(&self, input: &str, arguments: &[&str]) -> Ended {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = self.board.command(&[&["join"], arguments].concat());
-        command.env("PATH", format!("{}:{path}", self.dir.path().display())).env("SYSTEMD", self.dir.path());
+        command
+            .env("PATH", format!("{}:{path}", self.dir.path().display()))
+            .env("SYSTEMD", self.dir.path());
         command
             .env("CONFIGURATION_DIRECTORY", self.dir.path())
             .env("STATE_DIRECTORY", self.dir.path().join("data"));
@@ -66,9 +68,11 @@ impl Service {
 
 #[test]
 fn join_writes_the_settings_and_waits_for_the_member() {
-    let settings = "# Mine.\nname = \"x\"\n#discovery = \"..\"\nlisten-client-urls = \"http://ADDRESS\"\n";
+    let settings =
+        "# Mine.\nname = \"x\"\n#discovery = \"..\"\nlisten-client-urls = \"http://ADDRESS\"\n";
     let service = Service::new("ActiveState=active\nSubState=running\n", settings);
-    let (status, output, errors) = service.join(&format!("{}\r\n", URL.replace('#', "\r\n  #")), &[]);
+    let (status, output, errors) =
+        service.join(&format!("{}\r\n", URL.replace('#', "\r\n  #")), &[]);
     assert!(
         status == 0 && errors.is_empty() && output.contains(" is a member of the cluster: "),
         "{output}{errors}"
@@ -78,8 +82,10 @@ fn join_writes_the_settings_and_waits_for_the_member() {
         service.board.0.address()
     );
     assert_eq!((service.read("solder.toml"), service.read("restarts")), (expected, "x\n".into()));
-    let mode =
-        fs::metadata(service.dir.path().join("solder.toml")).expect("it is there").permissions().mode();
+    let mode = fs::metadata(service.dir.path().join("solder.toml"))
+        .expect("it is there")
+        .permissions()
+        .mode();
     assert_eq!(mode & 0o777, 0o640, "the URL has a secret");
 }
 
@@ -106,8 +112,10 @@ fn join_on_a_board_whose_service_never_ran() {
 #[test]
 fn join_leaves_the_settings_as_they_were_if_the_url_is_refused() {
     let settings = "listen-client-urls = \"http://ADDRESS\"\n";
-    let service =
-        Service::new("ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n", settings);
+    let service = Service::new(
+        "ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n",
+        settings,
+    );
     let before = service.read("solder.toml");
     let (status, output, errors) = service.join("", &[URL]);
     assert_eq!(
@@ -140,7 +148,10 @@ fn join_in_the_place_of_another_board() {
     let service = Service::new("ActiveState=active\nSubState=running\n", settings);
     let (status, output, errors) = service.join("", &["--replace", "attic", URL]);
     assert!(status == 1 && output.contains(" is a member of the cluster: "), "{output}{errors}");
-    assert!(errors.contains("attic was not replaced, because this board was already a member"), "{errors}");
+    assert!(
+        errors.contains("attic was not replaced, because this board was already a member"),
+        "{errors}"
+    );
     assert!(
         service.read("solder.toml").contains("\nreplace = \"attic\"\n"),
         "{}",
@@ -149,7 +160,11 @@ fn join_in_the_place_of_another_board() {
     // A later join does not mean that board any more.
     let (status, _, errors) = service.join("", &[URL]);
     assert_eq!((status, errors.as_str()), (0, ""));
-    assert!(service.read("solder.toml").contains("\nreplace = \"\"\n"), "{}", service.read("solder.toml"));
+    assert!(
+        service.read("solder.toml").contains("\nreplace = \"\"\n"),
+        "{}",
+        service.read("solder.toml")
+    );
 }
 
 #[test]
@@ -161,14 +176,18 @@ fn join_without_the_data_that_a_board_has() {
         service
     };
     let aside = |service: &Service| {
-        let names =
-            fs::read_dir(&service.dir).expect("readable").map(|file| file.expect("a file").file_name());
+        let names = fs::read_dir(&service.dir)
+            .expect("readable")
+            .map(|file| file.expect("a file").file_name());
         names.filter(|name| name.to_string_lossy().starts_with("data.")).count()
     };
     let service = start("ActiveState=active\nSubState=running\n");
     let (status, output, errors) = service.join("", &["--fresh", URL]);
     assert!(status == 0 && output.contains(" is a member of the cluster: "), "{errors}");
-    assert!(errors.starts_with("This board's old data is in ") && errors.contains("/data.old-"), "{errors}");
+    assert!(
+        errors.starts_with("This board's old data is in ") && errors.contains("/data.old-"),
+        "{errors}"
+    );
     assert_eq!((service.dir.path().join("data/mine").exists(), aside(&service)), (false, 1));
 
     let service = start("ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n");
@@ -193,11 +212,15 @@ fn check_config_reads_the_settings_of_the_service() {
         String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned()
     };
     let told = check(&[]);
-    assert!(told.starts_with(&format!("solder: {place}/solder.toml: line 3: device lamp: ")), "{told}");
+    assert!(
+        told.starts_with(&format!("solder: {place}/solder.toml: line 3: device lamp: ")),
+        "{told}"
+    );
     fs::write(service.dir.path().join("solder.toml"), "name = \"kitchen\"\n").expect("room");
     let told = check(&[]);
     assert!(
-        told.contains("name = \"kitchen\"") && told.contains(&format!("data-dir = \"{place}/data\"")),
+        told.contains("name = \"kitchen\"")
+            && told.contains(&format!("data-dir = \"{place}/data\"")),
         "{told}"
     );
     assert!(!check(&["--log-level=debug"]).contains("kitchen"), "flags describe another server");

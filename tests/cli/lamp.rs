@@ -1,15 +1,15 @@
-//! Commands that watch a key: the changes that they get, from which moment on, and the failures that they survive.
+//! Commands that watch a key: the changes that they get, from which moment on, and the failures
+//! that they survive.
 
-use std::{
-    fs,
-    io::{BufRead as _, BufReader},
-    path::Path,
-    process::{Child, Command},
-    time::Duration,
-};
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Duration;
 
 use super::board::Board;
-use crate::support::{server::Server, wait::until};
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 /// Much longer than any step here takes.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -39,7 +39,8 @@ fn the_present_value_comes_first_and_then_each_change() {
     let mut board = Board::new();
     board.ok(&["put", "lamp", "on"]);
     let script = "[ \"$SOLDER_WATCH_VALUE\" = on ] && echo \">$SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY $SOLDER_WATCH_REVISION\"";
-    let (_watch, mut told) = Watch::new(board.command(&["watch", "lamp", "--now", "--", "sh", "-c", script]));
+    let (_watch, mut told) =
+        Watch::new(board.command(&["watch", "lamp", "--now", "--", "sh", "-c", script]));
     assert_eq!(told.next().as_deref(), Some(">PUT lamp 2"));
     // The script fails for this value, and the server restarts.
     board.ok(&["put", "lamp", "off"]);
@@ -54,7 +55,8 @@ fn a_watch_waits_for_its_server_and_its_key() {
     let scratch = tempfile::tempdir().expect("a directory");
     let mut board = Board(Server::stopped(scratch.path(), &[]));
     let script = "echo \">$SOLDER_WATCH_EVENT $SOLDER_WATCH_VALUE\"";
-    let (_watch, mut told) = Watch::new(board.command(&["watch", "lamp", "--now", "--", "sh", "-c", script]));
+    let (_watch, mut told) =
+        Watch::new(board.command(&["watch", "lamp", "--now", "--", "sh", "-c", script]));
     board.0.start();
     board.ok(&["put", "lamp", "on"]);
     assert_eq!(told.next().as_deref(), Some(">PUT on"));
@@ -70,11 +72,14 @@ fn every_key_below_a_prefix_is_reported_once() {
     puts += "put other on\n";
     assert_eq!(board.feed(&["txn"], format!("\n{puts}\n\n").as_bytes()).0, 0);
     let script = "echo \">$SOLDER_WATCH_KEY\"; [ $SOLDER_WATCH_KEY != lamps/30 ] || solder_put";
-    let script = script.replace("solder_put", &format!("{} put lamps/10 off", env!("CARGO_BIN_EXE_solder")));
-    let (_watch, told) =
-        Watch::new(board.command(&["watch", "lamps/", "--prefix", "--now", "--", "sh", "-c", &script]));
+    let script =
+        script.replace("solder_put", &format!("{} put lamps/10 off", env!("CARGO_BIN_EXE_solder")));
+    let (_watch, told) = Watch::new(
+        board.command(&["watch", "lamps/", "--prefix", "--now", "--", "sh", "-c", &script]),
+    );
     let told: Vec<String> = told.take(keys.len() + 1).collect();
-    let expected: Vec<String> = keys.iter().chain(&keys[..1]).map(|key| format!(">{key}")).collect();
+    let expected: Vec<String> =
+        keys.iter().chain(&keys[..1]).map(|key| format!(">{key}")).collect();
     assert_eq!(told, expected);
 }
 
@@ -84,14 +89,18 @@ fn commands_get_the_exact_value() {
     let board = Board::new();
     let once = |value: &[u8]| {
         assert_eq!(board.feed(&["put", "k"], value).0, 0);
-        let script = "printf '>%s<' \"${SOLDER_WATCH_VALUE-none}\"; printf ' %s' \"$ETCD_WATCH_KEY\"; echo";
+        let script =
+            "printf '>%s<' \"${SOLDER_WATCH_VALUE-none}\"; printf ' %s' \"$ETCD_WATCH_KEY\"; echo";
         let revision = board.revision().to_string();
         let (status, output, errors) =
             board.run(&["watch", "k", "--rev", &revision, "--once", "--", "sh", "-c", script]);
         assert_eq!(status, 0, "{errors}");
         (output[output.rfind('>').expect("it ran")..].to_owned(), errors)
     };
-    assert_eq!(once(b"\"on\" \\ it's\n\n2"), (">\"on\" \\ it's\n\n2< \"k\"\n".into(), String::new()));
+    assert_eq!(
+        once(b"\"on\" \\ it's\n\n2"),
+        (">\"on\" \\ it's\n\n2< \"k\"\n".into(), String::new())
+    );
     for value in [&b"a\0b"[..], &[b'x'; 600_000]] {
         let (output, errors) = once(value);
         assert_eq!(output, ">none< \"k\"\n");
@@ -116,8 +125,9 @@ fn a_watch_that_was_away_for_long_learns_of_deletes() {
         "echo \">$SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY\"; [ $SOLDER_WATCH_KEY != lamps/2 ] || until [ -e {} ]; do sleep 0.02; done",
         gate.display()
     );
-    let (_watch, mut told) =
-        Watch::new(board.command(&["watch", "lamps/", "--prefix", "--now", "--", "sh", "-c", &script]));
+    let (_watch, mut told) = Watch::new(
+        board.command(&["watch", "lamps/", "--prefix", "--now", "--", "sh", "-c", &script]),
+    );
     assert_eq!([told.next(), told.next()].map(Option::unwrap), [">PUT lamps/1", ">PUT lamps/2"]);
     board.ok(&["del", "lamps/1"]);
     board.ok(&["put", "lamps/3", "on"]);
@@ -129,12 +139,15 @@ fn a_watch_that_was_away_for_long_learns_of_deletes() {
 /// The command line of the example's unit, as systemd runs it.
 #[test]
 fn the_example_for_a_lamp_works() {
-    let unit = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd/lamp.service"))
-        .expect("readable");
+    let unit =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd/lamp.service"))
+            .expect("readable");
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
     let scratch = tempfile::tempdir().expect("a directory");
     let led = scratch.path().join("led");
-    let line = line.replace("$$", "$").replace("/sys/class/leds/ACT/brightness", &led.display().to_string());
+    let line = line
+        .replace("$$", "$")
+        .replace("/sys/class/leds/ACT/brightness", &led.display().to_string());
     let line = line.replace("/usr/bin/solder", env!("CARGO_BIN_EXE_solder"));
     let board = Board::new();
     board.ok(&["put", "lamp", "on"]);
@@ -147,6 +160,8 @@ fn the_example_for_a_lamp_works() {
     let _watch = Watch(command.stdout(std::process::Stdio::null()).spawn().expect("a shell"));
     for (value, light) in [(None, "1\n"), (Some("off"), "0\n"), (Some("on"), "1\n")] {
         value.map(|value| board.ok(&["put", "lamp", value]));
-        until(&format!("the lamp is at {light}"), || fs::read_to_string(&led).unwrap_or_default() == light);
+        until(&format!("the lamp is at {light}"), || {
+            fs::read_to_string(&led).unwrap_or_default() == light
+        });
     }
 }

@@ -1,19 +1,15 @@
 //! Leases across restarts of a server.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    thread,
-    time::{Duration, Instant, SystemTime},
-};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+use std::{fs, thread};
 
 use serde_json::json;
 
-use super::{board::Board, settings::metric};
+use super::board::Board;
+use super::settings::metric;
 use crate::support::server::Server;
-use crate::support::wait::TIMEOUT;
-use crate::support::wait::until;
-use crate::support::wait::until_ok;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// Every file with its size and modification time.
 fn state(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
@@ -59,7 +55,8 @@ fn keep_alives_write_nothing() {
     let before = settled(&board.0);
     for _ in 0..100 {
         for (id, ttl) in [("1", "400"), ("2", "100")] {
-            let renewed = client.call("/v3/lease/keepalive", &json!({"ID": id})).expect("an answer");
+            let renewed =
+                client.call("/v3/lease/keepalive", &json!({"ID": id})).expect("an answer");
             assert_eq!(renewed["result"]["TTL"], ttl, "{renewed}");
         }
     }
@@ -85,7 +82,10 @@ fn after_a_kill_a_lease_has_its_full_time_again() {
     board.0.start();
     let (long, brief) = (left_s(&board, "1"), left_s(&board, "2"));
     let since = begun.elapsed().as_secs() as i64 + 1;
-    assert!((400 - since..=400).contains(&long) && (3 - since..=3).contains(&brief), "{long} and {brief}");
+    assert!(
+        (400 - since..=400).contains(&long) && (3 - since..=3).contains(&brief),
+        "{long} and {brief}"
+    );
     assert_eq!(board.ok(&["get", "brief"]), "brief\nv\n");
     until("the lease expires", || board.ok(&["get", "brief"]).is_empty());
     assert!(begun.elapsed() > Duration::from_millis(2900), "early: after {:?}", begun.elapsed());

@@ -4,12 +4,11 @@ use std::os::unix::fs::symlink;
 
 use serde_json::{Value, json};
 
-use super::{board::Board, verbs::command_tree};
-use crate::support::{
-    runner,
-    server::Server,
-    wait::{TIMEOUT, until_ok},
-};
+use super::board::Board;
+use super::verbs::command_tree;
+use crate::support::runner;
+use crate::support::server::Server;
+use crate::support::wait::{TIMEOUT, until_ok};
 
 /// A list command, the JSON pointer of its items, and a command that adds an item.
 const LISTS: [(&str, &str, &str); 9] = [
@@ -25,14 +24,21 @@ const LISTS: [(&str, &str, &str); 9] = [
 ];
 
 /// The list commands that have tests of their own.
-const OTHER_LISTS: [&str; 6] =
-    ["access list", "alarm list", "member list", "gpio list", "gpio wires list", "gpio automations list"];
+const OTHER_LISTS: [&str; 6] = [
+    "access list",
+    "alarm list",
+    "member list",
+    "gpio list",
+    "gpio wires list",
+    "gpio automations list",
+];
 
 fn run(board: &Board, line: &str) -> String {
     board.ok(&Vec::from_iter(line.split(' ')))
 }
 
-/// Checks that a list succeeds in every format, and returns the number of items in the JSON and of rows in the table.
+/// Checks that a list succeeds in every format, and returns the number of items in the JSON and of
+/// rows in the table.
 fn count(board: &Board, list: &str, pointer: &str) -> (usize, usize) {
     run(board, list);
     let json: Value = serde_json::from_str(&run(board, &format!("{list} -w json"))).expect(list);
@@ -58,7 +64,10 @@ fn wait_for_count(board: &Board, list: &str, pointer: &str, expected: (usize, us
 #[test]
 fn every_list_command_is_tested_here() {
     for (path, _) in command_tree().iter().filter(|(path, _)| path.ends_with(" list")) {
-        assert!(LISTS.iter().any(|(list, ..)| list == path) || OTHER_LISTS.contains(&&**path), "{path}");
+        assert!(
+            LISTS.iter().any(|(list, ..)| list == path) || OTHER_LISTS.contains(&&**path),
+            "{path}"
+        );
     }
 }
 
@@ -124,13 +133,15 @@ mod devices {
     /// A board with simulated lines, and with the devices `hall/button` and `hall/lamp`.
     fn hall() -> Board {
         let config = tempfile::Builder::new().suffix(".toml").tempfile().expect("a file");
-        let devices =
-            "[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n[devices.button]\nline = 'GPIO27'\n";
+        let devices = "[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n[devices.button]\nline = 'GPIO27'\n";
         std::fs::write(&config, devices).expect("a writable file");
         let config = format!("--config-file={}", config.path().display());
         let board = Board(Server::with(&["--name=hall", "--gpio=simulated", &config]));
         until_ok(TIMEOUT, || match run(&board, "device ls") {
-            list if ["hall/button ", "hall/lamp ", "hall/GPIO5 "].iter().all(|name| list.contains(name)) => {
+            list if ["hall/button ", "hall/lamp ", "hall/GPIO5 "]
+                .iter()
+                .all(|name| list.contains(name)) =>
+            {
                 Ok(())
             }
             list => Err(list),
@@ -156,7 +167,10 @@ mod devices {
         let shown = OnTerminal::start(board.command(&["gpio", "list"])).finish();
         assert!(shown.contains("hall/lamp") && !shown.contains("hall/GPIO"), "{shown}");
         let free = piped.matches("hall/GPIO").count();
-        assert!(shown.ends_with(&format!("Free lines: {free}. Add --all to list them\n")), "{shown}");
+        assert!(
+            shown.ends_with(&format!("Free lines: {free}. Add --all to list them\n")),
+            "{shown}"
+        );
         let all = OnTerminal::start(board.command(&["gpio", "list", "--all"])).finish();
         assert_eq!(all.matches("hall/GPIO").count(), free, "{all}");
     }
@@ -172,7 +186,8 @@ mod devices {
         run(&board, "device wires add hall/button hall/lamp --toggle");
         run(&board, "device automations add schedule hall/lamp --from 18:00 --to 23:00");
         expect(1, 2);
-        for (list, items) in [("wires", 1), ("wires hall", 1), ("wires shed", 0), ("automations ls shed", 0)]
+        for (list, items) in
+            [("wires", 1), ("wires hall", 1), ("wires shed", 0), ("automations ls shed", 0)]
         {
             assert_eq!(count(&board, &format!("gpio {list}"), ""), (items, items), "{list}");
         }

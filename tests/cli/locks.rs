@@ -1,28 +1,20 @@
 //! `lock` and `elect`: like etcdctl's, with the fencing revision, and without its gaps.
 
-use std::{
-    io::{BufRead as _, BufReader, Read as _},
-    os::unix::fs::symlink,
-    process::{Child, ChildStdout, Command, Stdio},
-    time::{Duration, Instant},
-};
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::os::unix::fs::symlink;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
-use rustix::{
-    event::{PollFd, PollFlags, poll},
-    process::{Pid, Signal, kill_process},
-};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use super::{
-    board::{Board, Ended},
-    moves::solder,
-};
-use crate::support::{
-    client::{Client, b64},
-    cluster::Cluster,
-    runner,
-    wait::until,
-};
+use super::board::{Board, Ended};
+use super::moves::solder;
+use crate::support::client::{Client, b64};
+use crate::support::cluster::Cluster;
+use crate::support::runner;
+use crate::support::wait::until;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -34,7 +26,8 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) fn start(mut command: Command) -> Running {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
         let output = BufReader::new(child.stdout.take().expect("an output"));
         Running { child, output }
     }
@@ -80,16 +73,21 @@ fn keys(board: &Board) -> String {
 fn a_command_runs_while_the_lock_is_held() {
     let board = Board::new();
     board.ok(&["put", "k", "v"]);
-    let script = "env | grep _LOCK_ | sort; \"$0\" get --prefix door/ -w fields | grep -e Key -e Create";
+    let script =
+        "env | grep _LOCK_ | sort; \"$0\" get --prefix door/ -w fields | grep -e Key -e Create";
     let binary = env!("CARGO_BIN_EXE_solder");
     let told = board.ok(&["lock", "door", "--", "sh", "-c", script, binary]);
-    let key = told.lines().next().and_then(|line| line.strip_prefix("ETCD_LOCK_KEY=")).expect("the key");
+    let key =
+        told.lines().next().and_then(|line| line.strip_prefix("ETCD_LOCK_KEY=")).expect("the key");
     let expected = format!(
         "ETCD_LOCK_KEY={key}\nETCD_LOCK_REV=3\nSOLDER_LOCK_KEY={key}\nSOLDER_LOCK_REVISION=3\n\"Key\" : \"{key}\"\n\
          \"CreateRevision\" : 3\n"
     );
     assert!(key.starts_with("door/") && told == expected, "{told}");
-    assert_eq!((keys(&board), board.ok(&["lease", "list"])), (String::new(), "found 0 leases\n".into()));
+    assert_eq!(
+        (keys(&board), board.ok(&["lease", "list"])),
+        (String::new(), "found 0 leases\n".into())
+    );
 }
 
 #[test]
@@ -101,7 +99,10 @@ fn the_exit_status_is_that_of_the_command() {
     };
     assert_eq!(ends(&["--", "sh", "-c", "exit 7"]), (7, "Error: exit status 7\n".into()));
     assert_eq!(ends(&["sh", "-c", "exit 7"]), (7, "Error: exit status 7\n".into()));
-    assert_eq!(ends(&["--", "sh", "-c", "kill -9 $$"]), (255, "Error: signal: 9 (SIGKILL)\n".into()));
+    assert_eq!(
+        ends(&["--", "sh", "-c", "kill -9 $$"]),
+        (255, "Error: signal: 9 (SIGKILL)\n".into())
+    );
     let missing = "Error: /no/program: no such file or directory\n";
     assert_eq!(ends(&["/no/program"]), (1, missing.into()));
     assert_eq!(keys(&board), "");
@@ -117,14 +118,20 @@ fn without_a_command_the_lock_is_held_until_a_signal() {
         let (key, revision) = (holder.line(), holder.line());
         assert_eq!(keys(&board), format!("{key}\n"));
         let fields = board.ok(&["get", key.trim_end(), "-w", "fields"]);
-        assert!(fields.contains(&format!("\"CreateRevision\" : {revision}")), "{revision}: {fields}");
+        assert!(
+            fields.contains(&format!("\"CreateRevision\" : {revision}")),
+            "{revision}: {fields}"
+        );
         let mut waiting = Running::start(board.command(&["lock", "door"]));
         until("both are in the queue", || keys(&board).lines().count() == 4);
         waiting.signal(signal);
         assert_eq!(waiting.end(), (1, String::new(), "Error: context canceled\n".into()));
         assert_eq!(keys(&board), format!("{key}\n"));
         holder.signal(signal);
-        assert_eq!((holder.end(), keys(&board)), ((0, String::new(), String::new()), String::new()));
+        assert_eq!(
+            (holder.end(), keys(&board)),
+            ((0, String::new(), String::new()), String::new())
+        );
     }
 }
 
@@ -143,7 +150,8 @@ fn a_limited_wait() {
 fn a_wait_for_a_server_that_starts_later() {
     let mut board = Board::new();
     board.0.kill();
-    let mut waiting = Running::start(board.command(&["lock", "--wait", "1m", "door", "--", "echo", "held"]));
+    let mut waiting =
+        Running::start(board.command(&["lock", "--wait", "1m", "door", "--", "echo", "held"]));
     board.0.start();
     let (status, output, errors) = waiting.end();
     assert_eq!((status, &*output), (0, "held\n"), "{errors}");
@@ -177,7 +185,8 @@ fn under_the_name_etcdctl_the_output_is_its_own() {
 #[test]
 fn a_command_is_told_to_end_when_the_lock_is_lost() {
     let board = Board::new();
-    let script = "trap 'echo told; exit 0' TERM; echo $SOLDER_LOCK_KEY; while :; do sleep 0.1; done";
+    let script =
+        "trap 'echo told; exit 0' TERM; echo $SOLDER_LOCK_KEY; while :; do sleep 0.1; done";
     let mut holder =
         Running::start(board.command(&["lock", "--ttl", "2s", "door", "--", "sh", "-c", script]));
     let key = holder.line();
@@ -193,7 +202,8 @@ fn a_command_is_told_to_end_when_the_lock_is_lost() {
     assert_eq!(holder.end(), (1, String::new(), format!("Error: session expired. {LOST}\n")));
 }
 
-const LOST: &str = "The lease was lost or could not be renewed, so another client may take over soon";
+const LOST: &str =
+    "The lease was lost or could not be renewed, so another client may take over soon";
 
 /// Its end tells a script that another candidate can lead. Nothing is left to give back.
 #[test]
@@ -233,7 +243,10 @@ fn a_signal_to_end_reaches_the_command_first() {
     holder.signal(Signal::TERM);
     let (status, output, errors) = holder.end();
     assert_eq!(status, 3, "{errors}");
-    assert!(output.starts_with("door/"), "the lock was given back before the command has ended: {output:?}");
+    assert!(
+        output.starts_with("door/"),
+        "the lock was given back before the command has ended: {output:?}"
+    );
 }
 
 #[test]
@@ -243,7 +256,8 @@ fn one_command_at_a_time() {
     let scratch = tempfile::tempdir().expect("a directory");
     let place = scratch.path().join("taken");
     let place = place.to_str().expect("text");
-    let start = |_| Running::start(board.command(&["lock", "door", "--", "sh", "-c", script, place]));
+    let start =
+        |_| Running::start(board.command(&["lock", "door", "--", "sh", "-c", script, place]));
     let mut all: Vec<Running> = (0..8).map(start).collect();
     for one in &mut all {
         assert_eq!(one.end(), (0, String::new(), String::new()));
@@ -270,7 +284,10 @@ fn candidates_and_observers() {
         assert_eq!(one.end(), (0, String::new(), String::new()));
     }
     for (arguments, lacks) in [
-        (&["elect"][..], "elect takes one election name argument and an optional proposal argument"),
+        (
+            &["elect"][..],
+            "elect takes one election name argument and an optional proposal argument",
+        ),
         (&["elect", "door"], "no proposal argument but -l not set"),
         (&["elect", "-l", "door", "hall"], "proposal given but -l is set"),
     ] {

@@ -1,21 +1,23 @@
 //! Commands that run for years: they survive a logout, and they notice a restore.
 
-use std::{fs, process::Command};
+use std::fs;
+use std::process::Command;
 
 use rustix::process::Signal;
-use solder_client::{
-    client::{Client, ClientError, Options},
-    rpc::WatchCreateRequest,
-};
+use solder_client::client::{Client, ClientError, Options};
+use solder_client::rpc::WatchCreateRequest;
 
-use super::{board::Board, running::Running};
+use super::board::Board;
+use super::running::Running;
 use crate::support::server::Server;
 
 #[test]
 fn an_ignored_signal_stays_ignored() {
-    let (board, other, folder) = (Board::new(), Board::new(), tempfile::tempdir().expect("a directory"));
+    let (board, other, folder) =
+        (Board::new(), Board::new(), tempfile::tempdir().expect("a directory"));
     fs::write(folder.path().join("t.j2"), "x").expect("space");
-    let (source, child) = (format!("http://{}", other.0.address()), "echo ready >&2; exec sleep 20");
+    let (source, child) =
+        (format!("http://{}", other.0.address()), "echo ready >&2; exec sleep 20");
     board.ok(&["queue", "put", "q", "job"]);
     for (arguments, ready) in [
         (&["queue", "take", "q", "--", "sh", "-c", child][..], "ready"),
@@ -26,7 +28,8 @@ fn an_ignored_signal_stays_ignored() {
         (&["elect", "e", "v"], "e/"),
         (&["elect", "--listen", "e2"], "e2/"),
     ] {
-        let _leader = (ready == "e2/").then(|| Running::start(&mut board.command(&["elect", "e2", "v"])));
+        let _leader =
+            (ready == "e2/").then(|| Running::start(&mut board.command(&["elect", "e2", "v"])));
         let solder = board.command(arguments);
         let mut command = Command::new("sh");
         command
@@ -34,12 +37,16 @@ fn an_ignored_signal_stays_ignored() {
             .arg(solder.get_program())
             .args(solder.get_args());
         let running = Running::start(
-            command.env("SOLDER_ENDPOINTS", board.0.address().to_string()).current_dir(folder.path()),
+            command
+                .env("SOLDER_ENDPOINTS", board.0.address().to_string())
+                .current_dir(folder.path()),
         );
         running.says(ready);
         let status = fs::read_to_string(format!("/proc/{}/status", running.id())).expect("it runs");
         let mask = |name| {
-            status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok())
+            status
+                .lines()
+                .find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok())
         };
         let bits = 1 << (Signal::HUP.as_raw() - 1) | 1 << (Signal::INT.as_raw() - 1);
         assert_eq!(mask("SigIgn:").map(|ignored| ignored & bits), Some(bits), "{arguments:?}");
@@ -62,8 +69,14 @@ fn watchers_notice_a_restore() {
     board.ok(&["put", "lamp/a", "off"]);
     board.ok(&["snapshot", "save", &backup]);
     for other_writes in [0, 1, 5] {
-        let hook = ["--", "sh", "-c", "echo $SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY $SOLDER_WATCH_VALUE >&2"];
-        let watch = |flag| Running::start(board.command(&["watch", "--prefix", "lamp/", flag]).args(hook));
+        let hook = [
+            "--",
+            "sh",
+            "-c",
+            "echo $SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY $SOLDER_WATCH_VALUE >&2",
+        ];
+        let watch =
+            |flag| Running::start(board.command(&["watch", "--prefix", "lamp/", flag]).args(hook));
         let watchers = [watch("--now"), watch("--rev=2")];
         watchers.iter().for_each(|watcher| watcher.says("PUT lamp/a off"));
         board.ok(&["put", "lamp/a", "on"]);
@@ -92,11 +105,15 @@ fn the_rust_client_reports_another_cluster() {
     let client = Client::new(Options::new(
         endpoints.iter().map(|endpoint| endpoint.parse().expect("an address")).collect(),
     ));
-    let mut watch = client.watch(WatchCreateRequest { key: b"k".into(), ..WatchCreateRequest::default() });
+    let mut watch =
+        client.watch(WatchCreateRequest { key: b"k".into(), ..WatchCreateRequest::default() });
     assert!(smol::block_on(watch.next()).expect("it serves").created);
     first.kill();
     let error = smol::block_on(watch.next()).expect_err("another cluster");
-    assert!(matches!(error, ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }), "{error}");
+    assert!(
+        matches!(error, ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }),
+        "{error}"
+    );
 }
 
 #[test]

@@ -1,34 +1,29 @@
-//! `solder mirror`: the copy becomes equal after every break, nothing is written twice, and no other key is deleted.
+//! `solder mirror`: the copy becomes equal after every break, nothing is written twice, and no
+//! other key is deleted.
 
-use std::{
-    collections::BTreeMap,
-    env, fs,
-    io::{self, Read as _, Write as _},
-    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
 
 use serde_json::{Value, json};
 
-use super::{
-    access::{kitchen, new_access},
-    board::Board,
-    running::{Running, assert_has},
-};
+use super::access::{kitchen, new_access};
+use super::board::Board;
+use super::running::{Running, assert_has};
+use crate::support::client::{Client, b64};
+use crate::support::net::Net;
+use crate::support::rounds::env_number;
+use crate::support::server::Server;
 use crate::support::skip;
-use crate::support::{
-    client::{Client, b64},
-    net::Net,
-    rounds::env_number,
-    server::Server,
-};
 
 fn url(board: &Board) -> String {
     format!("http://{}", board.0.address())
 }
 
-/// Value and version of each key below `s/`. Equal versions show that no change was left out or repeated.
+/// Value and version of each key below `s/`. Equal versions show that no change was left out or
+/// repeated.
 type Keys = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
 fn keys(board: &Board) -> Option<Keys> {
@@ -40,7 +35,12 @@ fn values(board: &Board) -> String {
     board.ok(&["get", "--prefix", "s/"]).replace('\n', " ")
 }
 
-fn put_all(client: &mut Client, keys: impl Iterator<Item = String>, value: &str, lease: i64) -> bool {
+fn put_all(
+    client: &mut Client,
+    keys: impl Iterator<Item = String>,
+    value: &str,
+    lease: i64,
+) -> bool {
     let put = |key: String| json!({"request_put": {"key": b64(key.as_bytes()), "value": b64(value.as_bytes()), "lease": lease}});
     client.call("/v3/kv/txn", &json!({"success": keys.map(put).collect::<Value>()})).is_ok()
 }
@@ -123,7 +123,8 @@ fn a_prefix_has_one_source() {
     );
     assert_has(&target.refused(&once(&["--to", "--overwrite"])), "only one source");
     assert_has(&target.refused(&["mirror", &from, "--once", "--overwrite"]), "from another mirror");
-    // A new card with the same settings must not empty the only copy, even once its revision is as high.
+    // A new card with the same settings must not empty the only copy, even once its revision is as
+    // high.
     source.0.kill();
     fs::remove_dir_all(source.0.data_dir()).expect("it is ours");
     source.0.start();
@@ -168,7 +169,8 @@ fn an_access_to_the_prefix_is_enough_in_both_directions() {
 /// With `ETCD=path/to/etcd` that is the source. `ROUNDS=1000` moves 100 000 keys.
 #[test]
 fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
-    let source = env::var_os("ETCD").map_or_else(Board::new, |etcd| Board(Server::of(etcd.into(), &[])));
+    let source =
+        env::var_os("ETCD").map_or_else(Board::new, |etcd| Board(Server::of(etcd.into(), &[])));
     if env::var_os("ETCD").is_none() {
         skip::missing("ETCD=/path/to/etcd. Another Solder stands in as the source");
     }
@@ -227,7 +229,8 @@ fn kills_and_partitions_of_both_sides() {
     sides[1].ok(&["put", "s/own", ""]);
     let mut chance = fastrand::Rng::with_seed(1);
     for round in 0..env_number("ROUNDS").unwrap_or(6) {
-        let (mut client, mut dice) = (sides[0].0.client().patient_for(Duration::from_secs(1)), chance.fork());
+        let (mut client, mut dice) =
+            (sides[0].0.client().patient_for(Duration::from_secs(1)), chance.fork());
         let ends = Instant::now() + Duration::from_secs(1);
         // Writes may fail: the source is compared as it is.
         let writer = thread::spawn(move || {
@@ -268,12 +271,20 @@ fn kills_and_partitions_of_both_sides() {
             }
         }
         running.until(|| {
-            let (Some(source), Some(mut target)) = (keys(&sides[0]), keys(&sides[1])) else { return false };
-            assert!(target.remove(&b"s/own"[..]).is_some(), "round {round}: the target's own key is gone");
+            let (Some(source), Some(mut target)) = (keys(&sides[0]), keys(&sides[1])) else {
+                return false;
+            };
+            assert!(
+                target.remove(&b"s/own"[..]).is_some(),
+                "round {round}: the target's own key is gone"
+            );
             // A comparison leaves versions out.
-            let is_exact = |key: &[u8]| fault != 5 && key.starts_with(format!("s/{round}/").as_bytes());
+            let is_exact =
+                |key: &[u8]| fault != 5 && key.starts_with(format!("s/{round}/").as_bytes());
             let is_copied = |(key, kept): (&Vec<u8>, &(Vec<u8>, i64))| {
-                target.get(key).is_some_and(|copy| copy.0 == kept.0 && (copy.1 == kept.1 || !is_exact(key)))
+                target
+                    .get(key)
+                    .is_some_and(|copy| copy.0 == kept.0 && (copy.1 == kept.1 || !is_exact(key)))
             };
             source.len() == target.len() && source.iter().all(is_copied)
         });
@@ -287,12 +298,18 @@ fn transactions_stay_whole_while_a_mirror_catches_up() {
     mirror(&source, &target).says("mirroring");
     let mut client = source.0.client();
     for part in 0..20 {
-        assert!(put_all(&mut client, (0..100).map(|key| format!("s/{part}/{key}")), &"x".repeat(2000), 0));
+        assert!(put_all(
+            &mut client,
+            (0..100).map(|key| format!("s/{part}/{key}")),
+            &"x".repeat(2000),
+            0
+        ));
     }
     let running = mirror(&source, &target);
     running.until(|| !target.ok(&["get", "s/19/99"]).is_empty());
     for part in 0..20 {
-        let rows = target.0.client().prefix(format!("s/{part}/").as_bytes()).expect("it serves").rows;
+        let rows =
+            target.0.client().prefix(format!("s/{part}/").as_bytes()).expect("it serves").rows;
         assert!(
             rows.len() == 100 && rows.iter().all(|row| row.modified == rows[0].modified),
             "transaction {part}"
@@ -309,21 +326,28 @@ fn large_values_cross_a_slow_link_in_both_directions() {
     });
     sides.iter_mut().for_each(|side| side.0.start());
     for key in 0..4 {
-        sides[0].0.client().put(format!("s/{key}").as_bytes(), &vec![b'x'; 400_000]).expect("it fits");
+        sides[0]
+            .0
+            .client()
+            .put(format!("s/{key}").as_bytes(), &vec![b'x'; 400_000])
+            .expect("it fits");
     }
     if !net.narrow(0, "4mbit") {
         return skip::unsupported("the kernel cannot limit a link's rate");
     }
-    // The four values take more than four seconds. At the source, the mirror sends them over the link. At the target, it receives them.
+    // The four values take more than four seconds. At the source, the mirror sends them over the
+    // link. At the target, it receives them.
     for side in [0, 1] {
         sides[1].ok(&["del", "--prefix", ""]);
-        let mut command = sides[1].command(&["mirror", &url(&sides[0]), "--once", "--command-timeout=2s"]);
+        let mut command =
+            sides[1].command(&["mirror", &url(&sides[0]), "--once", "--command-timeout=2s"]);
         let output = net.at_home(side, || command.output()).expect("it starts");
         assert!(String::from_utf8_lossy(&output.stdout).contains("4 written"), "{output:?}");
     }
 }
 
-/// Forwards a connection, but blanks all renewals of a request except the first. etcd's gateway loses them now and then.
+/// Forwards a connection, but blanks all renewals of a request except the first. etcd's gateway
+/// loses them now and then.
 fn forward_first_renewals(mut client: TcpStream, target: SocketAddr) -> io::Result<()> {
     let mut server = TcpStream::connect(target)?;
     let (mut responses, mut back) = (server.try_clone()?, client.try_clone()?);
@@ -332,7 +356,11 @@ fn forward_first_renewals(mut client: TcpStream, target: SocketAddr) -> io::Resu
     while let length @ 1.. = client.read(&mut buffer)? {
         let request = &mut buffer[..length];
         if request.starts_with(b"POST /v3/lease/keepalive") {
-            request.iter_mut().skip_while(|byte| **byte != b'}').skip(1).for_each(|byte| *byte = b' ');
+            request
+                .iter_mut()
+                .skip_while(|byte| **byte != b'}')
+                .skip(1)
+                .for_each(|byte| *byte = b' ');
         }
         server.write_all(request)?;
     }
@@ -343,9 +371,14 @@ fn forward_first_renewals(mut client: TcpStream, target: SocketAddr) -> io::Resu
 fn an_unanswered_renewal_is_not_an_expired_lease() {
     let (source, target) = (Board::new(), Board::new());
     for id in 1..=5 {
-        source.0.client().call("/v3/lease/grant", &json!({"ID": id, "TTL": 600})).expect("it serves");
+        source
+            .0
+            .client()
+            .call("/v3/lease/grant", &json!({"ID": id, "TTL": 600}))
+            .expect("it serves");
     }
-    let (listener, address) = (TcpListener::bind("127.0.0.1:0").expect("a port"), target.0.address());
+    let (listener, address) =
+        (TcpListener::bind("127.0.0.1:0").expect("a port"), target.0.address());
     let proxy = format!("http://{}", listener.local_addr().expect("an address"));
     thread::spawn(move || {
         for client in listener.incoming().flatten().take(100) {
@@ -353,14 +386,16 @@ fn an_unanswered_renewal_is_not_an_expired_lease() {
         }
     });
     let (status, output, errors) = source.run(&["mirror", "--to", &proxy, "--once"]);
-    assert!(status == 0 && output.contains(", 5 leases copied\n") && errors.is_empty(), "{output}{errors}");
+    assert!(
+        status == 0 && output.contains(", 5 leases copied\n") && errors.is_empty(),
+        "{output}{errors}"
+    );
 }
 
 /// The responses are those of etcd 3.5.30.
 #[test]
 fn errors_of_etcds_gateway_name_the_fix() {
-    let common_name =
-        "CommonName of client sending a request against gateway will be ignored and not used as expected";
+    let common_name = "CommonName of client sending a request against gateway will be ignored and not used as expected";
     let http = |status: &str, body: &str| {
         format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
     };

@@ -1,5 +1,5 @@
-//! The client commands: their output compared with recorded answers of etcd, how they change endpoints, and how they work with a
-//! running server.
+//! The client commands: their output compared with recorded answers of etcd, how they change
+//! endpoints, and how they work with a running server.
 
 mod access;
 mod board;

@@ -1,10 +1,8 @@
 //! Endpoints that are missing, or disappear.
 
-use std::{
-    io::{BufRead as _, BufReader},
-    net::TcpListener,
-    process::{Command, Output, Stdio},
-};
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::process::{Command, Output, Stdio};
 
 use super::scripted::{Reply, Scripted};
 use crate::support::runner;
@@ -61,7 +59,12 @@ fn an_answer_is_not_attributed_to_another_member() {
     let server = Scripted::new(replies.to_vec());
     let output = run(&[server.address.to_string()], &["endpoint", "status", "--cluster"]);
     let told = String::from_utf8_lossy(&output.stdout);
-    assert_eq!((told.lines().count(), output.status.code()), (1, Some(1)), "{told}{}", errors(&output));
+    assert_eq!(
+        (told.lines().count(), output.status.code()),
+        (1, Some(1)),
+        "{told}{}",
+        errors(&output)
+    );
     assert!(
         errors(&output).starts_with("shed (b) was skipped, because it serves only local clients"),
         "{}",
@@ -106,7 +109,8 @@ fn event(revision: u64) -> String {
 
 const CREATED: &str = r#"{"result":{"header":{"revision":"4"},"created":true}}"#;
 
-/// Lines are cut in the middle, and two arrive at once. The revision in the header is ahead of the events.
+/// Lines are cut in the middle, and two arrive at once. The revision in the header is ahead of the
+/// events.
 #[test]
 fn a_watch_continues_at_its_revision() {
     let lines = format!("{CREATED}\n{}\n{}\n", event(5), event(6));
@@ -122,11 +126,13 @@ fn a_watch_continues_at_its_revision() {
         .spawn()
         .expect("the command starts");
     let output = BufReader::new(child.stdout.take().expect("an output"));
-    let revisions = output.lines().map_while(Result::ok).filter(|line| line.starts_with("\"ModRevision\""));
+    let revisions =
+        output.lines().map_while(Result::ok).filter(|line| line.starts_with("\"ModRevision\""));
     let revisions: Vec<String> = revisions.take(3).collect();
     child.kill().and_then(|()| child.wait()).expect("it can be ended");
     assert_eq!(revisions, ["\"ModRevision\" : 5", "\"ModRevision\" : 6", "\"ModRevision\" : 7"]);
-    let body = |asked: Vec<(String, String)>| asked.into_iter().map(|(_, body)| body).collect::<Vec<_>>();
+    let body =
+        |asked: Vec<(String, String)>| asked.into_iter().map(|(_, body)| body).collect::<Vec<_>>();
     assert_eq!(body(first.asked()), [r#"{"create_request":{"key":"aw==","fragment":true}}"#]);
     assert_eq!(
         body(second.asked()),
@@ -142,7 +148,8 @@ fn fragment(revision: u64, keys: &[&str], more: bool) -> String {
     format!("{{\"result\":{{{header},\"fragment\":{more},\"events\":[{events}]}}}}\n")
 }
 
-/// The first endpoint ends in the middle of a revision. The others begin with that revision again, and split it differently.
+/// The first endpoint ends in the middle of a revision. The others begin with that revision again,
+/// and split it differently.
 #[test]
 fn a_watch_continues_within_a_revision() {
     const A: &str = "YQ==";
@@ -155,8 +162,12 @@ fn a_watch_continues_within_a_revision() {
     let first = Scripted::new(vec![Reply::Pieces { pieces, end: true }]);
     let pieces = vec![created.clone(), fragment(6, &[A, B], true), fragment(6, &[C, D], true)];
     let second = Scripted::new(vec![Reply::Pieces { pieces, end: true }]);
-    let pieces =
-        vec![created, fragment(6, &[A, B, C, D], true), fragment(6, &[E], false), fragment(7, &[A], false)];
+    let pieces = vec![
+        created,
+        fragment(6, &[A, B, C, D], true),
+        fragment(6, &[E], false),
+        fragment(7, &[A], false),
+    ];
     let third = Scripted::new(vec![Reply::Pieces { pieces, end: false }]);
     let endpoints = [&first, &second, &third].map(|server| server.address.to_string());
     let mut child = solder(&endpoints, &["watch", "a", "--prefix", "-w", "fields"])

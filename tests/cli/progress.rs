@@ -1,10 +1,13 @@
 //! Long operations show their progress on a terminal, and can be interrupted.
 
-use std::{fs, process::Command};
+use std::fs;
+use std::process::Command;
 
 use rustix::process::Signal;
 
-use super::{board::Board, pty::OnTerminal, running::Running};
+use super::board::Board;
+use super::pty::OnTerminal;
+use super::running::Running;
 use crate::support::wait::until;
 
 const ERASE: &str = "\r\x1b[K";
@@ -55,7 +58,12 @@ fn storage_commands_show_progress_only_on_a_terminal() {
     let (file, restored) = (path(&board, "backup.db"), path(&board, "restored"));
     check(&board, &["backup", &file], "snapshot: ", "Snapshot saved at");
     check(&board, &["defrag"], "defragmenting ", "Finished defragmenting");
-    check(&board, &["snapshot", "restore", &file, "--data-dir", &restored], "restoring: 0 s", "restored the");
+    check(
+        &board,
+        &["snapshot", "restore", &file, "--data-dir", &restored],
+        "restoring: 0 s",
+        "restored the",
+    );
     let other = path(&board, "other");
     for arguments in
         [&["backup", &file][..], &["defrag"], &["snapshot", "restore", &file, "--data-dir", &other]]
@@ -66,7 +74,12 @@ fn storage_commands_show_progress_only_on_a_terminal() {
 
     board.0.terminate();
     let (file, data) = (path(&board, "offline.db"), board.0.data_dir().display().to_string());
-    check(&board, &["snapshot", "save", &file, "--data-dir", &data], "snapshot: 0 s", "Snapshot saved at");
+    check(
+        &board,
+        &["snapshot", "save", &file, "--data-dir", &data],
+        "snapshot: 0 s",
+        "Snapshot saved at",
+    );
     check(&board, &["defrag", "--data-dir", &data], "defragmenting: 0 s", "Finished defragmenting");
 }
 
@@ -85,8 +98,12 @@ fn a_mirror_counts_the_keys_of_its_first_copy() {
 #[test]
 fn join_shows_the_elapsed_time_below_its_messages() {
     let board = Board::new();
-    let url =
-        format!("https://{}/join/0123456789abcdef#{}.{}", board.0.address(), "0".repeat(32), "0".repeat(64));
+    let url = format!(
+        "https://{}/join/0123456789abcdef#{}.{}",
+        board.0.address(),
+        "0".repeat(32),
+        "0".repeat(64)
+    );
     let join = OnTerminal::start(with_stuck_service(&board, &["join", &url]));
     let shown = join.wait_for(|shown| {
         let after = shown.split_once("still starting\n").map_or("", |(_, after)| after);
@@ -126,7 +143,9 @@ fn a_waiting_restore_survives_a_hangup_and_rolls_back_on_ctrl_c() {
     assert!(!dir.join("data/marker").exists(), "the restored data is in place");
 
     restore.signal(Signal::INT);
-    restore.says("interrupted while waiting for the server\nNothing was restored. The data is unchanged");
+    restore.says(
+        "interrupted while waiting for the server\nNothing was restored. The data is unchanged",
+    );
     assert!(dir.join("data/marker").exists(), "the old data is back");
     assert_eq!(calls("restarts"), 2);
 }

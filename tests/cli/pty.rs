@@ -1,23 +1,20 @@
 //! Runs a command with its output on a pseudo-terminal.
 
-use std::{
-    fs::File,
-    io::Read as _,
-    process::{Child, Command},
-    sync::{Arc, Mutex},
-    thread::{self, JoinHandle},
-};
+use std::fs::File;
+use std::io::Read as _;
+use std::process::{Child, Command};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
 
-use rustix::{
-    fs::{Mode, OFlags},
-    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-};
+use rustix::fs::{Mode, OFlags};
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// Opens a pseudo-terminal. Returns the test's end, and the program's end.
 pub(super) fn terminal() -> (File, File) {
-    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a pty");
+    let master =
+        openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a pty");
     grantpt(&master).and_then(|()| unlockpt(&master)).expect("access to the pty");
     let name = ptsname(&master, Vec::new()).expect("a name");
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;

@@ -1,14 +1,14 @@
 //! `solder queue`: each job is done by one taker, and comes back only if that has failed or died.
 
-use std::{collections::BTreeSet, fs, process::Command};
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{
-    board::Board,
-    running::{Running, assert_has},
-};
+use super::board::Board;
+use super::running::{Running, assert_has};
 use crate::support::skip;
 
 /// Value, state and tries of each job.
@@ -31,11 +31,22 @@ fn jobs_are_taken_in_order_and_leave_nothing() {
     );
     assert_eq!(board.ok(&["queue", "take", "q"]), "first\n");
     assert_eq!(
-        board.ok(&["queue", "take", "q", "--", "sh", "-c", "echo $SOLDER_JOB_VALUE $SOLDER_JOB_TRY"]),
+        board.ok(&[
+            "queue",
+            "take",
+            "q",
+            "--",
+            "sh",
+            "-c",
+            "echo $SOLDER_JOB_VALUE $SOLDER_JOB_TRY"
+        ]),
         "second 1\n"
     );
     assert_eq!(board.ok(&["queue", "take", "q", "--", "cat"]), "thi\0rd");
-    assert_has(&board.refused(&["queue", "take", "q", "--wait=200ms"]), "no job from q within 200ms");
+    assert_has(
+        &board.refused(&["queue", "take", "q", "--wait=200ms"]),
+        "no job from q within 200ms",
+    );
     assert_eq!(board.ok(&["get", "--prefix", ""]), "");
 }
 
@@ -76,7 +87,9 @@ fn a_job_at_the_limits_does_not_stop_the_workers() {
     client.put(b"queues/q/jobs/3", b"noted").expect("it fits");
     client.put(b"queues/q/tries/3", &[b"9 ", &value[..largest - 10]].concat()).expect("it fits");
     board.ok(&["queue", "put", "q", "good"]);
-    let states = || Vec::from_iter(jobs(&board).as_array().expect("a list").iter().map(|job| job[1].clone()));
+    let states = || {
+        Vec::from_iter(jobs(&board).as_array().expect("a list").iter().map(|job| job[1].clone()))
+    };
     let worker = |script| {
         Running::start(&mut board.command(&[
             "queue",
@@ -92,7 +105,10 @@ fn a_job_at_the_limits_does_not_stop_the_workers() {
         ]))
     };
     worker("[ \"$SOLDER_JOB_VALUE\" = good ]").until(|| states() == ["failed"; 6]);
-    assert_eq!(client.get(b"queues/q/failed/2").expect("it serves").rows[0].value.len(), largest - 10);
+    assert_eq!(
+        client.get(b"queues/q/failed/2").expect("it serves").rows[0].value.len(),
+        largest - 10
+    );
     assert_eq!(board.ok(&["queue", "retry", "q"]), "6 jobs are back in q\n");
     worker("true").until(|| states().is_empty());
 }
@@ -125,7 +141,8 @@ fn a_taker_that_is_stopped_or_cut_off_gives_its_job_up() {
     taker.until(|| taker.errors().matches("begun").count() > 1);
 }
 
-/// strace holds the forked child while it redirects its input, before it asks the kernel to kill it with its parent.
+/// strace holds the forked child while it redirects its input, before it asks the kernel to kill it
+/// with its parent.
 #[test]
 fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
     if !skip::require_root("to trace a worker") || !skip::require_programs(&["strace"]) {
@@ -182,14 +199,18 @@ fn ten_takers_are_killed_at_random() {
     for done in (0..count).step_by(20) {
         takers[0].until(|| read().matches("done").count() > done);
         for _ in 0..2 {
-            killed.insert(std::mem::replace(&mut takers[chance.usize(..10)], start()).id().to_string());
+            killed.insert(
+                std::mem::replace(&mut takers[chance.usize(..10)], start()).id().to_string(),
+            );
         }
     }
     takers[0].until(|| jobs(&board) == json!([]));
     let log = read();
     for job in 0..count {
-        let steps: Vec<_> =
-            log.lines().filter_map(|line| line.strip_prefix(&format!("{job} "))?.split_once(' ')).collect();
+        let steps: Vec<_> = log
+            .lines()
+            .filter_map(|line| line.strip_prefix(&format!("{job} "))?.split_once(' '))
+            .collect();
         let [earlier @ .., (last, "begun"), (same, "done")] = &steps[..] else {
             panic!("job {job}: {steps:?}")
         };
@@ -198,5 +219,9 @@ fn ten_takers_are_killed_at_random() {
             "job {job}: {steps:?}"
         );
     }
-    println!("{count} jobs, {} takers killed, {} tries", killed.len(), log.matches("begun").count());
+    println!(
+        "{count} jobs, {} takers killed, {} tries",
+        killed.len(),
+        log.matches("begun").count()
+    );
 }

@@ -1,10 +1,14 @@
-//! Every command in every format, compared with the answers and outputs of etcd 3.5.30 and its etcdctl.
+//! Every command in every format, compared with the answers and outputs of etcd 3.5.30 and its
+//! etcdctl.
 //!
-//! The files `tests/data/cli/*.recorded` (one board; three, a learner, and changes of the members; users and roles) hold the command, its
-//! requests to the gateway (`>`), the answers, and the exit status, standard output (`|`) and standard error (`!`) of etcdctl
-//! itself in the same state.
+//! The files `tests/data/cli/*.recorded` (one board; three, a learner, and changes of the members;
+//! users and roles) hold the command, its requests to the gateway (`>`), the answers, and the exit
+//! status, standard output (`|`) and standard error (`!`) of etcdctl itself in the same state.
 
-use std::{io::Write as _, os::unix::fs::symlink, path::Path, process::Stdio};
+use std::io::Write as _;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Stdio;
 
 use super::scripted::{Asked, Reply, Scripted};
 use crate::support::runner;
@@ -27,7 +31,8 @@ fn every_command_prints_what_etcdctl_prints() {
         include_str!("../data/cli/members.recorded"),
         include_str!("../data/cli/users.recorded"),
     ];
-    let cases: Vec<Case> = recorded.iter().flat_map(|text| text.split("\n\n$ ").map(parse)).collect();
+    let cases: Vec<Case> =
+        recorded.iter().flat_map(|text| text.split("\n\n$ ").map(parse)).collect();
     assert!(cases.len() > 150, "only {} cases", cases.len());
     let scratch = tempfile::tempdir().expect("a directory");
     let etcdctl = scratch.path().join("etcdctl");
@@ -45,7 +50,8 @@ fn parse(text: &str) -> Case {
             Some(b'>') => {
                 let (path, body) = rest.split_once(' ').expect("a path and a body");
                 case.asked.push((path.into(), body.into()));
-                let (status, body) = lines.next().and_then(|line| line.split_once(' ')).expect("an answer");
+                let (status, body) =
+                    lines.next().and_then(|line| line.split_once(' ')).expect("an answer");
                 case.replies.push(Reply::Whole(status.parse().expect("a status"), body.into()));
             }
             Some(b'=') => case.status = rest.parse().expect("an exit status"),
@@ -84,7 +90,8 @@ fn check(etcdctl: &Path, case: &Case) {
     let _ = child.stdin.take().expect("an input").write_all(case.input.as_bytes());
     let ended = child.wait_with_output().expect("the command ends");
     let given = server.address.to_string();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text").replace(&given, "127.0.0.1:PORT");
+    let text =
+        |bytes: Vec<u8>| String::from_utf8(bytes).expect("text").replace(&given, "127.0.0.1:PORT");
     let (output, errors) = (text(ended.stdout), text(ended.stderr));
     let named = &case.arguments;
     assert_eq!(server.asked(), case.asked, "{named:?} asked something else; it said {errors}");

@@ -1,14 +1,14 @@
-//! `solder recover`. `tests/system/recover.sh` repeats the main cases with real systemd, devices and a laptop.
+//! `solder recover`. `tests/system/recover.sh` repeats the main cases with real systemd, devices
+//! and a laptop.
 
-use std::{fs, path::PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
 use serde_json::Value;
 
 use super::systemd::Service;
-use crate::support::{
-    server::free_address,
-    wait::{TIMEOUT, until, until_ok},
-};
+use crate::support::server::free_address;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 pub(super) fn board(name: &str, config: &str) -> Service {
     let peer = free_address();
@@ -25,8 +25,10 @@ pub(super) fn invite(board: &Service) -> String {
 pub(super) fn cluster<const N: usize>(names: [&str; N]) -> [Service; N] {
     let mut url = None;
     let boards = names.map(|name| {
-        let board =
-            board(name, &url.as_ref().map(|url| format!("discovery = '{url}'\n")).unwrap_or_default());
+        let board = board(
+            name,
+            &url.as_ref().map(|url| format!("discovery = '{url}'\n")).unwrap_or_default(),
+        );
         url.get_or_insert_with(|| invite(&board));
         until("it has joined", || board.run(&["get", "k"]).0 == 0);
         board
@@ -48,7 +50,8 @@ fn condition<'a>(status: &'a Value, code: &str) -> Option<&'a Value> {
     status["conditions"].as_array()?.iter().find(|one| one["code"] == code)
 }
 
-/// Waits until `status` reports no problem, and returns its output. A board that has just started may be catching up.
+/// Waits until `status` reports no problem, and returns its output. A board that has just started
+/// may be catching up.
 pub(super) fn healthy_status(board: &Service) -> String {
     until_ok(TIMEOUT, || match board.run(&["status"]) {
         (0, output, _) => Ok(output),
@@ -59,7 +62,11 @@ pub(super) fn healthy_status(board: &Service) -> String {
 pub(super) fn wait_for(board: &Service, code: &str) {
     until_ok(TIMEOUT, || {
         let status = status(board);
-        if condition(&status, code).is_some() { Ok(()) } else { Err(status["conditions"].to_string()) }
+        if condition(&status, code).is_some() {
+            Ok(())
+        } else {
+            Err(status["conditions"].to_string())
+        }
     });
 }
 
@@ -89,7 +96,9 @@ fn the_second_of_two_boards_continues_and_the_first_rejoins() {
     assert!(text.contains("stop if kitchen fails") && text.contains("always-on machine"), "{text}");
     wait_for(&hall, "no-failover");
     refused(&hall, &["recover", "--yes"], "still has a quorum");
-    for (key, value) in [("k", "v"), ("devices/kitchen/pump/set", "on"), ("devices/kitchen/fan/set", "off")] {
+    for (key, value) in
+        [("k", "v"), ("devices/kitchen/pump/set", "on"), ("devices/kitchen/fan/set", "off")]
+    {
         hall.ok(&["put", key, value]);
     }
     let before = revision(&hall);
@@ -162,10 +171,13 @@ fn a_board_whose_service_is_down_does_not_suggest_a_second_server() {
     fs::write(service.path("broken"), "").expect("space");
     service.systemctl("restart");
     wait_for(&service, "server-down");
-    for command in [&["status"][..], &["get", "k"], &["service", "add", "web"], &["endpoint", "health"]] {
+    for command in
+        [&["status"][..], &["get", "k"], &["service", "add", "web"], &["endpoint", "health"]]
+    {
         let (_, _, errors) = service.run(command);
         assert!(
-            errors.contains("service has failed (it is broken)") && !errors.contains("solder serve"),
+            errors.contains("service has failed (it is broken)")
+                && !errors.contains("solder serve"),
             "{errors}"
         );
     }
@@ -192,7 +204,10 @@ fn only_the_chosen_access_tokens_survive() {
 #[test]
 fn a_replacement_board_with_devices_joins_without_fresh() {
     let kitchen = board("kitchen", "");
-    let hall = board("hall", "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n");
+    let hall = board(
+        "hall",
+        "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n",
+    );
     until("the lamp is published", || hall.run(&["gpio", "get", "hall/lamp"]).0 == 0);
     hall.systemctl("restart");
     until("it serves again", || hall.run(&["get", "k"]).0 == 0);

@@ -1,20 +1,19 @@
-//! `solder render`, and `watch --retry`: a change reaches its program, also after failures. `tests/system/render.sh` has real programs and power cuts.
+//! `solder render`, and `watch --retry`: a change reaches its program, also after failures.
+//! `tests/system/render.sh` has real programs and power cuts.
 
-use std::{
-    fs,
-    os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink},
-    path::PathBuf,
-    process::Command,
-};
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{
-    board::Board,
-    running::{Running, assert_has},
-};
-use crate::support::{client::b64, server::Server, skip};
+use super::board::Board;
+use super::running::{Running, assert_has};
+use crate::support::client::b64;
+use crate::support::server::Server;
+use crate::support::skip;
 
 mod untrusted;
 
@@ -120,14 +119,23 @@ fn templates_read_keys_and_services_and_quote_them() {
             "{{ services('web', 'v2') | map(attribute='address') | join }}{{ services('no') | length }}",
             "fd00::20",
         ),
-        ("{{ self.board }} {{ self.settings.interval }} {{ self.services.web.port }}", "kitchen 5 80"),
+        (
+            "{{ self.board }} {{ self.settings.interval }} {{ self.services.web.port }}",
+            "kitchen 5 80",
+        ),
         ("{{ get('odd') | json }}", r#""it's \"so\"\n#2""#),
         ("{{ get('odd') | shell }}", "'it'\\''s \"so\"\n#2'"),
         ("{{ get('a/x') | ini }} {{ get('odd') | ini }}", r#"1 "it's \"so\"\n#2""#),
         ("{{ ['no', '\u{85}'] | yaml }}", r#"["no","\u0085"]"#),
-        ("{{ [1e-7, 1.5e-7, 1e30, '1e-7', true] | yaml }}", r#"[1.0e-7,1.5e-7,1.0e+30,"1e-7",true]"#),
+        (
+            "{{ [1e-7, 1.5e-7, 1e30, '1e-7', true] | yaml }}",
+            r#"[1.0e-7,1.5e-7,1.0e+30,"1e-7",true]"#,
+        ),
         ("{{ 'A=5%\\r' | systemd }}", r#""A=5%%\r""#),
-        ("{% set no = get('no') %}{{ no | default(1) }}{{ no | default(2) }}{{ no if no is defined }}", "12"),
+        (
+            "{% set no = get('no') %}{{ no | default(1) }}{{ no | default(2) }}{{ no if no is defined }}",
+            "12",
+        ),
     ] {
         assert_eq!(site.text(template).as_deref(), Ok(text), "{template}");
     }
@@ -149,7 +157,10 @@ fn templates_read_keys_and_services_and_quote_them() {
         "[get('no')] | join ~ get('no') | default(80)",
         "[get('no')] | length ~ (other is defined)",
     ] {
-        assert_has(&site.text(&format!("{{{{ {usage} }}}}")).expect_err(usage), "there is no key \"no\"");
+        assert_has(
+            &site.text(&format!("{{{{ {usage} }}}}")).expect_err(usage),
+            "there is no key \"no\"",
+        );
     }
     for (template, why) in [
         ("\n{% if %}", "in.j2: line 2 (`{% if %}`): syntax error"),
@@ -157,7 +168,10 @@ fn templates_read_keys_and_services_and_quote_them() {
         ("{{ 'inf' | int }}", "\"inf\" is not a number"),
         ("{{ (get('a/y') | json).port }}", "use `from_json`"),
         ("{{ json(get('odd')) }}", "the value is not valid JSON"),
-        ("{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}", "too many steps"),
+        (
+            "{% for a in range(9999) %}{% for b in range(9999) %}{% endfor %}{% endfor %}",
+            "too many steps",
+        ),
     ] {
         assert_has(&site.text(template).expect_err(template), why);
     }
@@ -170,11 +184,13 @@ fn all_keys_are_of_one_revision() {
     );
     let mut client = site.board.0.client();
     std::thread::scope(|scope| {
-        let reader = scope.spawn(|| [(); 5].map(|()| site.run(&["render", "in.j2", "-"]).expect("a text")));
+        let reader =
+            scope.spawn(|| [(); 5].map(|()| site.run(&["render", "in.j2", "-"]).expect("a text")));
         for number in (0..).take_while(|_| !reader.is_finished()) {
-            let put =
-                |key| json!({"request_put": {"key": b64(key), "value": b64(format!("{number}").as_bytes())}});
-            client.call("/v3/kv/txn", &json!({"success": [put(b"a"), put(b"b")]})).expect("it serves");
+            let put = |key| json!({"request_put": {"key": b64(key), "value": b64(format!("{number}").as_bytes())}});
+            client
+                .call("/v3/kv/txn", &json!({"success": [put(b"a"), put(b"b")]}))
+                .expect("it serves");
         }
         for text in reader.join().expect("no panic") {
             assert!(text.split_once(' ').is_some_and(|(a, b)| a == b), "{text}");
@@ -222,17 +238,24 @@ fn a_check_guards_the_file_and_its_mode_owner_and_link_stay() {
     if rustix::process::geteuid().is_root() {
         chown(site.path("real"), Some(33), Some(34)).expect("root may");
     }
-    let rights =
-        || fs::metadata(site.path("real")).map(|found| (found.mode(), found.uid(), found.gid())).ok();
+    let rights = || {
+        fs::metadata(site.path("real")).map(|found| (found.mode(), found.uid(), found.gid())).ok()
+    };
     let before = rights();
     let once = |flags: &[&str]| site.run(&[&RENDER[..], &["--once", "--check"], flags].concat());
     assert_has(&once(&["cat out; false"]).expect_err("refused"), "(exit status 1): new");
     assert_has(&once(&["cat out {}; false"]).expect_err("refused"), "(exit status 1): oldnew");
-    assert_has(&once(&["sleep 600", "--time-limit=100ms"]).expect_err("refused"), "was killed after 100ms");
+    assert_has(
+        &once(&["sleep 600", "--time-limit=100ms"]).expect_err("refused"),
+        "was killed after 100ms",
+    );
     assert_eq!([site.read("real"), site.read("loaded")], ["old", ""]);
     let lock = fs::File::open(site.folder.path()).expect("a folder");
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockShared).expect("it is free");
-    assert_has(&once(&["true", "--time-limit=100ms"]).expect_err("refused"), "has locked the directory");
+    assert_has(
+        &once(&["true", "--time-limit=100ms"]).expect_err("refused"),
+        "has locked the directory",
+    );
     drop(lock);
     site.write("arguments", "solder render in.j2 out\n--once --check 'true'\n");
     site.run(&["render", "@arguments"]).expect("accepted");
@@ -257,7 +280,8 @@ fn a_file_can_be_overwritten_in_place() {
     let site = Site::new("new");
     site.write("out", "old and longer");
     fs::hard_link(site.path("out"), site.path("in-container")).expect("a link");
-    let once = |check| site.run(&["render", "in.j2", "out", "--once", "--in-place", "--check", check]);
+    let once =
+        |check| site.run(&["render", "in.j2", "out", "--once", "--in-place", "--check", check]);
     assert_has(&once("cat in-container; false").expect_err("rejected"), "(exit status 1): new");
     assert_eq!(site.read("in-container"), "old and longer");
     once("kill -9 $PPID").expect_err("killed");
@@ -276,11 +300,16 @@ fn a_mount_point_is_overwritten() {
     let site = Site::new("new");
     site.write("real", "old");
     site.write("out", "");
-    for (options, check, text) in [("rw", "false", "old"), ("ro", "true", "old"), ("rw", "true", "new")] {
+    for (options, check, text) in
+        [("rw", "false", "old"), ("ro", "true", "old"), ("rw", "true", "new")]
+    {
         let script = format!("mount --bind -o {options} real out && exec \"$@\"");
         let render = site.command(&["render", "in.j2", "out", "--once", "--check", check]);
         let mut command = Command::new("unshare");
-        command.args(["--mount", "sh", "-c", &script, "-"]).arg(render.get_program()).args(render.get_args());
+        command
+            .args(["--mount", "sh", "-c", &script, "-"])
+            .arg(render.get_program())
+            .args(render.get_args());
         command.env("SOLDER_ENDPOINTS", site.board.0.address().to_string());
         let output = command.current_dir(site.folder.path()).output().expect("it starts");
         assert_eq!(
@@ -299,10 +328,13 @@ fn reloads_keep_a_minimum_interval() {
     let render = Running::start(&mut site.command(&["render", "in.j2", "out", "--reload", reload]));
     for number in 0..2 {
         site.put("n", &number.to_string());
-        render.until(|| site.read("reloads").lines().any(|line| line.starts_with(&format!("{number} "))));
+        render.until(|| {
+            site.read("reloads").lines().any(|line| line.starts_with(&format!("{number} ")))
+        });
     }
-    let times =
-        Vec::from_iter(site.read("reloads").lines().map(|line| line[2..].parse::<f64>().expect("a time")));
+    let times = Vec::from_iter(
+        site.read("reloads").lines().map(|line| line[2..].parse::<f64>().expect("a time")),
+    );
     assert!(times[1] - times[0] > 2.0, "systemd allows five starts in ten seconds: {times:?}");
 }
 
@@ -311,11 +343,11 @@ fn a_watch_retries_each_key_with_its_newest_value() {
     for flags in [&["--now"][..], &["--retry", "--rev=1"]] {
         let site = Site::new("");
         site.write("broken", "");
-        let script =
-            "[ ! -e broken ] || exit $SOLDER_WATCH_VALUE; echo $SOLDER_WATCH_VALUE >>$SOLDER_WATCH_KEY";
-        let watch = Running::start(
-            &mut site.command(&[&["watch", "--prefix", "k"], flags, &["--", "sh", "-c", script]].concat()),
-        );
+        let script = "[ ! -e broken ] || exit $SOLDER_WATCH_VALUE; echo $SOLDER_WATCH_VALUE >>$SOLDER_WATCH_KEY";
+        let watch =
+            Running::start(&mut site.command(
+                &[&["watch", "--prefix", "k"], flags, &["--", "sh", "-c", script]].concat(),
+            ));
         for (key, value) in [("k1", "1"), ("k2", "2"), ("k1", "3")] {
             site.put(key, value);
             watch.says(&format!("(exit status {value}). Retrying \"{key}\""));

@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::recover::{board, refused};
 use super::systemd::Service;
-use crate::support::{server::free_address, wait::until};
+use crate::support::server::free_address;
+use crate::support::wait::until;
 
 const AS_ROOT: &str = "--user=root:pw";
 
@@ -169,9 +170,13 @@ fn snapshot_restore_without_the_ca_names_and_deletes_the_tokens() {
 
     for file in [backup(&board, "plain", &[]), backup(&board, "full", &["--with-authority"])] {
         erase(&board);
-        let (status, _, stderr) = board.run(&["snapshot", "restore", &file, "--data-dir", &data_dir]);
+        let (status, _, stderr) =
+            board.run(&["snapshot", "restore", &file, "--data-dir", &data_dir]);
         assert_eq!(status, 0, "{stderr}");
-        assert!(stderr.contains("no longer valid: laptop") && stderr.contains("solder login"), "{stderr}");
+        assert!(
+            stderr.contains("no longer valid: laptop") && stderr.contains("solder login"),
+            "{stderr}"
+        );
 
         board.systemctl("restart");
         assert!(!board.ok(&["access", "list"]).contains("laptop"));

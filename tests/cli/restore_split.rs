@@ -50,7 +50,9 @@ fn a_backup_from_before_an_earlier_restore_also_reports_the_split() {
     b.ok(&["join", "--fresh", &url]);
     c.ok(&["join", "--fresh", &url]);
     for board in [&a, &b, &c] {
-        until("all boards vote", || !board.ok(&["member", "list", "-w", "json"]).contains("isLearner"));
+        until("all boards vote", || {
+            !board.ok(&["member", "list", "-w", "json"]).contains("isLearner")
+        });
     }
 
     replace_card(&a);

@@ -6,7 +6,8 @@ use tempfile::TempDir;
 
 use super::recover::{board, invite};
 use super::systemd::Service;
-use crate::support::{runner::write_script, wait::until};
+use crate::support::runner::write_script;
+use crate::support::wait::until;
 
 const SAFE_OUTPUTS: [&str; 3] = ["pump", "plug", "valve"];
 
@@ -31,8 +32,9 @@ impl Relays {
             ("plug", "failsafe = 'off'\nrun-at-startup = false"),
             ("valve", "longest-on = '1h'"),
         ];
-        let section =
-            |(name, rules)| format!("[devices.{name}]\ncommand = '{} {name}'\n{rules}\n", relay.display());
+        let section = |(name, rules)| {
+            format!("[devices.{name}]\ncommand = '{} {name}'\n{rules}\n", relay.display())
+        };
         outputs.map(section).concat()
     }
 
@@ -52,7 +54,8 @@ impl Relays {
         for output in SAFE_OUTPUTS {
             until("the output is switched off", || {
                 assert!(!self.calls(output).contains("on"), "{output} was switched on");
-                self.calls(output).contains("off") && key(shed, &format!("shed/{output}/set")) == "off"
+                self.calls(output).contains("off")
+                    && key(shed, &format!("shed/{output}/set")) == "off"
             });
         }
     }
@@ -96,7 +99,8 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     fs::remove_dir_all(shed.path("data")).unwrap();
     let data = shed.path("data").display().to_string();
     let config = fs::read_to_string(shed.path("solder.toml")).unwrap();
-    let peer_url = config.lines().find_map(|line| line.strip_prefix("listen-peer-urls = ")).unwrap();
+    let peer_url =
+        config.lines().find_map(|line| line.strip_prefix("listen-peer-urls = ")).unwrap();
     let advertise = format!("--initial-advertise-peer-urls={}", peer_url.trim_matches('\''));
     shed.ok(&["snapshot", "restore", &backup, "--name=shed", &advertise, "--data-dir", &data]);
     fs::write(shed.path("data/devices.live"), live_file).unwrap();

@@ -1,9 +1,7 @@
 //! A command that runs beside the test, and ends with it.
 
-use std::{
-    fs,
-    process::{Child, Command, Stdio},
-};
+use std::fs;
+use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
@@ -19,7 +17,8 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn start(command: &mut Command) -> Running {
         let errors = NamedTempFile::new().expect("a file");
-        let child = command.stdout(Stdio::null()).stderr(errors.reopen().expect("it is there")).spawn();
+        let child =
+            command.stdout(Stdio::null()).stderr(errors.reopen().expect("it is there")).spawn();
         Running { child: child.expect("the command starts"), errors }
     }
 

@@ -1,15 +1,11 @@
 //! A server that follows a script: the expected requests, and the bytes of the answers.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::{SocketAddr, TcpListener, TcpStream},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-        mpsc::{Receiver, Sender, channel},
-    },
-    thread, vec,
-};
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::{thread, vec};
 
 use crate::support::wait::until;
 
@@ -18,7 +14,8 @@ use crate::support::wait::until;
 pub(crate) enum Reply {
     /// A complete answer. `127.0.0.1:PORT` in it is replaced by this server's address.
     Whole(u16, String),
-    /// The pieces of a chunked body, split like this. With `end`, the connection is closed before the end of the body.
+    /// The pieces of a chunked body, split like this. With `end`, the connection is closed before
+    /// the end of the body.
     Pieces { pieces: Vec<String>, end: bool },
     /// The pieces of a chunked body, and its end. The last piece waits until the flag is set.
     Gated(Vec<String>, Arc<AtomicBool>),
@@ -56,11 +53,13 @@ impl Scripted {
     }
 }
 
-/// A client may leave a connection idle and open another one, so the requests are answered in the order in which they arrive.
+/// A client may leave a connection idle and open another one, so the requests are answered in the
+/// order in which they arrive.
 fn serve(listener: &TcpListener, replies: Vec<Reply>, told: &Sender<Asked>) {
     let replies = Arc::new(Mutex::new(replies.into_iter()));
     for stream in listener.incoming() {
-        let (mut stream, replies, told) = (stream.expect("a connection"), replies.clone(), told.clone());
+        let (mut stream, replies, told) =
+            (stream.expect("a connection"), replies.clone(), told.clone());
         thread::spawn(move || {
             if talk(&mut stream, &replies, &told) {
                 loop {
@@ -72,12 +71,20 @@ fn serve(listener: &TcpListener, replies: Vec<Reply>, told: &Sender<Asked>) {
 }
 
 /// Returns whether the connection must stay open.
-fn talk(stream: &mut TcpStream, replies: &Mutex<vec::IntoIter<Reply>>, told: &Sender<Asked>) -> bool {
+fn talk(
+    stream: &mut TcpStream,
+    replies: &Mutex<vec::IntoIter<Reply>>,
+    told: &Sender<Asked>,
+) -> bool {
     while let Some(asked) = request(stream) {
         if told.send(asked).is_err() {
             return false;
         }
-        let reply = replies.lock().expect("no thread panics with the lock").next().unwrap_or(Reply::Nothing);
+        let reply = replies
+            .lock()
+            .expect("no thread panics with the lock")
+            .next()
+            .unwrap_or(Reply::Nothing);
         let stays = matches!(reply, Reply::Whole(..));
         let held_open = matches!(reply, Reply::Pieces { end: false, .. });
         // A client that has its answer may have closed the connection.
@@ -98,7 +105,8 @@ fn request(stream: &mut TcpStream) -> Option<Asked> {
         more(stream, &mut bytes)?;
     };
     let head = String::from_utf8(bytes[..end].to_vec()).expect("a head in ASCII");
-    let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")).expect("a length");
+    let length =
+        head.lines().find_map(|line| line.strip_prefix("Content-Length: ")).expect("a length");
     let length: usize = length.parse().expect("a number");
     while bytes.len() < end + length {
         more(stream, &mut bytes)?;

@@ -1,4 +1,5 @@
-//! People paste errors into forums, so an error must not repeat a secret that was given in the wrong place.
+//! People paste errors into forums, so an error must not repeat a secret that was given in the
+//! wrong place.
 
 use std::fs;
 

@@ -1,23 +1,25 @@
-//! `solder service`, on a board that publishes no names: only tests with a network of their own do that.
+//! `solder service`, on a board that publishes no names: only tests with a network of their own do
+//! that.
 
-use std::{
-    io::{BufRead as _, BufReader},
-    net::TcpListener,
-    process::Stdio,
-};
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::process::Stdio;
 
-use super::{board::Board, lamp::PATIENCE};
-use crate::support::{
-    server::{Server, free_address},
-    wait::{until, until_ok},
-};
+use super::board::Board;
+use super::lamp::PATIENCE;
+use crate::support::server::{Server, free_address};
+use crate::support::wait::{until, until_ok};
 
 fn board() -> Board {
     Board(Server::with(&["--no-mdns"]))
 }
 
 /// Waits until a command ends as wanted, and returns its output.
-fn wait_for_output(board: &Board, command: &[&str], is_wanted: impl Fn(i32, &str) -> bool) -> String {
+fn wait_for_output(
+    board: &Board,
+    command: &[&str],
+    is_wanted: impl Fn(i32, &str) -> bool,
+) -> String {
     until_ok(PATIENCE, || match board.run(command) {
         (status, output, _) if is_wanted(status, &output) => Ok(output),
         other => Err((command, other)),
@@ -29,7 +31,8 @@ fn a_service_outlives_its_board() {
     let mut board = board();
     let listener = TcpListener::bind("0.0.0.0:0").expect("a free port");
     let port = listener.local_addr().expect("bound").port().to_string();
-    let added = board.ok(&["service", "add", "web", "--port", &port, "--tag", "v2", "--tag", "blue"]);
+    let added =
+        board.ok(&["service", "add", "web", "--port", &port, "--tag", "v2", "--tag", "blue"]);
     assert!(added.starts_with("web is served by ") && added.trim_end().ends_with(&port), "{added}");
     let place = board.ok(&["service", "resolve", "Web"]);
     assert!(place.ends_with(&format!(":{port}\n")), "{place}");
@@ -41,7 +44,9 @@ fn a_service_outlives_its_board() {
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["web"].as_object().map(serde_json::Map::len), Some(1), "{json}");
     assert!(
-        listed.contains(" healthy") && listed.contains("v2,blue") && listed.contains(place.trim_end()),
+        listed.contains(" healthy")
+            && listed.contains("v2,blue")
+            && listed.contains(place.trim_end()),
         "{listed}"
     );
 
@@ -65,10 +70,15 @@ fn the_status_tells_what_has_failed() {
     let board = board();
     let closed = free_address();
     board.run(&["service", "add", "web", "--port", &closed.port().to_string()]);
-    until("the check fails", || board.condition("service-down").is_some_and(|why| why.contains("refused")));
+    until("the check fails", || {
+        board.condition("service-down").is_some_and(|why| why.contains("refused"))
+    });
     let (status, overview, _) = board.run(&["status"]);
     assert_eq!(status, 1, "{overview}");
-    assert!(overview.contains("\n1 service instance: 1 down\n\nerror [service-down] web on "), "{overview}");
+    assert!(
+        overview.contains("\n1 service instance: 1 down\n\nerror [service-down] web on "),
+        "{overview}"
+    );
     let (status, json, _) = board.run(&["status", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!((status, json["services"][0]["instance"]["healthy"].as_bool()), (1, Some(false)));
@@ -78,7 +88,17 @@ fn the_status_tells_what_has_failed() {
 fn a_command_is_a_service_as_long_as_it_runs() {
     let board = board();
     let mut running = board
-        .command(&["service", "run", "job", "--port", "4711", "--", "sh", "-c", "read line; exit 3"])
+        .command(&[
+            "service",
+            "run",
+            "job",
+            "--port",
+            "4711",
+            "--",
+            "sh",
+            "-c",
+            "read line; exit 3",
+        ])
         .stdin(std::process::Stdio::piped())
         .spawn()
         .expect("it starts");
@@ -100,7 +120,10 @@ fn a_wrong_description_is_refused_before_the_command_starts() {
     ] {
         let command = [&["service", "run"][..], &flags, &["--", "echo", "started"]].concat();
         let (status, output, errors) = board.run(&command);
-        assert!(status != 0 && output.is_empty() && errors.contains(expected), "{status} {output} {errors}");
+        assert!(
+            status != 0 && output.is_empty() && errors.contains(expected),
+            "{status} {output} {errors}"
+        );
     }
 }
 

@@ -3,16 +3,17 @@
 use std::time::{Duration, Instant};
 
 use super::board::Board;
-use crate::support::{
-    http::{Connection, Request},
-    server::Server,
-    wait::until,
-};
+use crate::support::http::{Connection, Request};
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 pub(super) fn metric(board: &Board, name: &str) -> f64 {
     let mut connection = Connection::open(board.0.address()).expect("it accepts");
     let answer = connection.call(&Request::get("/metrics")).expect("an answer").text().to_owned();
-    let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).map(str::to_owned);
+    let value = answer
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+        .map(str::to_owned);
     value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name} in {answer}"))
 }
 
@@ -43,7 +44,8 @@ fn slow_requests_are_logged_with_limited_rate() {
         client.put(b"k", format!("{n}").as_bytes()).expect("a put");
         client.get(b"k").expect("a get");
     }
-    let lines = board.0.log_tail().lines().filter(|line| line.contains("slow request: ")).count() as u64;
+    let lines =
+        board.0.log_tail().lines().filter(|line| line.contains("slow request: ")).count() as u64;
     let at_most = 1 + begun.elapsed().as_secs().div_ceil(10);
     assert!((1..=at_most).contains(&lines), "{lines} lines, {}", board.0.log_tail());
     assert!(metric(&board, "solder_slow_requests_total") >= 200.0);
@@ -55,11 +57,15 @@ fn a_board_uses_its_profile() {
     board.ok(&["put", "k", "1"]);
     assert_eq!(metric(&board, "etcd_server_quota_backend_bytes"), 128.0 * 1024.0 * 1024.0);
     let checked = board.ok(&["check-config", "--board=rpi-zero-w"]);
-    for line in
-        ["quota-backend-bytes = 134217728 ", "auto-compaction-retention = \"1h\" ", "max-connections = 256 "]
-    {
-        let found =
-            checked.lines().find(|found| found.starts_with(line)).unwrap_or_else(|| panic!("{checked}"));
+    for line in [
+        "quota-backend-bytes = 134217728 ",
+        "auto-compaction-retention = \"1h\" ",
+        "max-connections = 256 ",
+    ] {
+        let found = checked
+            .lines()
+            .find(|found| found.starts_with(line))
+            .unwrap_or_else(|| panic!("{checked}"));
         assert!(found.ends_with("# board rpi-zero-w"), "{found}");
     }
     let (status, _, errors) = board.run(&["serve", "--board=rpi-zero2w"]);

@@ -1,11 +1,14 @@
 //! A board where Solder runs as a service. A script stands for systemd, and starts the real server.
 
-use std::{fs, path::PathBuf, process::Stdio};
+use std::fs;
+use std::path::PathBuf;
+use std::process::Stdio;
 
 use tempfile::TempDir;
 
 use super::board::Ended;
-use crate::support::{runner, server::free_address};
+use crate::support::runner;
+use crate::support::server::free_address;
 
 /// With a file `broken`, each start fails.
 const SYSTEMCTL: &str = r#"#!/bin/sh
@@ -56,7 +59,10 @@ impl Service {
         runner::write_script(&service.path("systemctl"), SYSTEMCTL);
         write("restarts", "");
         write("pid", "0");
-        write("solder.toml", &format!("listen-client-urls = \"http://{}\"\n{config}", service.address));
+        write(
+            "solder.toml",
+            &format!("listen-client-urls = \"http://{}\"\n{config}", service.address),
+        );
         fs::create_dir(service.path("data")).expect("room");
         service.systemctl("restart");
         service
@@ -75,7 +81,9 @@ impl Service {
         let path = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{path}", self.dir.path().display()));
         command.env("SYSTEMD", self.dir.path()).env("SOLDER", words.join(" "));
-        command.env("CONFIGURATION_DIRECTORY", self.dir.path()).env("STATE_DIRECTORY", self.path("data"));
+        command
+            .env("CONFIGURATION_DIRECTORY", self.dir.path())
+            .env("STATE_DIRECTORY", self.path("data"));
     }
 
     pub(super) fn systemctl(&self, word: &str) {
@@ -120,7 +128,9 @@ impl Service {
     }
 
     pub(super) fn aside(&self) -> Vec<PathBuf> {
-        let files = fs::read_dir(self.dir.path()).expect("readable").map(|file| file.expect("a file").path());
+        let files = fs::read_dir(self.dir.path())
+            .expect("readable")
+            .map(|file| file.expect("a file").path());
         files.filter(|path| path.display().to_string().contains("/data.")).collect()
     }
 }

@@ -1,23 +1,17 @@
 //! Output that appears only on a terminal.
 
-use std::{
-    io::{Read as _, Write as _},
-    process::{Command, Output, Stdio},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-};
+use std::io::{Read as _, Write as _};
+use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use rustix::termios::{LocalModes, tcgetattr};
 
-use super::{
-    board::Board,
-    moves::solder,
-    pty::terminal,
-    scripted::{Reply, Scripted},
-};
+use super::board::Board;
+use super::moves::solder;
+use super::pty::terminal;
+use super::scripted::{Reply, Scripted};
 use crate::support::runner;
 
 /// A snapshot with a wrong checksum. Its last piece arrives once `may_finish` is set.
@@ -56,14 +50,20 @@ fn the_progress_of_a_snapshot_appears_on_a_terminal() {
     let lines: Vec<&str> = told.split('\r').collect();
     assert!(lines.contains(&"snapshot: 6.0 kB of 9.0 kB \x1b[K"), "{lines:?}");
     let error = lines.iter().find(|line| line.contains("Error: ")).expect("it failed");
-    assert!(error.starts_with("\x1b[KError: the snapshot is corrupt"), "on a clean line: {lines:?}");
+    assert!(
+        error.starts_with("\x1b[KError: the snapshot is corrupt"),
+        "on a clean line: {lines:?}"
+    );
 }
 
 #[test]
 fn no_progress_appears_in_a_pipe() {
     let output = save(Stdio::piped(), Arc::new(AtomicBool::new(true)));
     let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.starts_with("Error: the snapshot is corrupt") && told.lines().count() == 1, "{told}");
+    assert!(
+        told.starts_with("Error: the snapshot is corrupt") && told.lines().count() == 1,
+        "{told}"
+    );
     assert_eq!(output.stdout, b"");
 }
 
@@ -94,10 +94,15 @@ fn on_terminal(board: &Board, arguments: &[&str], answers: &str) -> String {
     let (mut ours, theirs) = terminal();
     let solder = runner::command(env!("CARGO_BIN_EXE_solder"));
     let mut command = Command::new("setsid");
-    command.args(["--ctty", "--wait"]).arg(solder.get_program()).args(solder.get_args()).args(arguments);
+    command
+        .args(["--ctty", "--wait"])
+        .arg(solder.get_program())
+        .args(solder.get_args())
+        .args(arguments);
     command.env("SOLDER_ENDPOINTS", board.0.address().to_string());
     let again = || theirs.try_clone().expect("a second handle");
-    let mut child = command.stdin(again()).stdout(again()).stderr(again()).spawn().expect("it starts");
+    let mut child =
+        command.stdin(again()).stdout(again()).stderr(again()).spawn().expect("it starts");
     drop((command, theirs));
     ours.write_all(answers.as_bytes()).expect("a terminal");
     let mut shown = Vec::new();

@@ -1,26 +1,20 @@
 //! `--trace`, and the slowest stage in the slow request warning.
 
-use std::{
-    io::Write as _,
-    process::{Child, Stdio},
-    thread,
-    time::Duration,
-};
+use std::io::Write as _;
+use std::process::{Child, Stdio};
+use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{
-    board::{Board, Ended},
-    scripted::{Reply, Scripted},
-};
-use crate::support::{
-    cluster::Cluster,
-    hold::Hold,
-    http::{Connection, Request},
-    runner,
-    server::Server,
-    wait::until,
-};
+use super::board::{Board, Ended};
+use super::scripted::{Reply, Scripted};
+use crate::support::cluster::Cluster;
+use crate::support::hold::Hold;
+use crate::support::http::{Connection, Request};
+use crate::support::runner;
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 /// How long a slow disk takes to sync. It is far above the delays of a busy machine.
 const SLOW_SYNC: Duration = Duration::from_secs(2);
@@ -28,7 +22,12 @@ const SLOW_SYNC: Duration = Duration::from_secs(2);
 pub(super) fn spawn(endpoint: impl ToString, command: &str) -> Child {
     let mut solder = runner::command(env!("CARGO_BIN_EXE_solder"));
     solder.env_clear().env("SOLDER_ENDPOINTS", endpoint.to_string()).args(command.split(' '));
-    solder.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("solder starts")
+    solder
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("solder starts")
 }
 
 fn finish(child: Child) -> Ended {
@@ -45,7 +44,8 @@ pub(super) fn run(endpoint: impl ToString, command: &str) -> Ended {
 fn assert_in_order(trace: &str, steps: &[&str]) {
     let mut rest = trace;
     for step in steps {
-        rest = rest.split_once(step).unwrap_or_else(|| panic!("no {step:?} in its place:\n{trace}")).1;
+        rest =
+            rest.split_once(step).unwrap_or_else(|| panic!("no {step:?} in its place:\n{trace}")).1;
     }
 }
 
@@ -55,7 +55,8 @@ fn assert_slowest(trace: &str, stage: &str) {
     assert!(last.starts_with(&format!("Slowest stage: {stage}, ")), "{trace}");
 }
 
-/// `hall` leads, and the returned hold stalls the disk of `held`. Only requests that wait for that disk count as slow.
+/// `hall` leads, and the returned hold stalls the disk of `held`. Only requests that wait for that
+/// disk count as slow.
 pub(super) fn three(held: &str) -> (Cluster, Hold) {
     let mut cluster = Cluster::named(&["hall", "attic", "shed"]);
     cluster.flags.push("--warning-unary-request-duration=1900ms".to_owned());
@@ -71,7 +72,8 @@ pub(super) fn three(held: &str) -> (Cluster, Hold) {
 fn pending(cluster: &Cluster, member: &str) -> usize {
     let mut connection = Connection::open(cluster.address(member)).expect("a connection");
     let metrics = connection.call(&Request::get("/metrics")).expect("metrics");
-    let count = metrics.text().lines().find_map(|line| line.strip_prefix("etcd_server_proposals_pending "));
+    let count =
+        metrics.text().lines().find_map(|line| line.strip_prefix("etcd_server_proposals_pending "));
     count.expect("the metric").parse().expect("a number")
 }
 
@@ -143,20 +145,23 @@ fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
 fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
     let (cluster, hold) = three("attic");
     hold.begin();
-    // The follower learns of the commit from the next heartbeat. If that arrives immediately, try again.
+    // The follower learns of the commit from the next heartbeat. If that arrives immediately, try
+    // again.
     until("a trace names the disk", || {
-        let (status, _, trace) = run(cluster.address("attic"), "put k v --trace --command-timeout=60s");
+        let (status, _, trace) =
+            run(cluster.address("attic"), "put k v --trace --command-timeout=60s");
         assert!(status == 0 && !trace.contains("synced"), "{trace}");
         trace.contains("Slowest stage: syncing the WAL on attic, ")
     });
 }
 
-/// `hall` led until it froze with its connections open. Only requests that wait for the election count as slow.
+/// `hall` led until it froze with its connections open. Only requests that wait for the election
+/// count as slow.
 fn three_with_a_frozen_leader() -> Cluster {
     let mut cluster = Cluster::named(&["hall", "attic", "shed"]);
-    cluster
-        .flags
-        .extend(["--warning-unary-request-duration=1900ms", "--election-timeout=5000"].map(str::to_owned));
+    cluster.flags.extend(
+        ["--warning-unary-request-duration=1900ms", "--election-timeout=5000"].map(str::to_owned),
+    );
     let cluster = cluster.bootstrap();
     cluster.lead(0);
     cluster.put(1, "first", "1");
@@ -171,16 +176,23 @@ fn a_write_that_an_election_interrupts_does_not_blame_the_new_leader() {
     cluster.wait_for_log("attic", " ms. Slowest stage: waiting for a leader, ");
 }
 
-/// One of the two followers wins the election, so this covers a read at the new leader and a read at its follower.
+/// One of the two followers wins the election, so this covers a read at the new leader and a read
+/// at its follower.
 #[test]
 fn a_read_that_waits_for_a_frozen_leader_does_not_blame_a_healthy_member() {
     let cluster = three_with_a_frozen_leader();
     let command = "get first --trace --command-timeout=60s";
-    for (member, get) in ["attic", "shed"].map(|member| (member, spawn(cluster.address(member), command))) {
+    for (member, get) in
+        ["attic", "shed"].map(|member| (member, spawn(cluster.address(member), command)))
+    {
         let (_, _, trace) = finish(get);
-        let is_slowest = |stage: &&str| trace.contains(&format!("Slowest stage: waiting for {stage}, "));
+        let is_slowest =
+            |stage: &&str| trace.contains(&format!("Slowest stage: waiting for {stage}, "));
         assert!(["hall", "a leader"].iter().any(is_slowest), "{trace}");
-        cluster.wait_for_log(member, "to return its first results. Slowest stage: waiting for a leader, ");
+        cluster.wait_for_log(
+            member,
+            "to return its first results. Slowest stage: waiting for a leader, ",
+        );
     }
 }
 
@@ -206,21 +218,42 @@ fn gets_and_transactions_print_the_same_with_a_trace() {
         assert_eq!((status, output), (plain_status, plain_output), "{trace}");
         trace
     };
-    let steps = ["acknowledged by attic", "read index ", " confirmed by a quorum", "answered", ": shed\n"];
-    assert_in_order(&traced("hall", "get first -w json"), &steps);
     let steps =
-        ["forwarded to the leader, hall", " confirmed by hall", "answered", "The leader has the full"];
+        ["acknowledged by attic", "read index ", " confirmed by a quorum", "answered", ": shed\n"];
+    assert_in_order(&traced("hall", "get first -w json"), &steps);
+    let steps = [
+        "forwarded to the leader, hall",
+        " confirmed by hall",
+        "answered",
+        "The leader has the full",
+    ];
     assert_in_order(&traced("attic", "get first"), &steps);
     let local = traced("attic", "get first --consistency=s");
-    assert!(local.contains("answered from the local store") && !local.contains("leader"), "{local}");
-    assert_in_order(&traced("hall", "get first --rev=999"), &["failed", "Slowest", "future revision"]);
-    assert_in_order(&traced("hall", "put first 2 --if-absent"), &["committed", "nothing was changed"]);
+    assert!(
+        local.contains("answered from the local store") && !local.contains("leader"),
+        "{local}"
+    );
+    assert_in_order(
+        &traced("hall", "get first --rev=999"),
+        &["failed", "Slowest", "future revision"],
+    );
+    assert_in_order(
+        &traced("hall", "put first 2 --if-absent"),
+        &["committed", "nothing was changed"],
+    );
 
     let mut txn = spawn(cluster.address("hall"), "txn --trace");
-    txn.stdin.take().expect("an input").write_all(b"\nput a 1\nget first\n\n\n").expect("solder reads");
+    txn.stdin
+        .take()
+        .expect("an input")
+        .write_all(b"\nput a 1\nget first\n\n\n")
+        .expect("solder reads");
     let (status, output, trace) = finish(txn);
     assert_eq!((status, &*output), (0, "SUCCESS\n\nOK\n\nfirst\n1\n"), "{trace}");
-    assert_in_order(&trace, &["/v3/kv/txn", "acknowledged by attic", "committed", "answered", "Slowest"]);
+    assert_in_order(
+        &trace,
+        &["/v3/kv/txn", "acknowledged by attic", "committed", "answered", "Slowest"],
+    );
 }
 
 #[test]
@@ -229,10 +262,15 @@ fn a_timeout_shows_the_followers_that_never_acknowledged() {
     cluster.kill("shed");
     // The follower still answers heartbeats, so the leader stays in office.
     hold.begin();
-    let (status, output, trace) = run(cluster.address("hall"), "put k v --trace --command-timeout=2s");
+    let (status, output, trace) =
+        run(cluster.address("hall"), "put k v --trace --command-timeout=2s");
     assert_eq!((status, &*output), (1, ""), "{trace}");
-    assert_in_order(&trace, &["synced", "failed", "Not acknowledged", "Error: context deadline exceeded"]);
-    let slowest = trace.lines().find(|line| line.starts_with("Slowest stage: waiting for a quorum ("));
+    assert_in_order(
+        &trace,
+        &["synced", "failed", "Not acknowledged", "Error: context deadline exceeded"],
+    );
+    let slowest =
+        trace.lines().find(|line| line.starts_with("Slowest stage: waiting for a quorum ("));
     assert!(slowest.is_some_and(|line| line.contains("attic") && line.contains("shed")), "{trace}");
     assert!(!trace.contains("committed"), "{trace}");
 
@@ -255,7 +293,8 @@ fn a_slow_read_is_logged_with_its_stage() {
     cluster.kill("shed");
     cluster.kill("attic");
     assert_eq!(run(cluster.address("hall"), "get k --command-timeout=60s").0, 1);
-    cluster.wait_for_log("hall", "to return its first results. Slowest stage: waiting for a leader, ");
+    cluster
+        .wait_for_log("hall", "to return its first results. Slowest stage: waiting for a leader, ");
 }
 
 /// All clients write the same bytes, and each trace must still follow its own entry.
@@ -278,7 +317,8 @@ fn concurrent_requests_have_separate_traces() {
                 [1, 1],
                 "{trace}"
             );
-            let entry = trace.lines().find_map(|line| line.split_once(" as entry ")).expect("an entry").1;
+            let entry =
+                trace.lines().find_map(|line| line.split_once(" as entry ")).expect("an entry").1;
             assert!(!entries.contains(&entry.to_owned()), "entry {entry} was traced twice");
             entries.push(entry.to_owned());
         }
@@ -297,7 +337,8 @@ fn requests_beyond_the_limit_run_without_a_trace() {
     drop(hold);
     let ended = Vec::from_iter(puts.into_iter().map(finish));
     assert!(ended.iter().all(|(status, ..)| *status == 0), "{ended:?}");
-    let untraced = ended.iter().filter(|(.., trace)| trace.contains("too many requests are being traced"));
+    let untraced =
+        ended.iter().filter(|(.., trace)| trace.contains("too many requests are being traced"));
     assert_eq!(untraced.count(), 1, "{ended:?}");
 }
 
@@ -313,7 +354,9 @@ fn a_large_response_has_a_trace() {
 #[test]
 fn member_names_need_a_credential() {
     let board = Board(Server::with(&["--bcrypt-cost=4", "--name=cellar"]));
-    for command in ["user add root:r", "user grant-role root root", "user add alice:a", "auth enable"] {
+    for command in
+        ["user add root:r", "user grant-role root root", "user add alice:a", "auth enable"]
+    {
         board.ok(&Vec::from_iter(command.split(' ')));
     }
     for user in ["", " --user=alice:wrong", " --user=alice:a"] {
@@ -328,12 +371,16 @@ fn member_names_need_a_credential() {
         );
     }
     assert_eq!(board.ok(&["get", "k", "--user=root:r"]), "");
-    assert_in_order(&board.run(&["put", "k", "v", "--trace", "--user=root:r"]).2, &["cellar", "committed"]);
+    assert_in_order(
+        &board.run(&["put", "k", "v", "--trace", "--user=root:r"]).2,
+        &["cellar", "committed"],
+    );
 }
 
 #[test]
 fn an_older_server_runs_the_request_once() {
-    let server = Scripted::new(vec![Reply::Whole(200, r#"{"header":{"revision":"2"}}"#.to_owned())]);
+    let server =
+        Scripted::new(vec![Reply::Whole(200, r#"{"header":{"revision":"2"}}"#.to_owned())]);
     let (status, output, trace) = run(server.address, "put k v --trace");
     assert_eq!((status, &*output, server.asked().len()), (0, "OK\n", 1), "{trace}");
     assert!(trace.contains("No timeline: this server cannot trace"), "{trace}");

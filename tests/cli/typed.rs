@@ -15,7 +15,10 @@ fn values_that_begin_with_a_dash() {
     // A misspelt flag is not taken for a value.
     for flag in ["--prevkv", "-x"] {
         let (status, _, errors) = board.run(&["put", "temp", flag]);
-        assert!(status == 2 && errors.contains(&format!("unexpected argument '{flag}'")), "{errors}");
+        assert!(
+            status == 2 && errors.contains(&format!("unexpected argument '{flag}'")),
+            "{errors}"
+        );
     }
     board.ok(&["put", "temp", "--", "--prevkv"]);
     assert_eq!(board.ok(&["get", "temp", "--print-value-only"]), "--prevkv\n");
@@ -24,13 +27,18 @@ fn values_that_begin_with_a_dash() {
 #[test]
 fn times_and_enum_values_in_any_form() {
     let board = Board::new();
-    for (time, seconds) in [("60", 60), ("10min", 600), ("1 Day", 86_400), ("“1h30m”", 5400), ("1500ms", 2)]
+    for (time, seconds) in
+        [("60", 60), ("10min", 600), ("1 Day", 86_400), ("“1h30m”", 5400), ("1500ms", 2)]
     {
         let granted = board.ok(&["lease", "grant", time]);
-        assert!(granted.ends_with(&format!(" granted with TTL({seconds}s)\n")), "{time}: {granted}");
+        assert!(
+            granted.ends_with(&format!(" granted with TTL({seconds}s)\n")),
+            "{time}: {granted}"
+        );
     }
     let (status, _, errors) = board.run(&["lease", "grant", "-5"]);
-    let expected = "Error: bad TTL (\"-5\" is negative: write for example 500ms, 10s, 1h30m or 2 days)\n";
+    let expected =
+        "Error: bad TTL (\"-5\" is negative: write for example 500ms, 10s, 1h30m or 2 days)\n";
     assert_eq!((status, errors.as_str()), (128, expected));
     board.ok(&["put", "brief", "v", "--ttl", "2 days", "-w", "JSON"]);
     let set = ["cluster", "set", "--heartbeat-interval=200", "--election-timeout=2s"];
@@ -38,13 +46,19 @@ fn times_and_enum_values_in_any_form() {
     assert!(told.contains("2000"), "{told}");
     assert_eq!(board.ok(&["get", "brief", "--keys-only=yes", "--consistency", "S"]), "brief\n\n");
     for (arguments, expected) in [
-        (&["put", "k", "v", "--ttl", "1,5h"][..], "'--ttl <TIME>': \"1,5h\" has an ambiguous comma"),
+        (
+            &["put", "k", "v", "--ttl", "1,5h"][..],
+            "'--ttl <TIME>': \"1,5h\" has an ambiguous comma",
+        ),
         (
             &["get", "k", "--limit", "99999999999999999999"],
             "'--limit <N>': 99999999999999999999 is too large",
         ),
         (&["invite", "--uses", "-1"], "'--uses <N>': -1 is too small. The minimum is 0"),
-        (&["cluster", "set", "--size", "many"], "'--size <N>': \"many\" is not a whole number from 1 to 9"),
+        (
+            &["cluster", "set", "--size", "many"],
+            "'--size <N>': \"many\" is not a whole number from 1 to 9",
+        ),
     ] {
         let (status, _, errors) = board.run(arguments);
         assert!(status == 2 && errors.contains(expected), "{errors}");
@@ -57,7 +71,8 @@ fn a_url_for_joining_needs_no_flag() {
     let url = "http://127.0.0.1:1/0123456789abcdef0123456789abcdef#short";
     for arguments in [&["serve", url][..], &["--discovery", url], &["serve", "--name", "x", url]] {
         let (status, _, errors) = board.run(arguments);
-        let expected = "solder: --discovery: the URL's secret (after #) is not 32 hexadecimal digits";
+        let expected =
+            "solder: --discovery: the URL's secret (after #) is not 32 hexadecimal digits";
         assert!(status == 1 && errors.starts_with(expected), "{arguments:?}: {errors}");
     }
     let (status, _, errors) = board.run(&["join", &format!("<{url}>")]);
@@ -76,7 +91,10 @@ fn flags_whose_dashes_an_editor_has_changed() {
     assert_eq!(board.ok(&["del", "a", "—prefix"]), "2\n");
     assert_eq!(board.feed(&["txn"], "\ndel a —prefix\n\n\n".as_bytes()).1, "SUCCESS\n\n0\n");
     assert_eq!(
-        board.ok(&["get", "", "--from-key", "–w", "json", "--count-only=no"]).matches("\"key\"").count(),
+        board
+            .ok(&["get", "", "--from-key", "–w", "json", "--count-only=no"])
+            .matches("\"key\"")
+            .count(),
         1
     );
     // What is no flag's name is a value, and so is all behind `--`.
@@ -85,7 +103,10 @@ fn flags_whose_dashes_an_editor_has_changed() {
     board.ok(&["put", "b", "--", "—prefix"]);
     assert_eq!(board.ok(&["get", "b"]), "b\n—prefix\n");
     let told = board.ok(&["check-config", "—name", "kitchen", "–data-dir=/srv/x"]);
-    assert!(told.contains("name = \"kitchen\"") && told.contains("data-dir = \"/srv/x\""), "{told}");
+    assert!(
+        told.contains("name = \"kitchen\"") && told.contains("data-dir = \"/srv/x\""),
+        "{told}"
+    );
 }
 
 #[test]
@@ -95,17 +116,29 @@ fn words_that_are_read_or_refused_with_the_right_ones() {
     let id = granted.split(' ').nth(1).expect("an id");
     for written in [format!("0x{id}"), format!(" “{}” ", id.to_uppercase())] {
         board.ok(&["put", "k", "v", "--lease", &written]);
-        assert!(board.ok(&["lease", "timetolive", &written, "--keys"]).contains("[k]"), "{written}");
+        assert!(
+            board.ok(&["lease", "timetolive", &written, "--keys"]).contains("[k]"),
+            "{written}"
+        );
     }
     board.ok(&["get", "k", "--consistency", "Serializable", "--sort-by", "“key”"]);
     for (arguments, expected) in [
         (&["get", "k", "--order", "desc"][..], "bad sort order desc. Use ASCEND or DESCEND"),
-        (&["get", "k", "-w", "yaml"], "unsupported output format. Use simple, json, table or fields"),
+        (
+            &["get", "k", "-w", "yaml"],
+            "unsupported output format. Use simple, json, table or fields",
+        ),
         (&["get", "k", "--command-timeout", "0"], "greater than zero, for example 10s"),
         (&["put", "k", "v", "--ttl", "0"], "greater than zero, for example 10s"),
         (&["get", "k", "--endpoints", "2379"], "\"2379\" is not an endpoint: write host:port"),
-        (&["snapshot", "save", "/"], "/ is a directory. Pass a file name, such as /solder.snapshot"),
-        (&["member", "update", "none", "--peer-urls", "127.0.0.1:1"], "no member is named \"none\""),
+        (
+            &["snapshot", "save", "/"],
+            "/ is a directory. Pass a file name, such as /solder.snapshot",
+        ),
+        (
+            &["member", "update", "none", "--peer-urls", "127.0.0.1:1"],
+            "no member is named \"none\"",
+        ),
         (
             &["member", "add", "n", "--peer-urls", "127.0.0.1:1"],
             "colon. Use a URL such as http://192.168.1.20:2380",
@@ -121,7 +154,9 @@ fn words_that_are_read_or_refused_with_the_right_ones() {
     }
     assert_eq!(board.ok(&["compaction", " “2”"]), "compacted revision 2\n");
     let mut command = board.command(&["get", "k"]);
-    for variable in ["SOLDER_WRITE_OUT", "SOLDER_HEX", "SOLDER_COMMAND_TIMEOUT", "SOLDER_DIAL_TIMEOUT"] {
+    for variable in
+        ["SOLDER_WRITE_OUT", "SOLDER_HEX", "SOLDER_COMMAND_TIMEOUT", "SOLDER_DIAL_TIMEOUT"]
+    {
         command.env(variable, " ");
     }
     let ended = command.output().expect("it ends");
@@ -160,7 +195,10 @@ fn settings_that_looked_right_and_did_nothing() {
     let told = board.ok(&["check-config", "--strict-reconfig-check", "No"]);
     assert!(told.contains("strict-reconfig-check = false"), "{told}");
     let ended = board.command(&["check-config"]).env("solder_name", "x").output().expect("it ends");
-    assert!(String::from_utf8_lossy(&ended.stdout).contains("did you mean SOLDER_NAME?"), "{ended:?}");
+    assert!(
+        String::from_utf8_lossy(&ended.stdout).contains("did you mean SOLDER_NAME?"),
+        "{ended:?}"
+    );
 }
 
 /// `"$PREFIX"` in a script, where nothing has set the variable.
@@ -178,10 +216,12 @@ fn an_empty_prefix_is_no_limit_for_an_access() {
 fn endpoints_as_a_list_of_settings() {
     let board = Board::new();
     board.ok(&["put", "k", "v"]);
-    for list in ["127.0.0.1:1;ADDRESS", "127.0.0.1:1, ADDRESS", "“ADDRESS”;", "127.0.0.1:1 ADDRESS"] {
+    for list in ["127.0.0.1:1;ADDRESS", "127.0.0.1:1, ADDRESS", "“ADDRESS”;", "127.0.0.1:1 ADDRESS"]
+    {
         let list = list.replace("ADDRESS", &board.0.address().to_string());
         assert_eq!(board.ok(&["get", "k", "--endpoints", &list]), "k\nv\n", "{list}");
-        let ended = board.command(&["get", "k"]).env("SOLDER_ENDPOINTS", &list).output().expect("it ends");
+        let ended =
+            board.command(&["get", "k"]).env("SOLDER_ENDPOINTS", &list).output().expect("it ends");
         assert_eq!(String::from_utf8_lossy(&ended.stdout), "k\nv\n", "{list}: {ended:?}");
     }
 }
@@ -201,7 +241,10 @@ fn a_value_that_is_too_large_is_called_so() {
 fn variables_of_etcd_are_named() {
     let board = Board::new();
     let mut command = board.command(&["check-config"]);
-    command.env("ETCD_NAME", "hall").env("ETCD_UNSUPPORTED_ARCH", "arm64").env("ETCDCTL_ENDPOINTS", "x");
+    command
+        .env("ETCD_NAME", "hall")
+        .env("ETCD_UNSUPPORTED_ARCH", "arm64")
+        .env("ETCDCTL_ENDPOINTS", "x");
     let told = String::from_utf8_lossy(&command.output().expect("it ends").stdout).into_owned();
     assert!(told.contains("# warning: ETCD_NAME is ignored. Use SOLDER_NAME"), "{told}");
     assert_eq!(told.matches("# warning: ").count(), 1, "{told}");

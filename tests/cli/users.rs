@@ -1,10 +1,8 @@
 //! Users, roles and passwords, with a running server.
 
 use super::board::Board;
-use crate::support::{
-    http::{Connection, Request},
-    server::Server,
-};
+use crate::support::http::{Connection, Request};
+use crate::support::server::Server;
 
 /// Cheap hashes keep commands within their timeout on a busy machine.
 fn empty() -> Board {
@@ -64,11 +62,15 @@ fn a_user_sees_what_its_roles_permit() {
     assert!(board.refused(&["--user", "alice:a", "user", "list"]).contains("needs the root role"));
     assert_eq!(board.ok(&["--user", "root:r", "user", "list"]), "alice\nroot\n");
 
-    // Without a terminal, a password is read from standard input, here from a file of another system.
+    // Without a terminal, a password is read from standard input, here from a file of another
+    // system.
     let file = "\u{feff}new\r\n".as_bytes();
-    let (status, output, errors) = board.feed(&["--user", "root:r", "user", "passwd", "alice"], file);
+    let (status, output, errors) =
+        board.feed(&["--user", "root:r", "user", "passwd", "alice"], file);
     assert_eq!((status, output.as_str()), (0, "Password updated\n"), "{errors}");
-    assert!(board.refused(&["--user", "alice:a", "get", "hall/lamp"]).contains("authentication failed"));
+    assert!(
+        board.refused(&["--user", "alice:a", "get", "hall/lamp"]).contains("authentication failed")
+    );
     assert_eq!(board.ok(&["--user", "alice:new", "get", "hall/lamp"]), "hall/lamp\noff\n");
 
     assert_eq!(board.ok(&["--user", "root:r", "auth", "disable"]), "Authentication Disabled\n");
@@ -87,14 +89,16 @@ fn a_lost_password_of_root_is_set_anew_on_the_board() {
             .stdin(std::process::Stdio::piped())
             .spawn()
             .expect("it starts");
-        std::io::Write::write_all(&mut child.stdin.take().expect("an input"), b"new\n").expect("it reads");
+        std::io::Write::write_all(&mut child.stdin.take().expect("an input"), b"new\n")
+            .expect("it reads");
         let output = child.wait_with_output().expect("it ends");
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let elsewhere = tempfile::tempdir().expect("a directory");
     let (is_done, errors) = passwd(elsewhere.path());
     assert!(
-        !is_done && (errors.contains("invalid auth token") || errors.contains("user name is empty")),
+        !is_done
+            && (errors.contains("invalid auth token") || errors.contains("user name is empty")),
         "{errors}"
     );
     let data_dir = board.0.data_dir();
@@ -119,15 +123,28 @@ fn roles_are_given_and_taken_by_a_user_that_logs_in() {
     let board = ready();
     board.ok(&["auth", "enable"]);
     let as_root = |command: &[&str]| board.ok(&[&["--user", "root:r"], command].concat());
-    assert_eq!(as_root(&["user", "revoke-role", "alice", "hall"]), "Role hall is revoked from user alice\n");
-    assert!(board.refused(&["--user", "alice:a", "get", "hall/lamp"]).contains("permission denied"));
-    assert_eq!(as_root(&["user", "grant-role", "alice", "hall"]), "Role hall is granted to user alice\n");
+    assert_eq!(
+        as_root(&["user", "revoke-role", "alice", "hall"]),
+        "Role hall is revoked from user alice\n"
+    );
+    assert!(
+        board.refused(&["--user", "alice:a", "get", "hall/lamp"]).contains("permission denied")
+    );
+    assert_eq!(
+        as_root(&["user", "grant-role", "alice", "hall"]),
+        "Role hall is granted to user alice\n"
+    );
     assert_eq!(board.ok(&["--user", "alice:a", "get", "hall/lamp"]), "hall/lamp\non\n");
-    for variables in [&[("SOLDER_USER", "root:r")][..], &[("SOLDER_USER", "root"), ("SOLDER_PASSWORD", "r")]]
+    for variables in
+        [&[("SOLDER_USER", "root:r")][..], &[("SOLDER_USER", "root"), ("SOLDER_PASSWORD", "r")]]
     {
         let mut command = board.command(&["user", "grant-role", "alice", "hall"]);
         let output = command.envs(variables.iter().copied()).output().expect("it runs");
-        assert!(output.status.success(), "{variables:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{variables:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 
@@ -135,7 +152,8 @@ fn roles_are_given_and_taken_by_a_user_that_logs_in() {
 #[test]
 fn an_empty_password_changes_nothing() {
     let board = ready();
-    let refusal = (128, String::new(), "Error: the password is empty, so nothing was changed\n".to_owned());
+    let refusal =
+        (128, String::new(), "Error: the password is empty, so nothing was changed\n".to_owned());
     for command in [
         &["user", "passwd", "alice"][..],
         &["user", "add", "bob"],
@@ -171,7 +189,9 @@ fn a_permission_for_a_pattern_or_a_directory_is_doubted() {
         assert_eq!((status, output.as_str()), (0, "Role hall updated\n"), "{errors}");
         match doubt {
             "" => assert_eq!(errors, "", "{keys:?}"),
-            doubt => assert!(errors.starts_with(&format!("Warning: {doubt}")), "{keys:?}: {errors}"),
+            doubt => {
+                assert!(errors.starts_with(&format!("Warning: {doubt}")), "{keys:?}: {errors}")
+            }
         }
     }
 }
@@ -180,10 +200,14 @@ fn a_permission_for_a_pattern_or_a_directory_is_doubted() {
 fn refusals_say_what_helps() {
     let board = empty();
     let refused = |command: &str| board.refused(&command.split(' ').collect::<Vec<_>>());
-    assert!(refused("auth enable").contains("root user does not exist: add it with `solder user add root`"));
+    assert!(
+        refused("auth enable")
+            .contains("root user does not exist: add it with `solder user add root`")
+    );
     board.ok(&["user", "add", "root:r"]);
     assert!(
-        refused("auth enable").contains("does not have root role: run `solder user grant-role root root`")
+        refused("auth enable")
+            .contains("does not have root role: run `solder user grant-role root root`")
     );
     board.ok(&["role", "add", "hall"]);
     board.ok(&["role", "grant-permission", "hall", "read", "hall/", "--prefix"]);
@@ -202,7 +226,10 @@ fn refusals_say_what_helps() {
         assert!(told.contains(advice), "{command}: {told}");
     }
     let (status, _, told) = board.run(&["role", "grant-permission", "hall", "rw", "hall/"]);
-    assert!(status == 128 && told.contains("invalid permission type: rw. Use read, write or"), "{told}");
+    assert!(
+        status == 128 && told.contains("invalid permission type: rw. Use read, write or"),
+        "{told}"
+    );
     board.ok(&["user", "grant-role", "root", "root"]);
     board.ok(&["auth", "enable"]);
     let told = board.refused(&["--user", "root:r", "user", "delete", "root"]);
@@ -214,9 +241,13 @@ fn refusals_say_what_helps() {
 #[test]
 fn a_user_whose_name_has_a_colon() {
     let board = empty();
-    let (status, output, errors) = board.run(&["user", "add", "alice:a", "--new-user-password", "a"]);
+    let (status, output, errors) =
+        board.run(&["user", "add", "alice:a", "--new-user-password", "a"]);
     assert_eq!((status, output.as_str()), (0, "User alice:a created\n"), "{errors}");
-    assert!(errors.starts_with("Warning: the user name \"alice:a\" contains a colon, so --user"), "{errors}");
+    assert!(
+        errors.starts_with("Warning: the user name \"alice:a\" contains a colon, so --user"),
+        "{errors}"
+    );
     let (status, output, errors) = board.run(&["user", "add", "alice:a"]);
     assert_eq!((status, output.as_str(), errors.as_str()), (0, "User alice created\n", ""));
 }

@@ -1,4 +1,5 @@
-//! The verbs `list`, `add` and `remove`, which work in every command group, and the other alternative names.
+//! The verbs `list`, `add` and `remove`, which work in every command group, and the other
+//! alternative names.
 
 use std::os::unix::fs::symlink;
 
@@ -46,8 +47,9 @@ pub(super) fn command_tree() -> Vec<(String, String)> {
     let (mut tree, mut pending) = (Vec::new(), vec![String::new()]);
     while let Some(path) = pending.pop() {
         let help = help(&path);
-        pending
-            .extend(subcommands(&path, &help).iter().map(|name| format!("{path} {name}").trim().to_owned()));
+        pending.extend(
+            subcommands(&path, &help).iter().map(|name| format!("{path} {name}").trim().to_owned()),
+        );
         tree.push((path, help));
     }
     tree.split_off(1)
@@ -58,7 +60,8 @@ fn every_group_accepts_the_common_verbs() {
     let mut checked = Vec::new();
     for (path, text) in command_tree() {
         let mut names = subcommands(&path, &text);
-        // An operation must not exist only as a flag. `gpio wire` and `gpio schedule` are operations, not groups.
+        // An operation must not exist only as a flag. `gpio wire` and `gpio schedule` are
+        // operations, not groups.
         let flags = entries(&text, |heading| heading == "Options");
         let flags = flags.iter().filter_map(|flag| flag.strip_prefix("--")?.split(' ').next());
         names.extend(flags.filter(|_| !path.contains(' ')));
@@ -74,8 +77,10 @@ fn every_group_accepts_the_common_verbs() {
     }
     let mut groups = vec!["member", "user", "role", "access", "invite", "service", "lease"];
     groups.extend(["gpio wires", "gpio automations"].iter().filter(|_| cfg!(feature = "gpio")));
-    let all = groups.iter().flat_map(|group| ["ls", "add", "rm"].map(|verb| format!("{group} {verb}")));
-    for expected in all.chain(["alarm ls", "alarm rm", "queue ls", "queue add"].map(str::to_owned)) {
+    let all =
+        groups.iter().flat_map(|group| ["ls", "add", "rm"].map(|verb| format!("{group} {verb}")));
+    for expected in all.chain(["alarm ls", "alarm rm", "queue ls", "queue add"].map(str::to_owned))
+    {
         assert!(checked.contains(&expected), "{expected} is not in {checked:?}");
     }
 }
@@ -106,8 +111,12 @@ fn top_level_commands_and_etcdctl_get_no_aliases() {
         (etcdctl.as_path(), "user rm"),
         (etcdctl.as_path(), "backup"),
     ] {
-        let output = runner::command(program).args(path.split(' ')).arg("-h").output().expect("it runs");
-        assert!(String::from_utf8_lossy(&output.stderr).contains("unrecognized subcommand"), "{output:?}");
+        let output =
+            runner::command(program).args(path.split(' ')).arg("-h").output().expect("it runs");
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("unrecognized subcommand"),
+            "{output:?}"
+        );
     }
 }
 
@@ -115,7 +124,9 @@ fn top_level_commands_and_etcdctl_get_no_aliases() {
 fn invitations_are_managed_with_verbs_or_flags() {
     let board = Board::new();
     let flags = ["--uses", "2", "--ttl", "1h"];
-    let id_of = |url: String| url.split('#').next().and_then(|url| url.rsplit('/').next()).map(str::to_owned);
+    let id_of = |url: String| {
+        url.split('#').next().and_then(|url| url.rsplit('/').next()).map(str::to_owned)
+    };
     let first = id_of(board.ok(&[&["invite", "add"][..], &flags].concat())).expect("a URL");
     let second = id_of(board.ok(&["invite"])).expect("a URL");
     for list in ["list", "ls", "--list"] {
@@ -123,7 +134,11 @@ fn invitations_are_managed_with_verbs_or_flags() {
         assert!(list.contains(&format!("{first}, auto, 0 of 2, ")), "{list}");
         assert!(list.contains(&format!("{second}, auto, 0, 24 h")), "{list}");
     }
-    assert_eq!(board.run(&["invite", "--uses", "1", "add"]).0, 128, "the limit must not be ignored");
+    assert_eq!(
+        board.run(&["invite", "--uses", "1", "add"]).0,
+        128,
+        "the limit must not be ignored"
+    );
     board.ok(&["invite", "rm", &first]);
     board.ok(&["invite", "--revoke", &second]);
     assert_eq!(board.ok(&["invite", "--command-timeout", "30s", "list"]), "");
@@ -134,7 +149,10 @@ fn backup_saves_a_snapshot() {
     let board = Board::new();
     board.ok(&["put", "k", "v"]);
     let file = board.0.home().join("backup.db").display().to_string();
-    assert_eq!(board.run(&["backup", &file]), (0, format!("Snapshot saved at {file}\n"), String::new()));
+    assert_eq!(
+        board.run(&["backup", &file]),
+        (0, format!("Snapshot saved at {file}\n"), String::new())
+    );
     assert!(board.ok(&["snapshot", "status", &file, "-w", "json"]).contains("\"revision\":2,"));
     assert_eq!(board.run(&["backup"]).0, 2);
 }
@@ -142,7 +160,8 @@ fn backup_saves_a_snapshot() {
 #[test]
 fn backup_skips_an_unreachable_endpoint_and_names_the_given_file() {
     let board = Board::new();
-    let endpoints = format!("--endpoints={},{}", crate::support::server::free_address(), board.0.address());
+    let endpoints =
+        format!("--endpoints={},{}", crate::support::server::free_address(), board.0.address());
     let file = board.0.home().join("backup.db").display().to_string();
     board.ok(&["backup", &file, &endpoints]);
     assert_eq!(board.run(&["snapshot", "save", &file, &endpoints]).0, 128);
@@ -154,7 +173,10 @@ fn backup_skips_an_unreachable_endpoint_and_names_the_given_file() {
 fn every_help_has_an_example_and_the_main_help_groups_its_flags() {
     for (path, help) in command_tree() {
         let examples = entries(&help, |heading| heading == "Examples");
-        assert!(examples.iter().any(|line| line.contains(&format!("solder {path}"))), "{path}: {help}");
+        assert!(
+            examples.iter().any(|line| line.contains(&format!("solder {path}"))),
+            "{path}: {help}"
+        );
     }
     assert_eq!(entries(&help(""), |heading| heading == "Client options").len(), 13);
     assert_eq!(entries(&help(""), |heading| heading == "Options").len(), 2);
@@ -166,8 +188,10 @@ fn a_mistaken_verb_gets_a_tip() {
     let mut cases = vec![("rm foo", "'solder del'"), ("list", "'solder ls'")];
     cases.extend(cfg!(feature = "gpio").then_some(("device add foo", "config file")));
     for (line, tip) in cases {
-        let output =
-            runner::command(env!("CARGO_BIN_EXE_solder")).args(line.split(' ')).output().expect("it runs");
+        let output = runner::command(env!("CARGO_BIN_EXE_solder"))
+            .args(line.split(' '))
+            .output()
+            .expect("it runs");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && errors.contains(tip), "{line}: {errors}");
     }

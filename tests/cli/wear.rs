@@ -1,27 +1,25 @@
-//! What a board writes to its card: how it is counted, and in `endpoint status`, beside the output that programs read.
+//! What a board writes to its card: how it is counted, and in `endpoint status`, beside the output
+//! that programs read.
 
 use std::os::unix::fs::symlink;
 
-use super::{
-    board::Board,
-    moves::solder,
-    scripted::{Reply, Scripted},
-};
-use crate::support::{
-    http::{Connection, Request},
-    runner,
-    server::Server,
-    skip,
-};
+use super::board::Board;
+use super::moves::solder;
+use super::scripted::{Reply, Scripted};
+use crate::support::http::{Connection, Request};
+use crate::support::server::Server;
+use crate::support::{runner, skip};
 
 fn written(server: &Server) -> Option<u64> {
-    let page = Connection::open(server.address()).and_then(|mut http| http.call(&Request::get("/metrics")));
+    let page = Connection::open(server.address())
+        .and_then(|mut http| http.call(&Request::get("/metrics")));
     let page = page.expect("an answer").text().to_owned();
     let total = page.lines().find_map(|line| line.strip_prefix("solder_disk_written_bytes_total "));
     total.map(|bytes| bytes.parse().expect("a number"))
 }
 
-/// Each put alone takes a block of the log. Whole folios, which some kernels count, would be many more.
+/// Each put alone takes a block of the log. Whole folios, which some kernels count, would be many
+/// more.
 #[test]
 fn blocks_are_counted() {
     const PUTS: u64 = 200;

@@ -45,7 +45,9 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
         cluster.stop(0);
         cluster.start(0);
         let revision = write_history(&cluster);
-        until("the learner has the history", || cluster.status_in_time(learner).revision > revision);
+        until("the learner has the history", || {
+            cluster.status_in_time(learner).revision > revision
+        });
         sleep(Duration::from_secs(3));
         assert!(!is_compacted(&cluster, revision), "the leader's retention is {retention}");
     }

@@ -1,29 +1,25 @@
 //! The work of idle members, counted in wake-ups and in rebuilds of the service keys.
 
-use std::{
-    fmt::Write as _,
-    fs,
-    net::TcpListener,
-    thread,
-    time::{Duration, Instant},
-};
+use std::fmt::Write as _;
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::support::{
-    client::{b64, prefix_end},
-    cluster::{Cluster, unsigned},
-    http::{Connection, Request},
-    server::{Server, skip_on_etcd},
-    wait::{TIMEOUT, until, until_ok},
-};
+use crate::support::client::{b64, prefix_end};
+use crate::support::cluster::{Cluster, unsigned};
+use crate::support::http::{Connection, Request};
+use crate::support::server::{Server, skip_on_etcd};
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// Long enough to contain one round of the periodic tasks.
 const SAMPLE: Duration = Duration::from_secs(6);
 
-/// A busy machine adds wake-ups, so the limits have a margin, and the test passes if any sample stays within them. A learner that
-/// woke for every tick would exceed its limit. So would any member whose main thread stayed in `async_io::block_on`.
+/// A busy machine adds wake-ups, so the limits have a margin, and the test passes if any sample
+/// stays within them. A learner that woke for every tick would exceed its limit. So would any
+/// member whose main thread stayed in `async_io::block_on`.
 #[test]
 fn idle_members_rarely_wake() {
     if skip_on_etcd() {
@@ -41,10 +37,12 @@ fn idle_members_rarely_wake() {
         thread::sleep(SAMPLE);
         let (after, elapsed_ms) = (wakeups(), start.elapsed().as_millis() as u64);
         // A thread that exits takes its count with it, which spoils the sample.
-        let rates =
-            [0, 1, 2].map(|at| after[at].checked_sub(before[at]).map(|count| count * 60_000 / elapsed_ms));
-        let is_quiet =
-            rates.iter().zip(limits_per_minute).all(|(rate, limit)| rate.is_some_and(|rate| rate <= limit));
+        let rates = [0, 1, 2]
+            .map(|at| after[at].checked_sub(before[at]).map(|count| count * 60_000 / elapsed_ms));
+        let is_quiet = rates
+            .iter()
+            .zip(limits_per_minute)
+            .all(|(rate, limit)| rate.is_some_and(|rate| rate <= limit));
         if is_quiet {
             Ok(())
         } else {
@@ -53,18 +51,23 @@ fn idle_members_rarely_wake() {
     });
 }
 
-/// Sends five requests at a time, with pauses so that the server stays idle. All but the first arrive soon
-/// after the server has started to wait. A main thread that discarded those events would spin, which costs about 200 wake-ups.
+/// Sends five requests at a time, with pauses so that the server stays idle. All but the first
+/// arrive soon after the server has started to wait. A main thread that discarded those events
+/// would spin, which costs about 200 wake-ups.
 fn assert_sparse_requests_rarely_wake(server: &Server, mut request: impl FnMut()) {
     let wakeups = [(); 16].map(|()| {
-        // The server measures its load over 250 ms. This pause keeps the samples in separate measurements.
+        // The server measures its load over 250 ms. This pause keeps the samples in separate
+        // measurements.
         thread::sleep(Duration::from_millis(600));
         let before = server.wakeups();
         (0..5).for_each(|_| request());
         server.wakeups().saturating_sub(before)
     });
     // A busy machine may stretch one sample over many ticks.
-    assert!(wakeups.iter().filter(|count| **count > 120).count() <= 1, "wake-ups per sample: {wakeups:?}");
+    assert!(
+        wakeups.iter().filter(|count| **count > 120).count() <= 1,
+        "wake-ups per sample: {wakeups:?}"
+    );
 }
 
 #[test]
@@ -117,11 +120,11 @@ fn checks_that_change_nothing_rebuild_no_keys() {
     let config_flag = format!("--config-file={}", file.display());
     let server = Server::with(&["--no-mdns", "--dns=off", "--log-level=debug", &config_flag]);
     let accept_checks = || listener.incoming().map_while(Result::ok).count();
-    let range =
-        json!({"key": b64(b"services/"), "range_end": b64(&prefix_end(b"services/")), "count_only": true});
+    let range = json!({"key": b64(b"services/"), "range_end": b64(&prefix_end(b"services/")), "count_only": true});
     until("all services are published", || {
         accept_checks();
-        let (_, answer) = super::members::post(server.address(), "/v3/kv/range", &range.to_string());
+        let (_, answer) =
+            super::members::post(server.address(), "/v3/kv/range", &range.to_string());
         unsigned(&answer["count"]) == SERVICES as u64
     });
     let rebuilds = || server.log_text().matches("rebuilding the keys").count();

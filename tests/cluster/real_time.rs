@@ -1,20 +1,17 @@
 //! The product's long waits at their real length. All other tests shorten them.
 //!
-//! Each test checks that the wait ends, and that it does not end early. A busy machine can only make it end later.
+//! Each test checks that the wait ends, and that it does not end early. A busy machine can only
+//! make it end later.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::fs;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::{
-    client::{b64, prefix_end},
-    cluster::Cluster,
-    server::skip_on_etcd,
-    wait::{TIMEOUT, until_ok},
-};
+use crate::support::client::{b64, prefix_end};
+use crate::support::cluster::Cluster;
+use crate::support::server::skip_on_etcd;
+use crate::support::wait::{TIMEOUT, until_ok};
 
 /// Three members, of which `c` has this config file.
 fn cluster_with(config: &str) -> Cluster {
@@ -26,8 +23,8 @@ fn cluster_with(config: &str) -> Cluster {
     cluster.bootstrap()
 }
 
-/// Kills `c` once it has a key with a lease below `prefix`. Checks the lease's TTL, and that the key lasts at least half as long: a
-/// lease is renewed after a third of its TTL.
+/// Kills `c` once it has a key with a lease below `prefix`. Checks the lease's TTL, and that the
+/// key lasts at least half as long: a lease is renewed after a third of its TTL.
 fn assert_outlives_its_board(mut cluster: Cluster, prefix: &str, ttl: Duration) {
     let lease = |cluster: &Cluster| {
         let range = json!({"key": b64(prefix.as_bytes()), "range_end": b64(&prefix_end(prefix.as_bytes()))});
@@ -64,8 +61,9 @@ fn a_service_outlives_its_board_by_15_s() {
 #[cfg(feature = "gpio")]
 fn a_device_state_outlives_its_board_by_60_s() {
     if !skip_on_etcd() {
-        let cluster =
-            cluster_with("gpio = \"simulated\"\n[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n");
+        let cluster = cluster_with(
+            "gpio = \"simulated\"\n[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n",
+        );
         assert_outlives_its_board(cluster, "devices/", Duration::from_secs(60));
     }
 }

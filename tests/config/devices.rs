@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use solder_control::device::{Failsafe, Level, OutputRules};
-use solder_edge::{
-    devices::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource},
-    mqtt::Tls,
-};
+use solder_edge::devices::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource};
+use solder_edge::mqtt::Tls;
 use solder_server::config;
 use tempfile::TempDir;
 
@@ -15,11 +13,15 @@ use super::{file, flags, machine, refusal, resolve, runner, settings};
 #[test]
 fn a_device_has_a_table_in_the_file() {
     let directory = TempDir::new().expect("a temporary directory");
-    let devices = |text: &str| resolve(&format!("--config-file {}", file(&directory, text)), &machine(""));
+    let devices =
+        |text: &str| resolve(&format!("--config-file {}", file(&directory, text)), &machine(""));
     let text = "name = door\n[devices.lamp]\nline = pin11\nfailsafe = off\nfailsafe-after = 10\n\n[devices.'bell push']\nline = gpio27\n\
                 bias = pull up\nActive-Low = yes\ndebounce = 20ms\n";
     let found = devices(text).expect("readable").devices.expect("two devices");
-    assert_eq!((found.chips, found.allows_free_lines, found.devices.len()), (GpioBackend::Kernel, false, 2));
+    assert_eq!(
+        (found.chips, found.allows_free_lines, found.devices.len()),
+        (GpioBackend::Kernel, false, 2)
+    );
     let failsafe = Some(Failsafe { level: Level::OFF, after: Duration::from_secs(10) });
     let rules = OutputRules { failsafe, ..OutputRules::default() };
     let lamp = DeviceConfig::new("GPIO17", HardwareKind::Output(Drive::PushPull));
@@ -29,8 +31,10 @@ fn a_device_has_a_table_in_the_file() {
         found.devices["bell push"],
         DeviceConfig { is_active_low: true, bias: Bias::PullUp, ..button }
     );
-    let checked = config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""));
-    let again = devices(&checked.expect("valid")).expect("valid, too").devices.expect("the same devices");
+    let checked =
+        config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""));
+    let again =
+        devices(&checked.expect("valid")).expect("valid, too").devices.expect("the same devices");
     assert_eq!(again.devices, found.devices);
 
     for (text, expected) in [
@@ -38,8 +42,14 @@ fn a_device_has_a_table_in_the_file() {
             "[devices.lamp]\ninitial = on",
             "line 2: device lamp: `line` is missing. Example: line = \"GPIO17\"",
         ),
-        ("[devices.lamp]\npin = 17", "line 2: device lamp: unknown key `pin`: did you mean `line`?"),
-        ("[devices.lamp]\nlnie = 17", "line 2: device lamp: unknown key `lnie`: did you mean `line`?"),
+        (
+            "[devices.lamp]\npin = 17",
+            "line 2: device lamp: unknown key `pin`: did you mean `line`?",
+        ),
+        (
+            "[devices.lamp]\nlnie = 17",
+            "line 2: device lamp: unknown key `lnie`: did you mean `line`?",
+        ),
         (
             "[devices.lamp]\nline = pin6",
             "line 2: device lamp: line: pin 6 is not a GPIO line. It is a power or ground pin",
@@ -61,7 +71,10 @@ fn a_device_has_a_table_in_the_file() {
             "[devices.lamp]\nline = GPIO1\ndebounce = 5\ninitial = on",
             "`debounce` is for inputs, but `initial` is for outputs",
         ),
-        ("[devices.lamp]\nline = GPIO1\ndirection = input\ninitial = on", "an input cannot have `initial`"),
+        (
+            "[devices.lamp]\nline = GPIO1\ndirection = input\ninitial = on",
+            "an input cannot have `initial`",
+        ),
         (
             "[devices.lamp]\nline = GPIO1\nfailsafe = on\nlongest-on = 1h",
             "with `longest-on` cannot have 'on'",
@@ -77,10 +90,16 @@ fn a_device_has_a_table_in_the_file() {
         ),
         ("[devices.fan]\npwm = pwmchip0:0\nled = ACT", "`led` and `pwm` cannot be used together"),
         ("[devices.fan]\nled = ACT\ndrive = open-drain", "unknown key `drive`"),
-        ("[devices.blinds]\ncommand = blinds", "\"blinds\" has no directory. Example: /usr/local/bin/blinds"),
+        (
+            "[devices.blinds]\ncommand = blinds",
+            "\"blinds\" has no directory. Example: /usr/local/bin/blinds",
+        ),
         ("[devices.blinds]\ncommand = /bin/x | /bin/y", "\"|\" is shell syntax"),
         ("[devices.blinds]\ncommand = ''", "no program is specified"),
-        ("[devices.blinds]\ncommand = /bin/x\ntime-limit = 0", "`time-limit` must be greater than zero"),
+        (
+            "[devices.blinds]\ncommand = /bin/x\ntime-limit = 0",
+            "`time-limit` must be greater than zero",
+        ),
     ] {
         let error = devices(text).expect_err(text);
         assert!(error.contains(expected), "{error}");
@@ -92,8 +111,8 @@ fn a_device_can_be_a_program_or_a_pwm_channel() {
     let directory = TempDir::new().expect("a temporary directory");
     let text = "[devices.blinds]\ncommand = '/bin/blinds  --room  west'\nfailsafe = on\n[devices.level]\nsensor-command = /bin/level\n\
                 time-limit = 500ms\nscale = 0.1\n[devices.fan]\npwm = pwmchip0:1\nline = pin12";
-    let found =
-        resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect("readable");
+    let found = resolve(&format!("--config-file {}", file(&directory, text)), &machine(""))
+        .expect("readable");
     let devices = found.devices.expect("three devices").devices;
     let HardwareKind::Program(program) = &devices["blinds"].kind else { panic!("{devices:?}") };
     assert_eq!(
@@ -105,7 +124,9 @@ fn a_device_can_be_a_program_or_a_pwm_channel() {
     let SensorSource::Program(program) = &sensor.source else { panic!("{sensor:?}") };
     assert_eq!((&*program.argv[0], program.time_limit), ("/bin/level", Duration::from_millis(500)));
     // Programs that know only numbers find the channel by its line.
-    assert!(matches!(&devices["fan"].kind, HardwareKind::Pwm(_)) && devices["fan"].line == "GPIO18");
+    assert!(
+        matches!(&devices["fan"].kind, HardwareKind::Pwm(_)) && devices["fan"].line == "GPIO18"
+    );
 }
 
 /// A board must not lose its store and its other devices to such settings.
@@ -113,7 +134,8 @@ fn a_device_can_be_a_program_or_a_pwm_channel() {
 fn devices_that_cannot_work_as_written_are_warned_of() {
     let directory = TempDir::new().expect("a temporary directory");
     let settings = |text: &str| {
-        resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect("accepted")
+        resolve(&format!("--config-file {}", file(&directory, text)), &machine(""))
+            .expect("accepted")
     };
     let found = settings(
         "[devices.lamp]\nline = pin11\ninitial = 50%\nfailsafe = 40%\n[devices.fan]\npwm = pwmchip0:1\ninitial = 50%\n\
@@ -133,7 +155,8 @@ fn devices_that_cannot_work_as_written_are_warned_of() {
     assert_eq!([initial("lamp"), initial("fan"), initial("heater")], [Level::ON, half, half]);
     let failsafe = devices["lamp"].rules.failsafe;
     assert_eq!(failsafe.map(|failsafe| failsafe.level), Some(Level::ON));
-    let usual = "[devices.lamp]\nline = pin11\ninitial = on\nfailsafe = off\n[devices.door]\nline = pin13";
+    let usual =
+        "[devices.lamp]\nline = pin11\ninitial = on\nfailsafe = off\n[devices.door]\nline = pin13";
     assert_eq!(settings(usual).warnings, [""; 0]);
 }
 
@@ -142,14 +165,15 @@ fn an_interlock_group_shares_its_pause_and_ignores_letter_case() {
     let directory = TempDir::new().expect("a temporary directory");
     let text = "[devices.up]\nline = GPIO5\ninterlock = Motor\ninterlock-pause = 2s\n[devices.down]\nline = GPIO6\ninterlock = motor\n\
                 [devices.typo]\nline = GPIO7\ninterlock = moter";
-    let found =
-        resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect("accepted");
+    let found = resolve(&format!("--config-file {}", file(&directory, text)), &machine(""))
+        .expect("accepted");
     assert_eq!(
         found.warnings,
         ["device typo: no other output has interlock = \"moter\", so the interlock has no effect"]
     );
     let devices = found.devices.expect("three devices").devices;
-    let [up, down] = ["up", "down"].map(|name| devices[name].rules.interlock.clone().expect("an interlock"));
+    let [up, down] =
+        ["up", "down"].map(|name| devices[name].rules.interlock.clone().expect("an interlock"));
     assert_eq!((up.group, up.pause.as_secs(), down.pause.as_secs()), (down.group, 2, 2));
 }
 
@@ -159,7 +183,8 @@ fn check_config_tells_what_this_machine_does_not_have() {
     let directory = TempDir::new().expect("a temporary directory");
     let check = |text: &str| {
         let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
-        let output = command.args(["check-config", "--config-file", &file(&directory, text)]).output();
+        let output =
+            command.args(["check-config", "--config-file", &file(&directory, text)]).output();
         let output = output.expect("solder runs");
         assert_eq!((output.status.code(), &*output.stderr), (Some(0), &[][..]));
         String::from_utf8(output.stdout).expect("UTF-8")
@@ -168,7 +193,8 @@ fn check_config_tells_what_this_machine_does_not_have() {
         "[devices.lamp]\nline = 'no such line'\ndirection = output\n[devices.act]\nled = 'no such LED'\n\
          [devices.fan]\npwm = pwmchip99:0\n[devices.blinds]\ncommand = /none/blinds left\n[devices.warm]\nsensor = /none/warm",
     );
-    let (settings, faults) = told.split_once("\n# This machine\n").unwrap_or_else(|| panic!("{told}"));
+    let (settings, faults) =
+        told.split_once("\n# This machine\n").unwrap_or_else(|| panic!("{told}"));
     for fault in [
         "device act: there is no LED \"no such LED\". This board has ",
         "device blinds: cannot run /none/blinds: No such file",
@@ -183,14 +209,17 @@ fn check_config_tells_what_this_machine_does_not_have() {
     // It is still a settings file.
     assert!(settings.ends_with("line 11\n"), "{settings}");
     assert_eq!(check(&told).matches("# warning").count(), faults.lines().count());
-    let usual =
-        check("gpio = simulated\n[devices.lamp]\nline = GPIO5\n[devices.sh]\nsensor-command = /bin/sh");
+    let usual = check(
+        "gpio = simulated\n[devices.lamp]\nline = GPIO5\n[devices.sh]\nsensor-command = /bin/sh",
+    );
     assert!(!usual.contains("# warning") && !usual.contains("This machine"), "{usual}");
 }
 
 #[test]
 fn which_boards_have_devices() {
-    let chips = |line: &str| settings(line).devices.map(|devices| (devices.chips, devices.allows_free_lines));
+    let chips = |line: &str| {
+        settings(line).devices.map(|devices| (devices.chips, devices.allows_free_lines))
+    };
     let pair = |one: &str, other: &str| (one.to_owned(), other.to_owned());
     for (line, expected) in [
         ("", None),
@@ -200,12 +229,18 @@ fn which_boards_have_devices() {
         ("--gpio simulated", Some((GpioBackend::Simulated(vec![]), true))),
         (
             "--gpio simulated:GPIO22=GPIO27,pin3=pin5",
-            Some((GpioBackend::Simulated(vec![pair("GPIO22", "GPIO27"), pair("GPIO2", "GPIO3")]), true)),
+            Some((
+                GpioBackend::Simulated(vec![pair("GPIO22", "GPIO27"), pair("GPIO2", "GPIO3")]),
+                true,
+            )),
         ),
     ] {
         assert_eq!(chips(line), expected, "{line}");
     }
-    assert!(refusal("--gpio real").contains("auto, off or a simulation such as simulated:GPIO22=GPIO27"));
+    assert!(
+        refusal("--gpio real")
+            .contains("auto, off or a simulation such as simulated:GPIO22=GPIO27")
+    );
 }
 
 #[test]
@@ -236,8 +271,12 @@ fn where_programs_and_brokers_are() {
     assert_eq!(named.user, Some(("house".into(), "se:cr@et".into())));
     assert_eq!(named.tls, Tls::Off);
     assert_eq!(broker("--mqtt mqtt://[fe80::1]").host, "fe80::1");
-    let checked = config::check(&flags("--mqtt mqtt://house:secret@broker"), &machine("")).expect("valid");
-    assert!(checked.contains("mqtt = \"mqtt://broker:1883\"") && !checked.contains("secret"), "{checked}");
+    let checked =
+        config::check(&flags("--mqtt mqtt://house:secret@broker"), &machine("")).expect("valid");
+    assert!(
+        checked.contains("mqtt = \"mqtt://broker:1883\"") && !checked.contains("secret"),
+        "{checked}"
+    );
     let secured = broker("--mqtt MQTTS://house:secret@broker.local");
     assert_eq!((&*secured.host, secured.port, secured.tls), ("broker.local", 8883, Tls::SystemCas));
     let secured = broker("--mqtt mqtts://[fe80::1]:8884 --mqtt-ca /etc/solder/broker-ca.crt");
@@ -257,7 +296,8 @@ fn a_time_that_was_meant_in_milliseconds() {
         let line = format!("--config-file {}", file(&directory, &text));
         resolve(&line, &machine("")).expect("readable").warnings
     };
-    let expected = "line 3: device bell: debounce = 20 means 20 seconds. For milliseconds, write \"20ms\"";
+    let expected =
+        "line 3: device bell: debounce = 20 means 20 seconds. For milliseconds, write \"20ms\"";
     assert_eq!(warnings("20"), [expected]);
     for clear in ["20ms", "0.02", "'2 s'"] {
         assert_eq!(warnings(clear), [""; 0], "{clear}");
@@ -271,14 +311,17 @@ fn mistakes_in_the_settings_of_automations() {
         ("location = '91, 0'", "is not a latitude and a longitude"),
         ("location = '52,52, 13,40'", "is not a latitude and a longitude"),
         ("on-alert = 'notify'", "/usr/local/bin/notify"),
-        ("[devices.a]\nsensor = 'cpu/temperature'\nmin = 5\nmax = 1", "`min` is greater than `max`"),
+        (
+            "[devices.a]\nsensor = 'cpu/temperature'\nmin = 5\nmax = 1",
+            "`min` is greater than `max`",
+        ),
         ("[devices.a]\nsensor = 'cpu/temperature'\nclass = 'energy'", "one of these units: Wh"),
         ("[devices.a]\nline = 'GPIO1'\nclass = 'fan'", "door"),
         ("[devices.a]\ncounter = true", "a counter needs an input line"),
         ("[devices.a]\ncounter = true\nline = 'GPIO1'\ninterval = '5s'", "at least a minute"),
     ] {
-        let error =
-            resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect_err(text);
+        let error = resolve(&format!("--config-file {}", file(&directory, text)), &machine(""))
+            .expect_err(text);
         assert!(error.contains(expected), "{text}: {error}");
     }
 }

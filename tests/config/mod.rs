@@ -1,6 +1,8 @@
 //! Settings: their priority, refused ones with their messages, and `solder check-config`.
 
-use std::{fs, path::Path, time::Duration};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
 use clap::Parser;
 use solder_base::logging;
@@ -31,7 +33,8 @@ fn flags(line: &str) -> Flags {
 
 /// A machine with these environment variables.
 fn machine(variables: &str) -> HostInfo {
-    let variables = variables.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=value"));
+    let variables =
+        variables.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=value"));
     HostInfo {
         environment: variables.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         current_dir: "/srv".into(),
@@ -75,7 +78,11 @@ fn settings_by_priority() {
         (format!("--config-file {path}"), "", 30),
         (format!("--config-file {path}"), "SOLDER_HEARTBEAT_INTERVAL=20", 20),
         (format!("--config-file {path}"), "SOLDER_HEARTBEAT_INTERVAL=", 30),
-        (format!("--config-file {path} --heartbeat-interval 10"), "SOLDER_HEARTBEAT_INTERVAL=20", 10),
+        (
+            format!("--config-file {path} --heartbeat-interval 10"),
+            "SOLDER_HEARTBEAT_INTERVAL=20",
+            10,
+        ),
         (String::new(), "SOLDER_BOARD=rpi-zero-w", 500),
         (format!("--config-file {path} --board none"), "", 30),
     ] {
@@ -83,20 +90,26 @@ fn settings_by_priority() {
         let heartbeat = settings.heartbeat_interval.as_millis();
         assert_eq!(heartbeat, expected, "{line} {variables}");
     }
-    let by_variable = resolve("", &machine(&format!("SOLDER_CONFIG_FILE={path}"))).expect("readable");
+    let by_variable =
+        resolve("", &machine(&format!("SOLDER_CONFIG_FILE={path}"))).expect("readable");
     assert_eq!(
         (by_variable.board.as_deref(), by_variable.heartbeat_interval.as_millis()),
         (Some("rpi-zero-w"), 30)
     );
     let by_systemd = machine(&format!("CONFIGURATION_DIRECTORY={}", directory.path().display()));
     assert_eq!(resolve("", &by_systemd).expect("readable"), by_variable);
-    assert_eq!(resolve("", &machine("CONFIGURATION_DIRECTORY=/nowhere")).expect("optional"), settings(""));
+    assert_eq!(
+        resolve("", &machine("CONFIGURATION_DIRECTORY=/nowhere")).expect("optional"),
+        settings("")
+    );
 }
 
 /// The ways in which Go programs accept flags.
 #[test]
 fn flags_in_the_forms_of_go() {
-    for line in ["--name x", "--name=x", "-name x", "-name=x", "--name y --name x", "--name=y -name x"] {
+    for line in
+        ["--name x", "--name=x", "-name x", "-name=x", "--name y --name x", "--name=y -name x"]
+    {
         assert_eq!(settings(line).name, "x", "{line}");
     }
     for (line, expected) in [
@@ -109,7 +122,8 @@ fn flags_in_the_forms_of_go() {
         assert_eq!(settings(line).strict_reconfig_check, expected, "{line}");
     }
     assert_eq!(settings("--quota-backend-bytes -1").quota_bytes, None);
-    let unknown = Line::try_parse_from(["solder", "--nmae", "x"]).err().expect("refused").to_string();
+    let unknown =
+        Line::try_parse_from(["solder", "--nmae", "x"]).err().expect("refused").to_string();
     assert!(
         unknown.contains("unexpected argument '--nmae' found") && unknown.contains("'--name'"),
         "{unknown}"
@@ -130,7 +144,10 @@ fn texts_are_parsed_to_values() {
     let addresses =
         |line| of(line).listen_client.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     assert_eq!(addresses(""), "127.0.0.1:2379");
-    assert_eq!(addresses("--listen-client-urls http://localhost:0,http://[::1]:7"), "127.0.0.1:0 [::1]:7");
+    assert_eq!(
+        addresses("--listen-client-urls http://localhost:0,http://[::1]:7"),
+        "127.0.0.1:0 [::1]:7"
+    );
 
     let advertised = |line| of(line).advertise_client_urls.join(" ");
     assert_eq!(advertised(""), "http://localhost:2379");
@@ -148,7 +165,10 @@ fn texts_are_parsed_to_values() {
         "http://0.0.0.0:1",
         "as etcd takes it"
     );
-    assert_eq!(advertised("--advertise-client-urls http://a:1,http://b:1"), "http://a:1 http://b:1");
+    assert_eq!(
+        advertised("--advertise-client-urls http://a:1,http://b:1"),
+        "http://a:1 http://b:1"
+    );
 
     let peers = |line| of(line).advertise_peer_urls.join(" ");
     assert_eq!(peers(""), "http://localhost:2380");
@@ -175,13 +195,19 @@ fn texts_are_parsed_to_values() {
     }
     assert_eq!(of("--cors http://a,https://b:1").cors, ["http://a", "https://b:1"]);
     assert_eq!(of("--host-whitelist a,b").host_whitelist, ["a", "b"]);
-    assert_eq!(of("--watch-progress-notify-interval 0").watch_progress_interval, Duration::from_secs(600));
+    assert_eq!(
+        of("--watch-progress-notify-interval 0").watch_progress_interval,
+        Duration::from_secs(600)
+    );
     assert_eq!(
         of("--experimental-watch-progress-notify-interval 5s").watch_progress_interval,
         Duration::from_secs(5)
     );
     let log = of("--log-level=fatal --log-format=json").log;
-    assert_eq!(log, logging::Options { level: log::LevelFilter::Off, format: logging::Format::Json });
+    assert_eq!(
+        log,
+        logging::Options { level: log::LevelFilter::Off, format: logging::Format::Json }
+    );
 }
 
 /// Each of these forms has the same meaning as the plain one.
@@ -194,7 +220,10 @@ fn values_in_the_forms_that_users_type() {
         ),
         ("--flush-interval=10min --replace-after=1D", "--flush-interval=10m --replace-after=24h"),
         ("--flush-interval=90", "--flush-interval=1m30s"),
-        ("--auto-compaction-retention=1 --auto-compaction-mode=PERIODIC", "--auto-compaction-retention=1h"),
+        (
+            "--auto-compaction-retention=1 --auto-compaction-mode=PERIODIC",
+            "--auto-compaction-retention=1h",
+        ),
         (
             "--quota-backend-bytes=64MB --db-map-bytes=1.5GB",
             "--quota-backend-bytes=64MiB --db-map-bytes=1536MiB",
@@ -216,7 +245,10 @@ fn values_in_the_forms_that_users_type() {
     }
     let home = machine("HOME=/home/ann SOLDER_DATA_DIR=~/solder SOLDER_NAME=\"a\"");
     let settings = resolve("", &home).expect("fine");
-    assert_eq!((settings.data_dir.as_path(), settings.name.as_str()), (Path::new("/home/ann/solder"), "a"));
+    assert_eq!(
+        (settings.data_dir.as_path(), settings.name.as_str()),
+        (Path::new("/home/ann/solder"), "a")
+    );
     assert_eq!(resolve("--data-dir=~/d", &home).expect("fine").data_dir, Path::new("/home/ann/d"));
     let error = resolve("--data-dir=~bob/d", &home).expect_err("another user's");
     assert!(error.starts_with("--data-dir: ~bob/d: only ~/ and $HOME/ are expanded"), "{error}");
@@ -235,7 +267,9 @@ fn settings_files_of_various_editors() {
     };
     let expected = read(plain.as_bytes()).expect("plain");
     let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
-    let utf16 = |to_bytes: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
+    let utf16 = |to_bytes: fn(u16) -> [u8; 2]| {
+        windows.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>()
+    };
     for saved in [
         windows.clone().into_bytes(),
         utf16(u16::to_le_bytes),
@@ -243,7 +277,11 @@ fn settings_files_of_various_editors() {
         plain.replace('\n', "\r").into_bytes(),
         plain.trim_end().as_bytes().to_vec(),
         plain.replace("\"küche\"", "“küche”").replace("\"10m\"", "10 min # soon").into_bytes(),
-        plain.replace("name =", "Name\u{a0}=").replace("[\"", "[ „").replace("1\",", "1“,").into_bytes(),
+        plain
+            .replace("name =", "Name\u{a0}=")
+            .replace("[\"", "[ „")
+            .replace("1\",", "1“,")
+            .into_bytes(),
         format!("```toml\n{plain}```\n").into_bytes(),
     ] {
         assert_eq!(read(&saved).as_ref(), Ok(&expected), "{}", String::from_utf8_lossy(&saved));
@@ -265,7 +303,10 @@ fn a_url_to_join_by_may_be_in_a_file() {
         let line = format!("--discovery {value}");
         assert_eq!(settings(&line), expected, "{value}");
         let told = config::check(&flags(&line), &machine("")).expect("fine");
-        assert!(!told.contains("ffeedd") && told.contains("discovery = \"http://10.0.0.9/0123"), "{told}");
+        assert!(
+            !told.contains("ffeedd") && told.contains("discovery = \"http://10.0.0.9/0123"),
+            "{told}"
+        );
     }
 }
 
@@ -370,7 +411,10 @@ fn invalid_settings_and_their_messages() {
         ("--name=a/b", "--name: \"a/b\" must not contain '/'"),
         ("--data-dir=", "--data-dir: empty"),
         ("--config-file=", "--config-file: empty"),
-        ("--listen-client-urls=", "--listen-client-urls: at least one URL is required to serve clients"),
+        (
+            "--listen-client-urls=",
+            "--listen-client-urls: at least one URL is required to serve clients",
+        ),
         (
             "--listen-client-urls=foo",
             "--listen-client-urls: URL scheme must be http or https: foo: write for example http://192.168.1.20:2379",
@@ -387,7 +431,10 @@ fn invalid_settings_and_their_messages() {
             "--listen-metrics-urls=https://127.0.0.1:1",
             "--listen-metrics-urls: https://127.0.0.1:1 uses TLS, but metrics URLs only support plain HTTP. Use http://",
         ),
-        ("--initial-advertise-peer-urls=", "--initial-advertise-peer-urls: at least one URL is required"),
+        (
+            "--initial-advertise-peer-urls=",
+            "--initial-advertise-peer-urls: at least one URL is required",
+        ),
         (
             "--initial-cluster=default=http://localhost:2380,b=http://localhost:2380",
             "--initial-cluster: http://localhost:2380 is listed twice",
@@ -410,7 +457,10 @@ fn invalid_settings_and_their_messages() {
             "--initial-cluster: this member's URLs do not match --initial-advertise-peer-urls",
         ),
         ("--initial-cluster=x", "--initial-cluster: \"x\" does not have the form NAME=URL"),
-        ("--initial-cluster-state=old", "--initial-cluster-state: \"old\" is not one of new, existing"),
+        (
+            "--initial-cluster-state=old",
+            "--initial-cluster-state: \"old\" is not one of new, existing",
+        ),
         ("--heartbeat-interval=0", "--heartbeat-interval: 0 is too small. The minimum is 1"),
         (
             "--heartbeat-interval=1.5ms",
@@ -420,12 +470,18 @@ fn invalid_settings_and_their_messages() {
             "--heartbeat-interval=201",
             "--election-timeout[1000ms] should be at least as 5 times as --heartbeat-interval[201ms]",
         ),
-        ("--election-timeout=50001", "--election-timeout: 50001 is too large. The maximum is 50000"),
+        (
+            "--election-timeout=50001",
+            "--election-timeout: 50001 is too large. The maximum is 50000",
+        ),
         (
             "--quota-backend-bytes=1,5GB",
             "--quota-backend-bytes: \"1,5GB\" has an ambiguous comma: write for example 64MB or 1.5GB",
         ),
-        ("--auto-compaction-mode=x", "--auto-compaction-mode: \"x\" is not one of periodic, revision"),
+        (
+            "--auto-compaction-mode=x",
+            "--auto-compaction-mode: \"x\" is not one of periodic, revision",
+        ),
         (
             "--auto-compaction-retention=-1h",
             "--auto-compaction-retention: \"-1h\" is negative: write for example 500ms, 10s, 1h30m or 2 days",
@@ -434,23 +490,38 @@ fn invalid_settings_and_their_messages() {
             "--auto-compaction-mode=revision --auto-compaction-retention=1h",
             "--auto-compaction-retention: \"1h\" is not a whole number like 10. Specify a number of revisions",
         ),
-        ("--max-request-bytes=2MiB", "--max-request-bytes: 2097152 is too large. The maximum is 1572864"),
+        (
+            "--max-request-bytes=2MiB",
+            "--max-request-bytes: 2097152 is too large. The maximum is 1572864",
+        ),
         ("--max-txn-ops=129", "--max-txn-ops: 129 is too large. The maximum is 128"),
         (
             "--cors=a.example",
             "--cors: \"a.example\" is not a valid origin. Use the form http://host:port, or *",
         ),
-        ("--log-level=trace", "--log-level: \"trace\" is not one of debug, info, warn, error, panic, fatal"),
+        (
+            "--log-level=trace",
+            "--log-level: \"trace\" is not one of debug, info, warn, error, panic, fatal",
+        ),
         ("--log-format=xml", "--log-format: \"xml\" is not one of console, text, json"),
         (
             "--flush-interval=5x",
             "--flush-interval: \"5x\" is not a duration: write for example 500ms, 10s, 1h30m or 2 days",
         ),
         ("--flush-interval=1ms", "--flush-interval: 1ms is too short. The minimum is 10ms"),
-        ("--pending-bytes-max=100KiB", "--pending-bytes-max: 102400 is too small. The minimum is 262144"),
-        ("--wal-segment-bytes=1MiB", "--wal-segment-bytes: 1048576 is too small. The minimum is 2097152"),
+        (
+            "--pending-bytes-max=100KiB",
+            "--pending-bytes-max: 102400 is too small. The minimum is 262144",
+        ),
+        (
+            "--wal-segment-bytes=1MiB",
+            "--wal-segment-bytes: 1048576 is too small. The minimum is 2097152",
+        ),
         ("--wal-segment-bytes=2097153", "--wal-segment-bytes: 2097153 is not a multiple of 4096"),
-        ("--strict-reconfig-check=perhaps", "--strict-reconfig-check: \"perhaps\" is neither true nor false"),
+        (
+            "--strict-reconfig-check=perhaps",
+            "--strict-reconfig-check: \"perhaps\" is neither true nor false",
+        ),
         (
             "--board=rpi-4",
             "--board: unknown board profile \"rpi-4\": did you mean `rpi-4b`? (valid values: rpi-zero-w, rpi-zero-2w, rpi-3b, \
@@ -547,7 +618,10 @@ fn unused_settings_are_accepted_with_a_warning() {
 fn errors_name_the_place() {
     let directory = TempDir::new().expect("a temporary directory");
     for (text, expected) in [
-        ("\nmax-txn-ops = 'x'", "PATH: line 2: max-txn-ops: \"x\" is not a whole number from 1 to 128"),
+        (
+            "\nmax-txn-ops = 'x'",
+            "PATH: line 2: max-txn-ops: \"x\" is not a whole number from 1 to 128",
+        ),
         ("data_dir = '/x'", "PATH: line 1: unknown key `data_dir`: did you mean `data-dir`?"),
         ("nmae = 'x'", "PATH: line 1: unknown key `nmae`: did you mean `name`?"),
         ("zzz = 1", "PATH: line 1: unknown key `zzz`"),
@@ -566,15 +640,20 @@ fn errors_name_the_place() {
         let error = refusal(&format!("--config-file {path}"));
         let expected = expected.replace("PATH", &path);
         assert!(
-            error == expected || (expected.ends_with("(valid values: ") && error.starts_with(&expected)),
+            error == expected
+                || (expected.ends_with("(valid values: ") && error.starts_with(&expected)),
             "{error}"
         );
     }
     let error = resolve("", &machine("SOLDER_LOG_LEVEL=x")).expect_err("no level");
-    assert_eq!(error, "SOLDER_LOG_LEVEL: \"x\" is not one of debug, info, warn, error, panic, fatal");
+    assert_eq!(
+        error,
+        "SOLDER_LOG_LEVEL: \"x\" is not one of debug, info, warn, error, panic, fatal"
+    );
 }
 
-/// For every profile and both word sizes: the resulting settings, and a report that is a valid file with the same settings.
+/// For every profile and both word sizes: the resulting settings, and a report that is a valid file
+/// with the same settings.
 #[test]
 fn every_profile_resolves() {
     let directory = TempDir::new().expect("a temporary directory");
@@ -586,8 +665,9 @@ fn every_profile_resolves() {
         for word_bits in [32, 64] {
             let machine = HostInfo { word_bits, ..machine("") };
             let settings = resolve(&format!("--board {name}"), &machine).expect(name);
-            let Settings { heartbeat_interval, election_timeout, quota_bytes, auto_compaction, .. } =
-                &settings;
+            let Settings {
+                heartbeat_interval, election_timeout, quota_bytes, auto_compaction, ..
+            } = &settings;
             lines += &format!(
                 "  {word_bits} bits: heartbeat {heartbeat_interval:?}, election {election_timeout:?}, quota {quota_bytes:?}, \
                  {auto_compaction:?}\n    {:?}\n",
@@ -599,16 +679,21 @@ fn every_profile_resolves() {
                 "{name}"
             );
             assert!(
-                settings.quota_bytes.is_some_and(|quota| quota <= settings.resources.db_map_bytes_max / 2),
+                settings
+                    .quota_bytes
+                    .is_some_and(|quota| quota <= settings.resources.db_map_bytes_max / 2),
                 "{name}"
             );
             let report = config::check(&flags(&format!("--board {name}")), &machine).expect(name);
             let path = file(&directory, &report);
-            let told = resolve(&format!("--config-file {path}"), &machine).expect("what it says it reads");
-            // Settings in a file count as chosen: a name that is taken is not changed, and the timeouts and the number of
-            // learners are kept.
-            let chosen =
-                AutopilotOptions { learners_max: settings.learners_max as u32, ..settings.autopilot };
+            let told =
+                resolve(&format!("--config-file {path}"), &machine).expect("what it says it reads");
+            // Settings in a file count as chosen: a name that is taken is not changed, and the
+            // timeouts and the number of learners are kept.
+            let chosen = AutopilotOptions {
+                learners_max: settings.learners_max as u32,
+                ..settings.autopilot
+            };
             let settings = Settings {
                 is_default_name: false,
                 has_explicit_timeouts: true,
@@ -635,7 +720,8 @@ fn choosing_no_profile_differs_from_the_default() {
 #[test]
 fn a_custom_profile() {
     let directory = TempDir::new().expect("a temporary directory");
-    let path = file(&directory, "description = 'a box'\nmax-connections = 7\nflush-interval = '1m'\n");
+    let path =
+        file(&directory, "description = 'a box'\nmax-connections = 7\nflush-interval = '1m'\n");
     let settings = settings(&format!("--board {path} --flush-interval 2s"));
     assert_eq!(
         (settings.resources.connections_max, settings.resources.flush_interval),
@@ -688,7 +774,11 @@ fn check_config_as_a_command() {
     let expected = directory.path().canonicalize().expect("it is there").join("y");
     assert_eq!((code, err.as_str()), (Some(0), ""));
     assert!(out.contains(&format!("data-dir = {:?}", expected.display().to_string())), "{out}");
-    assert_eq!(fs::read_dir(&directory).expect("readable").count(), 0, "nothing is made by looking");
+    assert_eq!(
+        fs::read_dir(&directory).expect("readable").count(),
+        0,
+        "nothing is made by looking"
+    );
     let (code, out, err) = run("--auto-tls");
     let expected = "solder: --auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it\n";
     assert_eq!((code, out.as_str(), err.as_str()), (Some(1), "", expected));

@@ -1,11 +1,11 @@
-//! What the package installs: the example of a settings file, units, manual; and what the service tells systemd.
+//! What the package installs: the example of a settings file, units, manual; and what the service
+//! tells systemd.
 
-use std::{
-    fs::{self, File},
-    os::unix::{fs::MetadataExt as _, net::UnixDatagram},
-    path::Path,
-    time::Duration,
-};
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::time::Duration;
 
 use solder_base::logging;
 use solder_server::run::notify;
@@ -47,16 +47,19 @@ fn the_units_are_valid() {
         "solder-singleton@.service",
     ];
     let paths = names.map(|name| {
-        let unit = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd").join(name))
-            .expect("readable");
+        let unit =
+            fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd").join(name))
+                .expect("readable");
         let waits = |line: &str| line.starts_with("Requires=") || line.starts_with("Wants=");
         assert!(!unit.lines().any(waits), "a board without network serves itself");
         let path = directory.path().join(name);
         fs::write(&path, unit.replace("/usr/bin/solder", "/bin/true")).expect("room");
         path
     });
-    let verified =
-        std::process::Command::new("systemd-analyze").args(["verify", "--man=no"]).args(paths).output();
+    let verified = std::process::Command::new("systemd-analyze")
+        .args(["verify", "--man=no"])
+        .args(paths)
+        .output();
     match verified {
         Ok(output) => assert!(output.status.success() && output.stderr.is_empty(), "{output:?}"),
         Err(error) => skip::missing(&format!("the program systemd-analyze: {error}")),
@@ -67,13 +70,17 @@ fn the_units_are_valid() {
 fn manual_and_completions() {
     let directory = TempDir::new().expect("a temporary directory");
     let run = |words: &[&str]| {
-        let output = runner::command(env!("CARGO_BIN_EXE_solder")).args(words).output().expect("solder runs");
+        let output = runner::command(env!("CARGO_BIN_EXE_solder"))
+            .args(words)
+            .output()
+            .expect("solder runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).expect("UTF-8")
     };
     assert!(run(&["completions", "bash"]).contains("check-config"));
     run(&["man", &directory.path().join("man").display().to_string()]);
-    let page = fs::read_to_string(directory.path().join("man/solder-check-config.1")).expect("written");
+    let page =
+        fs::read_to_string(directory.path().join("man/solder-check-config.1")).expect("written");
     assert!(page.contains("heartbeat") && !page.contains("snapshot"), "{page}");
 }
 
@@ -85,11 +92,18 @@ fn what_the_service_manager_hears() {
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a time-out");
     let mut process = runner::command(std::env::current_exe().expect("this test"));
-    process.args(["--ignored", "--exact", "config::service::speaks_to_the_service_manager", "--nocapture"]);
+    process.args([
+        "--ignored",
+        "--exact",
+        "config::service::speaks_to_the_service_manager",
+        "--nocapture",
+    ]);
     let journal = directory.path().join("journal");
     let stream = File::create(&journal).expect("a file");
     let is_at = stream.metadata().expect("a file");
-    process.env("NOTIFY_SOCKET", &path).env("JOURNAL_STREAM", format!("{}:{}", is_at.dev(), is_at.ino()));
+    process
+        .env("NOTIFY_SOCKET", &path)
+        .env("JOURNAL_STREAM", format!("{}:{}", is_at.dev(), is_at.ino()));
     let output = process.env("WATCHDOG_USEC", "30000000").stderr(stream).output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
 
@@ -114,7 +128,10 @@ fn what_the_service_manager_hears() {
 #[test]
 #[ignore = "what_the_service_manager_hears runs it in a process of its own"]
 fn speaks_to_the_service_manager() {
-    logging::init(logging::Options { level: log::LevelFilter::Info, format: logging::Format::Console });
+    logging::init(logging::Options {
+        level: log::LevelFilter::Info,
+        format: logging::Format::Console,
+    });
     notify::extend_startup(Duration::from_secs(5));
     notify::ready("serving");
     let interval = notify::watchdog_interval().expect("there is a watchdog");

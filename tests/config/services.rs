@@ -23,23 +23,34 @@ fn a_service_has_a_table_in_the_file() {
     assert_eq!(found["web"].interval, Duration::from_secs(30));
     let HealthCheck::Program(program) = &found["backup"].check else { panic!("{found:?}") };
     assert_eq!((program.argv.len(), program.time_limit), (2, Duration::from_secs(60)));
-    let checked = config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""));
+    let checked =
+        config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""));
     assert_eq!(services(&checked.expect("valid")), Ok(found));
 
     let text = "[service.web]\n[service.shop]\nport = 80\nmeta = {path = '/shop', x = 1}\n";
     let found = services(text).expect("a service needs no setting");
     let instance = |name: &str| &found[name].instance;
-    assert_eq!((instance("web").port, &*instance("shop").meta["path"], found.len()), (0, "/shop", 2));
-    let checked = config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""))
-        .expect("valid");
+    assert_eq!(
+        (instance("web").port, &*instance("shop").meta["path"], found.len()),
+        (0, "/shop", 2)
+    );
+    let checked =
+        config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""))
+            .expect("valid");
     assert!(checked.contains("# default: 127.0.0.1:8600 on this board"), "{checked}");
     assert_eq!(services(&checked), Ok(found));
 
     for (text, expected) in [
         ("[service.web]\nport = 80\n[service.Web]\nport = 81", "another table already defines web"),
         ("[service.a_b]", "line 1: service a_b: \"a_b\" is not a valid name"),
-        ("[service.web]\nprot = 80", "line 2: service web: prot: unknown key: did you mean `port`?"),
-        ("[service.web]\nlisten = 80", "line 2: service web: listen: unknown key. Valid keys are port, udp"),
+        (
+            "[service.web]\nprot = 80",
+            "line 2: service web: prot: unknown key: did you mean `port`?",
+        ),
+        (
+            "[service.web]\nlisten = 80",
+            "line 2: service web: listen: unknown key. Valid keys are port, udp",
+        ),
         ("[service.web]\ntag = v2", "line 2: service web: tag: unknown key: did you mean `tags`?"),
         ("[service.web]\nport = 0", "line 2: service web: port: 0 is too small"),
         ("[service.a_b]\nport = 1", "line 2: service a_b: \"a_b\" is not a valid name"),

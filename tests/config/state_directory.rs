@@ -1,6 +1,8 @@
-//! `STATE_DIRECTORY`, which systemd and the container image set, is the lowest-priority default for `--data-dir`.
+//! `STATE_DIRECTORY`, which systemd and the container image set, is the lowest-priority default for
+//! `--data-dir`.
 
-use std::{fs, path::Path};
+use std::fs;
+use std::path::Path;
 
 use solder_server::config::{HostInfo, Settings};
 use tempfile::TempDir;
@@ -33,10 +35,16 @@ fn a_new_store_goes_to_the_state_directory_unless_a_setting_names_another() {
 #[test]
 fn an_existing_store_in_the_working_directory_stays_in_use() {
     let root = root_with(&["default.solder", "a.solder", "'b'.solder"]);
-    for (flags, store) in [("", "default.solder"), ("--name a", "a.solder"), ("--name 'b'", "'b'.solder")] {
+    for (flags, store) in
+        [("", "default.solder"), ("--name a", "a.solder"), ("--name 'b'", "'b'.solder")]
+    {
         let settings = start(root.path(), flags, "");
         assert_eq!(settings.data_dir, root.path().join(store));
-        assert!(settings.warnings.iter().any(|warning| warning.contains(store)), "{:?}", settings.warnings);
+        assert!(
+            settings.warnings.iter().any(|warning| warning.contains(store)),
+            "{:?}",
+            settings.warnings
+        );
     }
 }
 

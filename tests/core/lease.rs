@@ -1,11 +1,10 @@
-//! The lessor: its rules one by one, and random runs compared with a model of what clients were promised.
+//! The lessor: its rules one by one, and random runs compared with a model of what clients were
+//! promised.
 //!
 //! `SEED=n cargo test --test core lease::random` repeats one run, and `SEEDS=n` makes that many.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome, Revision, Term};
 use solder_core::lease::{self, LeaseChange, Lessor, Options, Renewal};
@@ -31,7 +30,8 @@ fn revoke(id: i64) -> Command {
 }
 
 fn record(leases: &[(i64, i64)]) -> Command {
-    let leases = leases.iter().map(|&(id, remaining_s)| LeaseRemaining { id: LeaseId(id), remaining_s });
+    let leases =
+        leases.iter().map(|&(id, remaining_s)| LeaseRemaining { id: LeaseId(id), remaining_s });
     Command::LeaseCheckpoint { leases: leases.collect(), only_in: Some(TERM) }
 }
 
@@ -97,7 +97,8 @@ fn a_renewal_writes_nothing() {
     assert_eq!(lessor.keep_alive(LeaseId(9), s(0)), Renewal::NotFound);
 }
 
-/// etcd#15247: a client learns that its lease is gone only once that is true, and never that it lives when it may be revoked.
+/// etcd#15247: a client learns that its lease is gone only once that is true, and never that it
+/// lives when it may be revoked.
 #[test]
 fn an_expired_lease_is_not_renewed() {
     let mut lessor = lessor();
@@ -113,7 +114,11 @@ fn an_expired_lease_is_not_renewed() {
     lessor.demote();
     assert!(!lessor.is_expiring(LeaseId(1), s(5)));
     assert_eq!(lessor.keep_alive(LeaseId(1), s(5)), Renewal::NotLeader);
-    assert_eq!((lessor.take_due(s(9)), lessor.deadline()), (vec![], None), "only the leader proposes");
+    assert_eq!(
+        (lessor.take_due(s(9)), lessor.deadline()),
+        (vec![], None),
+        "only the leader proposes"
+    );
 }
 
 #[test]
@@ -130,7 +135,11 @@ fn long_leases_are_recorded_together() {
     assert_eq!(lessor.take_due(s(310)), std::slice::from_ref(&first));
     assert_eq!(lessor.deadline(), Some(s(400)));
     lessor.apply(&recorded(&first), s(311));
-    assert_eq!(lessor.take_due(ms(400_500)), [record(&[(4, 2700)])], "rather too much than too little");
+    assert_eq!(
+        lessor.take_due(ms(400_500)),
+        [record(&[(4, 2700)])],
+        "rather too much than too little"
+    );
     // A lease is recorded again as long as it has much time left.
     assert_eq!(lessor.take_due(s(611)), [record(&[(2, 399), (3, 1449)])]);
 }
@@ -160,7 +169,11 @@ fn renewing_a_recorded_lease_records_it_again() {
 #[test]
 fn a_new_leader_counts_from_the_recorded_times() {
     let mut lessor = Lessor::new(Options::default());
-    lessor.restore([(LeaseId(1), 5, None), (LeaseId(2), 1000, Some(7)), (LeaseId(3), 6, Some(100))]);
+    lessor.restore([
+        (LeaseId(1), 5, None),
+        (LeaseId(2), 1000, Some(7)),
+        (LeaseId(3), 6, Some(100)),
+    ]);
     assert_eq!((lessor.take_due(s(50)), lessor.deadline()), (vec![], None));
     lessor.promote(TERM, s(100));
     assert_eq!(lessor.ids(), [LeaseId(1), LeaseId(3), LeaseId(2)]);
@@ -272,8 +285,8 @@ struct Board {
     next_id: i64,
     /// The applied leases: id, TTL, recorded time.
     store: BTreeMap<LeaseId, (i64, Option<i64>)>,
-    /// Proposed commands, to be applied in this order. With each record of a renewal, the time until which the lease is then
-    /// promised.
+    /// Proposed commands, to be applied in this order. With each record of a renewal, the time
+    /// until which the lease is then promised.
     log: VecDeque<(Command, Option<Duration>)>,
     /// The time until which clients may rely on a lease, by this board's clock.
     promised: BTreeMap<LeaseId, Duration>,
@@ -282,7 +295,8 @@ struct Board {
     seen: Seen,
 }
 
-/// The possible delay until a revocation is in the log: refusals, the limit per time, and the size of a step.
+/// The possible delay until a revocation is in the log: refusals, the limit per time, and the size
+/// of a step.
 const SLACK: Duration = Duration::from_secs(20);
 
 impl Board {
@@ -316,7 +330,8 @@ impl Board {
         match self.rng.u32(..100) {
             0..10 => {
                 let ttl_s = [2, 5, 20, 31, 60, 300][self.rng.usize(..6)];
-                self.log.push_back((Command::LeaseGrant { id: LeaseId(self.next_id), ttl_s }, None));
+                self.log
+                    .push_back((Command::LeaseGrant { id: LeaseId(self.next_id), ttl_s }, None));
                 self.next_id += 1;
             }
             10..30 => self.keep_alive(),
@@ -333,7 +348,11 @@ impl Board {
         for (id, at_most) in &self.at_most {
             let late = self.now > *at_most + SLACK;
             let proposed = || self.log.iter().any(|(command, _)| revokes(command) == Some(*id));
-            assert!(!late || proposed(), "lease {id} lives at {:?}, it was to end at {at_most:?}", self.now);
+            assert!(
+                !late || proposed(),
+                "lease {id} lives at {:?}, it was to end at {at_most:?}",
+                self.now
+            );
         }
     }
 
@@ -363,7 +382,12 @@ impl Board {
             self.propose(command, None);
         }
         let overdue = self.lessor.deadline().is_some_and(|deadline| deadline <= self.now);
-        assert!(!overdue, "nothing more is due now, but {:?} <= {:?}", self.lessor.deadline(), self.now);
+        assert!(
+            !overdue,
+            "nothing more is due now, but {:?} <= {:?}",
+            self.lessor.deadline(),
+            self.now
+        );
     }
 
     /// Adds the command to the log, or refuses it at once.
@@ -443,7 +467,8 @@ impl Board {
         }
     }
 
-    /// Entries that are not applied may be lost, or be applied first. The time without a leader does not count.
+    /// Entries that are not applied may be lost, or be applied first. The time without a leader
+    /// does not count.
     fn restart(&mut self) {
         self.seen.restarts += 1;
         let kept = self.rng.usize(..=self.log.len());
@@ -453,14 +478,16 @@ impl Board {
         self.now += s(self.rng.u64(..100));
         self.term = self.term.next();
         self.lessor = Lessor::new(self.options);
-        self.lessor.restore(self.store.iter().map(|(id, (ttl_s, recorded_s))| (*id, *ttl_s, *recorded_s)));
+        self.lessor
+            .restore(self.store.iter().map(|(id, (ttl_s, recorded_s))| (*id, *ttl_s, *recorded_s)));
         self.lessor.promote(self.term, self.now);
         for (id, (ttl_s, _)) in &self.store {
             let promised = self.promised.get_mut(id).expect("it was granted");
             *promised = self.now + promised.saturating_sub(crashed);
-            // The time between two records is granted twice. A short lease gets its whole time again.
-            let given_twice =
-                (self.options.checkpoint_interval + self.options.checkpoint_window).min(s(*ttl_s as u64));
+            // The time between two records is granted twice. A short lease gets its whole time
+            // again.
+            let given_twice = (self.options.checkpoint_interval + self.options.checkpoint_window)
+                .min(s(*ttl_s as u64));
             let at_most = self.at_most.get_mut(id).expect("it was granted");
             let left = at_most.saturating_sub(crashed);
             *at_most = self.now + (left + given_twice + SLACK).min(s(*ttl_s as u64));

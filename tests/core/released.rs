@@ -1,9 +1,13 @@
-//! Data of released versions can be read. `tests/storage/wal_files` reads the samples of the log. This file tests the store's database, which
-//! only boards with the same word and page size can open; others must refuse it.
+//! Data of released versions can be read. `tests/storage/wal_files` reads the samples of the log.
+//! This file tests the store's database, which only boards with the same word and page size can
+//! open; others must refuse it.
 //!
-//! `UPDATE_GOLDENFILES=1` writes the sample of a version without one. Existing samples are never rewritten.
+//! `UPDATE_GOLDENFILES=1` writes the sample of a version without one. Existing samples are never
+//! rewritten.
 
-use std::{env, fs, path::Path, sync::Arc};
+use std::path::Path;
+use std::sync::Arc;
+use std::{env, fs};
 
 use solder_base::types::*;
 use solder_core::store::*;
@@ -12,10 +16,12 @@ use tempfile::TempDir;
 use crate::support::skip;
 
 /// Samples by the word size of the board that wrote them. The page size is 4096 bytes.
-const SAMPLES: [(u32, &str); 2] = [(64, "../../tests/data/0.1.0/db"), (32, "../../tests/data/0.1.0/db-32")];
+const SAMPLES: [(u32, &str); 2] =
+    [(64, "../../tests/data/0.1.0/db"), (32, "../../tests/data/0.1.0/db-32")];
 
 fn sample(fits: impl Fn(u32) -> bool) -> &'static Path {
-    let (_, sample) = SAMPLES.into_iter().find(|(word_bits, _)| fits(*word_bits)).expect("32 or 64 bits");
+    let (_, sample) =
+        SAMPLES.into_iter().find(|(word_bits, _)| fits(*word_bits)).expect("32 or 64 bits");
     Path::new(sample)
 }
 
@@ -46,7 +52,8 @@ fn open(directory: &Path) -> Store {
 fn write_sample() {
     let scratch = TempDir::new().expect("a temporary directory");
     let options = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
-    let lmdb: Arc<dyn Backend> = Arc::new(Lmdb::open(scratch.path(), &options).expect("a new database"));
+    let lmdb: Arc<dyn Backend> =
+        Arc::new(Lmdb::open(scratch.path(), &options).expect("a new database"));
     let mut store = Store::open(lmdb.clone(), self::options()).expect("a new store");
     store.init(ClusterId(0x50_1d), Membership::from_voters([NodeId(1)])).expect("room");
     for (index, payload) in (1..).zip(payloads()) {
@@ -75,7 +82,10 @@ fn payloads() -> Vec<Payload> {
         put("boards/a", "2", 7),
         put("boards/b", "on", 7),
         put("gone", "x", 0),
-        Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(b"gone"), prev_kv: false }),
+        Command::DeleteRange(DeleteRangeRequest {
+            range: KeyRange::single(b"gone"),
+            prev_kv: false,
+        }),
         Command::Compact { revision: Revision(2) },
         Command::Alarm(AlarmRequest {
             action: AlarmAction::Activate,
@@ -106,7 +116,8 @@ fn the_database_of_0_1_0_opens() {
     assert_eq!((store.cluster(), store.applied()), (ClusterId(0x50_1d), EntryId::new(3, 9)));
     assert_eq!((store.revision(), store.compacted()), (Revision(6), Revision(2)));
     assert!(
-        store.membership().voters.contains(&NodeId(1)) && store.membership().learners.contains(&NodeId(2))
+        store.membership().voters.contains(&NodeId(1))
+            && store.membership().learners.contains(&NodeId(2))
     );
     assert_eq!(store.members().expect("it reads"), [(NodeId(2), Bytes::from(b"board b"))]);
     assert_eq!(store.alarms().collect::<Vec<_>>(), [(NodeId(1), AlarmKind::NoSpace)]);
@@ -115,7 +126,8 @@ fn the_database_of_0_1_0_opens() {
     assert_eq!(held, [Bytes::from("boards/a"), Bytes::from("boards/b")]);
 
     let limits = SliceLimits { rows: 100, bytes: 1 << 20 };
-    let history = store.history(KeyRev::new(2, 0), &KeyRange::all(), limits).expect("it is not compacted");
+    let history =
+        store.history(KeyRev::new(2, 0), &KeyRange::all(), limits).expect("it is not compacted");
     let told: Vec<String> = history
         .events
         .iter()
@@ -145,22 +157,30 @@ fn the_database_of_0_1_0_goes_on() {
     let copy = TempDir::new().expect("a temporary directory");
     fs::copy(ours().join("data.mdb"), copy.path().join("data.mdb")).expect("the sample is there");
     let options = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
-    let lmdb: Arc<dyn Backend> = Arc::new(Lmdb::open(copy.path(), &options).expect("a sample opens"));
+    let lmdb: Arc<dyn Backend> =
+        Arc::new(Lmdb::open(copy.path(), &options).expect("a sample opens"));
     let mut store = Store::open(lmdb.clone(), self::options()).expect("a sample is a store");
     let mut index = store.applied().index;
     let mut write = |store: &mut Store, command: Command| {
         index = index.next();
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        store.apply_fully(&Entry { id: EntryId { term: Term(3), index }, payload }).expect("applied");
+        store
+            .apply_fully(&Entry { id: EntryId { term: Term(3), index }, payload })
+            .expect("applied");
         while let Some(job) = store.start_flush(Index(u64::MAX)) {
             store.finish_flush(job.run(&*lmdb)).expect("room");
         }
     };
     let value = |store: &Store, revision| {
-        let found = store.get(b"boards/a", KeyRev::end_of(Revision(revision))).expect("not compacted");
+        let found =
+            store.get(b"boards/a", KeyRev::end_of(Revision(revision))).expect("not compacted");
         found.map(|found| (found.version, String::from_utf8_lossy(&found.value).into_owned()))
     };
-    let room = AlarmRequest { action: AlarmAction::Deactivate, member: NodeId(1), kind: AlarmKind::NoSpace };
+    let room = AlarmRequest {
+        action: AlarmAction::Deactivate,
+        member: NodeId(1),
+        kind: AlarmKind::NoSpace,
+    };
     write(&mut store, Command::Alarm(room));
     for number in 3..300 {
         let put = PutRequest {
@@ -192,7 +212,9 @@ fn a_database_with_another_word_size_is_refused() {
     fs::copy(theirs.join("data.mdb"), &path).expect("the sample is there");
     let before = fs::read(&path).expect("it was copied");
     let options = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
-    let Err(error) = Lmdb::open(copy.path(), &options) else { panic!("{} was opened", theirs.display()) };
+    let Err(error) = Lmdb::open(copy.path(), &options) else {
+        panic!("{} was opened", theirs.display())
+    };
     let error = error.to_string();
     assert!(error.contains("another word size"), "{error}");
     assert!(fs::read(&path).expect("it is there") == before, "what is refused is not touched");

@@ -1,21 +1,17 @@
-//! Snapshots: a saved one is a single state, whatever happens meanwhile; restoring it gives that state; and a damaged one is
-//! refused.
+//! Snapshots: a saved one is a single state, whatever happens meanwhile; restoring it gives that
+//! state; and a damaged one is refused.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
 
 use sha2::{Digest, Sha256};
 use solder_base::types::*;
-use solder_core::{
-    snapshot::*,
-    store::{self, *},
-    wal::{self, Record, StoreCheckpoint, Wal, WalDirectory},
-};
+use solder_core::snapshot::*;
+use solder_core::store::{self, *};
+use solder_core::wal::{self, Record, StoreCheckpoint, Wal, WalDirectory};
 use tempfile::TempDir;
 
 const LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 1 << 20 };
@@ -94,7 +90,8 @@ impl Board {
     }
 }
 
-/// Makes every kind of content: history, tombstones, leases, keys that left their lease, and a compaction in between.
+/// Makes every kind of content: history, tombstones, leases, keys that left their lease, and a
+/// compaction in between.
 fn story(board: &mut Board) {
     for (id, ttl_s) in [(i64::MIN + 1, 9_000_000_000), (7, 60), (i64::MAX, 2)] {
         board.apply(&Command::LeaseGrant { id: LeaseId(id), ttl_s });
@@ -136,7 +133,12 @@ fn told_and_disarmed() -> Board {
     board
 }
 
-fn take(store: &Store, cursor: &mut SnapshotCursor, pieces: usize, bytes: usize) -> (Vec<u8>, bool) {
+fn take(
+    store: &Store,
+    cursor: &mut SnapshotCursor,
+    pieces: usize,
+    bytes: usize,
+) -> (Vec<u8>, bool) {
     let mut stream = Vec::new();
     for _ in 0..pieces {
         match next_chunk(store, cursor, bytes).expect("readable") {
@@ -225,7 +227,8 @@ fn told_hash(store: &Store, revision: i64) -> RevisionHash {
 fn seen(store: &Store) -> String {
     let (compacted, revision) = (store.compacted().0.max(1), store.revision().0);
     let hashes: Vec<RevisionHash> = (compacted..=revision).map(|at| told_hash(store, at)).collect();
-    let history = store.history(KeyRev::new(compacted, 0), &KeyRange::all(), LIMITS).expect("readable");
+    let history =
+        store.history(KeyRev::new(compacted, 0), &KeyRange::all(), LIMITS).expect("readable");
     let leases: BTreeMap<LeaseId, (Lease, Vec<Bytes>)> = store
         .leases()
         .expect("readable")
@@ -265,8 +268,8 @@ fn a_restored_store_equals_the_saved_one() {
     assert_eq!(seen(&other.store), seen(&board.store));
 }
 
-/// With the same CA, boards of the old cluster have valid certificates. They would be accepted like members that a table does not
-/// have yet.
+/// With the same CA, boards of the old cluster have valid certificates. They would be accepted like
+/// members that a table does not have yet.
 #[test]
 fn users_are_restored_and_members_are_not() {
     let mut board = told();
@@ -291,7 +294,10 @@ fn with_the_ca_members_of_the_old_cluster_are_excluded() {
     let scene = Scene::new(&file_of(&board.store));
     let of = |cluster| RestoreOptions { source_cluster: Some(ClusterId(cluster)), ..options(9) };
     let error = scene.restore(&of(0xc5)).expect_err("of another cluster").to_string();
-    assert!(error.contains("is a snapshot of cluster c1, but the CA belongs to cluster c5"), "{error}");
+    assert!(
+        error.contains("is a snapshot of cluster c1, but the CA belongs to cluster c5"),
+        "{error}"
+    );
     assert!(scene.nothing_is_left());
     scene.restore(&of(0xc1)).expect("it is whole");
     let store = Board::lmdb(&scene.data().join("db")).store;
@@ -352,7 +358,10 @@ fn the_restored_log_begins_where_the_store_ends() {
     let (mut wal, recovered) = open(0xc2, 9).expect("whole");
     assert_eq!((recovered.start, recovered.entries.len(), recovered.warning), (applied, 0, None));
     assert_eq!(recovered.hard_state, HardState { term: Term(3), vote: None });
-    let next = Entry { id: EntryId { term: Term(4), index: applied.index.next() }, payload: Payload::Empty };
+    let next = Entry {
+        id: EntryId { term: Term(4), index: applied.index.next() },
+        payload: Payload::Empty,
+    };
     wal.write(&[Record::Entry(next.clone())], &members).expect("room");
     wal.sync().expect("a disk");
     drop(wal);
@@ -379,7 +388,8 @@ fn a_snapshot_is_one_state_whatever_happens_meanwhile() {
         }
         board.compact(60);
         let expected = file_of(&board.store);
-        let mut cursor = SnapshotCursor::begin(&board.store, SnapshotScope::Full).expect("readable");
+        let mut cursor =
+            SnapshotCursor::begin(&board.store, SnapshotScope::Full).expect("readable");
         let pin = board.store.pin(cursor.pinned());
         let mut stream = Vec::new();
         for n in 0.. {
@@ -470,11 +480,16 @@ fn every_wrong_byte_is_detected() {
             bytes[at] ^= flip;
             refused(&bytes, false, &format!("byte {at} ^ {flip:02x}"));
             if at < whole.len() - 32 {
-                refused(&bytes, true, &format!("byte {at} ^ {flip:02x}, though its sha256 is not looked at"));
+                refused(
+                    &bytes,
+                    true,
+                    &format!("byte {at} ^ {flip:02x}, though its sha256 is not looked at"),
+                );
             }
         }
     }
-    let end = whole[..whole.len() - 32].iter().rposition(|byte| *byte != 0).expect("it is not empty") + 1;
+    let end =
+        whole[..whole.len() - 32].iter().rposition(|byte| *byte != 0).expect("it is not empty") + 1;
     for at in 0..end {
         refused(&whole[..at], true, &format!("cut at {at}, though its sha256 is not looked at"));
     }
@@ -493,7 +508,8 @@ fn every_wrong_byte_is_detected() {
     }
 }
 
-/// A snapshot of `etcdctl snapshot save` is a bbolt database: the header of page 0, then a magic number.
+/// A snapshot of `etcdctl snapshot save` is a bbolt database: the header of page 0, then a magic
+/// number.
 #[test]
 fn a_snapshot_of_etcd_is_recognized() {
     let mut page = vec![0; 4096];
@@ -501,7 +517,10 @@ fn a_snapshot_of_etcd_is_recognized() {
     page[16..20].copy_from_slice(&0xed0c_daed_u32.to_le_bytes());
     let scene = Scene::new(&page);
     let error = scene.restore(&options(9)).expect_err("another format").to_string();
-    assert!(error.contains("an etcd snapshot") && error.contains("etcdutl snapshot restore"), "{error}");
+    assert!(
+        error.contains("an etcd snapshot") && error.contains("etcdutl snapshot restore"),
+        "{error}"
+    );
     assert!(scene.nothing_is_left());
 }
 
@@ -517,13 +536,17 @@ fn a_damaged_snapshot_leaves_no_directory() {
     }
     let scene = Scene::new(&whole[..whole.len() - 1]);
     let error = scene.restore(&options(9)).expect_err("cut").to_string();
-    assert!(error.contains("not a valid snapshot") && error.contains("Save the snapshot again"), "{error}");
+    assert!(
+        error.contains("not a valid snapshot") && error.contains("Save the snapshot again"),
+        "{error}"
+    );
     assert!(scene.nothing_is_left());
     // The same if the caller's part of the restore fails.
     let scene = Scene::new(&whole);
-    let failed = restore(&scene.file, &scene.data(), &options(9), fastrand::Rng::with_seed(1), |_| {
-        Err(io::Error::other("no"))
-    });
+    let failed =
+        restore(&scene.file, &scene.data(), &options(9), fastrand::Rng::with_seed(1), |_| {
+            Err(io::Error::other("no"))
+        });
     assert!(failed.is_err() && scene.nothing_is_left());
 }
 
@@ -534,7 +557,11 @@ fn existing_files_are_not_overwritten() {
     scene.restore(&options(9)).expect("an empty directory is taken");
     let error = scene.restore(&options(9)).expect_err("it is not empty any more");
     assert!(matches!(error, SnapshotError::Exists { .. }), "{error}");
-    assert_eq!(Board::lmdb(&scene.data().join("db")).store.cluster(), ClusterId(0xc2), "and it is whole");
+    assert_eq!(
+        Board::lmdb(&scene.data().join("db")).store.cluster(),
+        ClusterId(0xc2),
+        "and it is whole"
+    );
 
     // The remains of an interrupted attempt are removed, but other files are not.
     let scene = Scene::new(&file_of(&told().store));
@@ -547,8 +574,13 @@ fn existing_files_are_not_overwritten() {
     scene.restore(&options(9)).expect("it was begun before");
     assert!(!partial.exists());
     fs::write(scene.dir.path().join("file"), "x").expect("room");
-    let error =
-        restore(&scene.file, &scene.dir.path().join("file"), &options(9), fastrand::Rng::new(), |_| Ok(()));
+    let error = restore(
+        &scene.file,
+        &scene.dir.path().join("file"),
+        &options(9),
+        fastrand::Rng::new(),
+        |_| Ok(()),
+    );
     assert!(matches!(error, Err(SnapshotError::Exists { .. })));
 }
 
@@ -598,8 +630,9 @@ fn an_interrupted_restore_starts_again() {
 
 fn names(dir: &Path) -> Vec<String> {
     let files = fs::read_dir(dir).expect("it can be listed");
-    let mut names: Vec<String> =
-        files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned()).collect();
+    let mut names: Vec<String> = files
+        .map(|file| file.expect("a file").file_name().to_string_lossy().into_owned())
+        .collect();
     names.sort();
     names
 }
@@ -621,7 +654,8 @@ fn revisions_can_be_bumped() {
     let a = other.store.get(b"a", now).expect("readable").expect("it is there");
     assert_eq!((&a.value[..], a.rev), (&b"3"[..], KeyRev::new(8, 0)));
     other.put("a", "4", 0);
-    let a = other.store.get(b"a", KeyRev::end_of(revision.next())).expect("readable").expect("there");
+    let a =
+        other.store.get(b"a", KeyRev::end_of(revision.next())).expect("readable").expect("there");
     assert_eq!((a.rev.main, a.version), (revision.next(), 4));
     // The restored store can be saved again.
     let again = Scene::new(&file_of(&other.store));
@@ -638,7 +672,10 @@ fn a_snapshot_of_an_empty_store() {
     let board = Board::new();
     let scene = Scene::new(&file_of(&board.store));
     let summary = verify(&scene.file, false).expect("whole");
-    assert_eq!((summary.revision, summary.compacted, summary.total_keys), (Revision(1), Revision(-1), 0));
+    assert_eq!(
+        (summary.revision, summary.compacted, summary.total_keys),
+        (Revision(1), Revision(-1), 0)
+    );
     scene.restore(&options(9)).expect("whole");
     let mut other = Board::lmdb(&scene.data().join("db"));
     other.put("a", "1", 0);
@@ -686,14 +723,19 @@ impl Left {
         let mut board = Board::lmdb(&data.join("db"));
         for id in members {
             let change = MembershipChange::AddVoter(NodeId(*id));
-            board.payload(Payload::Membership { id: ProposalId::default(), change, info: Bytes::new() });
+            board.payload(Payload::Membership {
+                id: ProposalId::default(),
+                change,
+                info: Bytes::new(),
+            });
         }
         story(&mut board);
         alarm(&mut board, AlarmAction::Deactivate);
         board.flush();
         let flushed = file_of(&board.store);
         let begins = board.store.applied();
-        let entries: Vec<Entry> = (0..50).map(|n| board.put(&format!("late/{n}"), "x", 7)).collect();
+        let entries: Vec<Entry> =
+            (0..50).map(|n| board.put(&format!("late/{n}"), "x", 7)).collect();
         let expected = if members.is_empty() { file_of(&board.store) } else { flushed };
         Left::log(&data.join("wal"), begins, &entries);
         Left { scene, expected }
@@ -709,7 +751,8 @@ impl Left {
         let members = Membership::from_voters([NodeId(1)]);
         let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
         let disk = WalDirectory::open(dir).expect("room");
-        let (mut wal, _) = Wal::open(disk, options, known, fastrand::Rng::with_seed(1)).expect("a new log");
+        let (mut wal, _) =
+            Wal::open(disk, options, known, fastrand::Rng::with_seed(1)).expect("a new log");
         let state = HardState { term: begins.term, vote: Some(NodeId(1)) };
         let mut records = vec![Record::HardState(state), Record::LogStart(begins)];
         records.extend(entries.iter().cloned().map(Record::Entry));
@@ -735,12 +778,13 @@ impl Left {
 
 #[test]
 fn a_snapshot_without_a_server() {
-    // With a sole voter, the whole log is committed. With several, one log does not show that, so only the content of the
-    // database is saved.
+    // With a sole voter, the whole log is committed. With several, one log does not show that, so
+    // only the content of the database is saved.
     for members in [&[][..], &[5, 6]] {
         let left = Left::new(members);
         let (before, out) = (left.files(), left.scene.dir.path().join("out"));
-        let summary = save_offline(&left.scene.data(), &out, SnapshotScope::Full).expect("it can be read");
+        let summary =
+            save_offline(&left.scene.data(), &out, SnapshotScope::Full).expect("it can be read");
         assert!(fs::read(&out).expect("there") == left.expected, "{members:?}");
         assert_eq!(verify(&out, false).expect("whole"), summary);
         assert!(left.files() == before, "{members:?}: nothing was changed");
@@ -760,7 +804,9 @@ fn a_directory_that_cannot_be_saved_is_not_changed() {
     assert!(matches!(error, SnapshotError::Store(StoreError::InUse { .. })), "{error}");
     drop(board);
     let nowhere = left.scene.dir.path().join("nowhere");
-    let error = save_offline(&nowhere, &out, SnapshotScope::Full).expect_err("there is nothing").to_string();
+    let error = save_offline(&nowhere, &out, SnapshotScope::Full)
+        .expect_err("there is nothing")
+        .to_string();
     assert!(error.contains("no store found") && !nowhere.exists(), "{error}");
     assert!(!out.exists());
 
@@ -768,12 +814,13 @@ fn a_directory_that_cannot_be_saved_is_not_changed() {
     let base = TransferBase { applied: EntryId::new(3, 1000), ..TransferBase::default() };
     board.store.receive_begin(base).expect("room");
     drop(board);
-    let error = save_offline(&data, &out, SnapshotScope::Full).expect_err("it is catching up").to_string();
+    let error =
+        save_offline(&data, &out, SnapshotScope::Full).expect_err("it is catching up").to_string();
     assert!(error.contains("catching up") && !out.exists(), "{error}");
 }
 
-/// Every board writes exactly these bytes for this state, whatever its word size, byte order and page size, and every later build
-/// must read them.
+/// Every board writes exactly these bytes for this state, whatever its word size, byte order and
+/// page size, and every later build must read them.
 #[test]
 fn the_bytes_of_a_snapshot() {
     let bytes = file_of(&told().store);
@@ -787,7 +834,9 @@ fn the_bytes_of_a_snapshot() {
     assert_eq!((cluster, applied), (ClusterId(0xc1), EntryId::new(3, 17)));
     assert_eq!((revision, compacted, total_keys, leases), (Revision(11), Revision(7), 7, 2));
     let mut reader = BlockReader::open(Path::new(SAMPLE), false).expect("it is there");
-    let Some(Block::Head(head)) = reader.next_block().expect("whole") else { panic!("the head comes first") };
+    let Some(Block::Head(head)) = reader.next_block().expect("whole") else {
+        panic!("the head comes first")
+    };
     assert_eq!(head.alarms, [(NodeId(u64::MAX), AlarmKind::NoSpace)]);
     assert_eq!(head.membership.learners, [NodeId(1 << 63)].into());
     let members = vec![(NodeId(1 << 63), Bytes::from(b"info"))];

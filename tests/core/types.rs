@@ -6,8 +6,8 @@ use arbtest::arbitrary::{Arbitrary, Result, Unstructured};
 use arbtest::arbtest;
 use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Bytes, Command, Compare, CompareResult, CompareValue,
-    DeleteRangeRequest, KeyRange, LeaseId, LeaseRemaining, NodeId, PutRequest, RangeRequest, Revision,
-    SortOrder, SortTarget, Term, TxnOp, TxnRequest, limits,
+    DeleteRangeRequest, KeyRange, LeaseId, LeaseRemaining, NodeId, PutRequest, RangeRequest,
+    Revision, SortOrder, SortTarget, Term, TxnOp, TxnRequest, limits,
 };
 
 use crate::support::golden;
@@ -34,7 +34,10 @@ fn a_range_contains_the_keys_that_etcd_documents() {
         let inside = naive_contains(&start, &end, &key);
         assert_eq!(range.contains(&key), inside, "{range:?} and {key:?}");
         assert!(!range.is_empty() || !inside, "{range:?} is empty and holds {key:?}");
-        assert!(range.is_empty() || range.contains(&start), "{range:?} is not empty, without its start");
+        assert!(
+            range.is_empty() || range.contains(&start),
+            "{range:?} is not empty, without its start"
+        );
         Ok(())
     });
 }
@@ -106,7 +109,10 @@ fn compare(u: &mut Unstructured<'_>) -> Result<Compare> {
     })
 }
 
-fn several<T>(u: &mut Unstructured<'_>, one: impl Fn(&mut Unstructured<'_>) -> Result<T>) -> Result<Vec<T>> {
+fn several<T>(
+    u: &mut Unstructured<'_>,
+    one: impl Fn(&mut Unstructured<'_>) -> Result<T>,
+) -> Result<Vec<T>> {
     let count = u.int_in_range(0..=3)?;
     (0..count).map(|_| one(u)).collect()
 }
@@ -170,8 +176,8 @@ fn a_decoded_command_equals_the_encoded_one() {
     });
 }
 
-/// Any bytes may stand in a log entry, and decoding them must give an error at most. A command that is decoded from them must be
-/// the same after it is encoded and decoded again.
+/// Any bytes may stand in a log entry, and decoding them must give an error at most. A command that
+/// is decoded from them must be the same after it is encoded and decoded again.
 #[test]
 fn any_bytes_can_be_decoded() {
     arbtest(|u| {
@@ -199,9 +205,10 @@ fn the_depth_of_nested_transactions_is_limited_when_decoding() {
     assert!(Command::decode(&nested(limits::TXN_DEPTH_MAX + 1).encode()).is_err());
     // The refused command has no effect on the next one.
     assert!(Command::decode(&nested(limits::TXN_DEPTH_MAX).encode()).is_ok());
-    // Deep enough to overflow a thread's stack: the version, a Txn, and then for each transaction no comparison, one operation, a
-    // Txn.
-    let deep: Vec<u8> = [1, 2].into_iter().chain([0, 1, 3].into_iter().cycle().take(300_000)).collect();
+    // Deep enough to overflow a thread's stack: the version, a Txn, and then for each transaction
+    // no comparison, one operation, a Txn.
+    let deep: Vec<u8> =
+        [1, 2].into_iter().chain([0, 1, 3].into_iter().cycle().take(300_000)).collect();
     assert!(Command::decode(&deep).is_err());
 }
 
@@ -241,7 +248,11 @@ fn samples() -> Vec<Command> {
     let inner = TxnRequest { success: vec![TxnOp::Put(put.clone())], ..TxnRequest::default() };
     let txn = TxnRequest {
         compare: compares.to_vec(),
-        success: vec![TxnOp::Range(look), TxnOp::Put(put.clone()), TxnOp::DeleteRange(delete.clone())],
+        success: vec![
+            TxnOp::Range(look),
+            TxnOp::Put(put.clone()),
+            TxnOp::DeleteRange(delete.clone()),
+        ],
         failure: vec![TxnOp::Txn(Box::new(inner))],
     };
     let leases = vec![LeaseRemaining { id: LeaseId(7), remaining_s: 300 }];
@@ -260,7 +271,8 @@ fn samples() -> Vec<Command> {
     ]
 }
 
-/// Every later version must read what an earlier version has written. A difference here means a log that cannot be read any more.
+/// Every later version must read what an earlier version has written. A difference here means a log
+/// that cannot be read any more.
 #[test]
 fn the_encoding_of_every_command_stays_the_same() {
     let mut golden = String::new();

@@ -1,8 +1,13 @@
 //! `on-alert` on three boards. The program appends each alert to a file that all of them share.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::support::{cluster::Cluster, runner::write_script, server::skip_on_etcd, wait::until_ok};
+use crate::support::cluster::Cluster;
+use crate::support::runner::write_script;
+use crate::support::server::skip_on_etcd;
+use crate::support::wait::until_ok;
 
 const SENDER: &str = "solder/alerts/sender";
 
@@ -20,9 +25,9 @@ impl Site {
         let mut cluster = Cluster::of(3);
         let log = cluster.home(0).join("alerts");
         for at in cluster.all() {
-            let (program, broken) = (cluster.home(at).join("notify"), cluster.home(at).join("broken"));
-            let line =
-                "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD";
+            let (program, broken) =
+                (cluster.home(at).join("notify"), cluster.home(at).join("broken"));
+            let line = "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_ALERT_BOARD";
             write_script(
                 &program,
                 &format!(
@@ -41,17 +46,25 @@ impl Site {
 
     fn sender(&self, ask: usize) -> usize {
         until_ok(TIMEOUT, || {
-            let rows =
-                self.cluster.client(ask).get(SENDER.as_bytes()).map_err(|error| format!("{error:?}"))?.rows;
-            rows.first().map(|row| usize::from(row.value[1] - b'0')).ok_or("there is no sender".to_owned())
+            let rows = self
+                .cluster
+                .client(ask)
+                .get(SENDER.as_bytes())
+                .map_err(|error| format!("{error:?}"))?
+                .rows;
+            rows.first()
+                .map(|row| usize::from(row.value[1] - b'0'))
+                .ok_or("there is no sender".to_owned())
         })
     }
 
-    /// Waits for this many alerts that contain the text. A busy machine may add others, such as a slow disk.
+    /// Waits for this many alerts that contain the text. A busy machine may add others, such as a
+    /// slow disk.
     fn alerts(&self, text: &str, count: usize) -> Vec<String> {
         until_ok(TIMEOUT, || {
             let all = fs::read_to_string(&self.log).unwrap_or_default();
-            let found = Vec::from_iter(all.lines().filter(|line| line.contains(text)).map(str::to_owned));
+            let found =
+                Vec::from_iter(all.lines().filter(|line| line.contains(text)).map(str::to_owned));
             if found.len() >= count { Ok(found) } else { Err(all) }
         })
     }
@@ -75,7 +88,9 @@ fn each_alert_is_sent_once_although_its_sender_fails() {
     site.cluster.start(first);
     let both = site.alerts(&about, 2);
     assert!(
-        both.len() == 2 && both[1].starts_with("resolved") && !both[1].ends_with(&format!("m{second}")),
+        both.len() == 2
+            && both[1].starts_with("resolved")
+            && !both[1].ends_with(&format!("m{second}")),
         "{both:?}"
     );
     assert!(site.cluster.log(second).contains("cannot send an alert"));
@@ -91,5 +106,8 @@ fn a_board_without_a_quorum_reports_that_itself() {
     site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.kill(at));
     assert_eq!(site.alerts("no-quorum", 1), [format!("firing no-quorum cluster from m{alone}")]);
     site.cluster.all_but(alone).into_iter().for_each(|at| site.cluster.start(at));
-    assert_eq!(site.alerts("no-quorum", 2)[1..], [format!("resolved no-quorum cluster from m{alone}")]);
+    assert_eq!(
+        site.alerts("no-quorum", 2)[1..],
+        [format!("resolved no-quorum cluster from m{alone}")]
+    );
 }

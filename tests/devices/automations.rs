@@ -4,12 +4,11 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use super::{commands::pigpio, recipes::Board};
-use crate::support::{
-    http::{Connection, PATIENCE, Request},
-    server::{free_address, skip_on_etcd},
-    wait::until_ok,
-};
+use super::commands::pigpio;
+use super::recipes::Board;
+use crate::support::http::{Connection, PATIENCE, Request};
+use crate::support::server::{free_address, skip_on_etcd};
+use crate::support::wait::until_ok;
 
 const HALL: &str = "[devices.temp]\nsensor = \"28-0316a2790dd1\"\noffset = -0.5\nunit = '\"°C'\n[devices.button]\nline = \"GPIO5\"\n\
                     [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
@@ -119,7 +118,8 @@ fn metrics_have_states_and_values() {
     let Some(board) = hall() else { return };
     board.run("solder gpio wire hall/temp hall/lamp --above -5 --until -6.5");
     board.is("hall/lamp", "on");
-    let listed: Value = serde_json::from_str(&board.run("solder gpio automations -w json")).expect("JSON");
+    let listed: Value =
+        serde_json::from_str(&board.run("solder gpio automations -w json")).expect("JSON");
     assert_eq!(listed[0]["now"], json!({"wants": "on", "until": "-6.5", "note": ""}));
     let metrics = get(&board, "/metrics");
     for line in [
@@ -145,7 +145,13 @@ fn a_count_survives_a_crash_and_a_rename() {
     );
     let config = board.server.home().join("solder.toml").display().to_string();
     let restart = |board: &mut Board, name: &str| {
-        board.server.set_args(&["--name", name, "--gpio=simulated:GPIO22=GPIO27", "--config-file", &config]);
+        board.server.set_args(&[
+            "--name",
+            name,
+            "--gpio=simulated:GPIO22=GPIO27",
+            "--config-file",
+            &config,
+        ]);
         board.server.start();
     };
     board.server.terminate();

@@ -1,25 +1,18 @@
-//! Devices of three boards with simulated lines: an input of one switches an output of another, and a board that is cut off obeys
-//! commands for its own.
+//! Devices of three boards with simulated lines: an input of one switches an output of another, and
+//! a board that is cut off obeys commands for its own.
 
-use std::{
-    fs,
-    io::{Read as _, Write as _},
-    net::TcpStream,
-    thread,
-    time::Duration,
-};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+use std::{fs, thread};
 
 use serde_json::Value;
 
-use crate::{
-    cluster::members::commands::{ok, run_at},
-    support::{
-        cluster::Cluster,
-        http::{Connection, PATIENCE, Request},
-        server::{free_address, skip_on_etcd},
-        wait::until,
-    },
-};
+use crate::cluster::members::commands::{ok, run_at};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, PATIENCE, Request};
+use crate::support::server::{free_address, skip_on_etcd};
+use crate::support::wait::until;
 
 const LAMP: &str = "devices/m0/GPIO6";
 
@@ -29,13 +22,15 @@ fn boards() -> Cluster {
         cluster.set_environment(place, "SOLDER_GPIO", "simulated");
         cluster.stop(place);
         cluster.start(place);
-        // Without a majority, a board's first report would fail, and hold back the next one for a second.
+        // Without a majority, a board's first report would fail, and hold back the next one for a
+        // second.
         cluster.client(place).until(PATIENCE, |client| client.put(b"started", b""));
     }
     cluster
 }
 
-/// Waits until every member knows the lines of these boards. A member resolves the device of a command from its own store.
+/// Waits until every member knows the lines of these boards. A member resolves the device of a
+/// command from its own store.
 pub(super) fn lists(cluster: &Cluster, boards: &[&str]) {
     for member in cluster.all() {
         until("the boards list their lines", || {
@@ -59,7 +54,9 @@ pub(super) fn is(cluster: &Cluster, key: &str, expected: &str) {
 fn command(cluster: &Cluster, place: usize, value: &str) -> (u16, String) {
     let path = format!("/kv/{LAMP}/set");
     let request = Request { method: "PUT", path: &path, ..Request::post(&path, value.as_bytes()) };
-    let Ok(mut connection) = Connection::open(cluster.address(place)) else { return (0, String::new()) };
+    let Ok(mut connection) = Connection::open(cluster.address(place)) else {
+        return (0, String::new());
+    };
     connection.set_patience(PATIENCE).expect("a socket");
     let answer = connection.call(&request).expect("an answer");
     (answer.status, answer.text().to_owned())
@@ -76,7 +73,8 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
     assert_eq!(ok(&cluster, &["gpio", "set", "m0/GPIO6", "off"]), "m0/GPIO6 is off\n");
     let wired = ok(&cluster, &["gpio", "wire", "m1/GPIO5", "m0/GPIO6", "--toggle"]);
     assert_eq!(wired, "m1/GPIO5 switches m0/GPIO6: toggle\n");
-    // A board handles its keys in order, so it has loaded the wire when it confirms a later command from another board.
+    // A board handles its keys in order, so it has loaded the wire when it confirms a later command
+    // from another board.
     assert_eq!(run_at(&cluster, 1..2, &["gpio", "set", "m0/GPIO6", "off"]).0, 0);
     ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
     is(&cluster, LAMP, "on");
@@ -87,8 +85,11 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
     // The lamp has its level again after a restart, and a press from before is history.
     cluster.kill(0);
     ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
-    // The button's board answers before it reports. A report that an election delays until after the start would be news.
-    until("the press is reported", || value(&cluster, "devices/m1/GPIO5/info").contains("\"presses\":2"));
+    // The button's board answers before it reports. A report that an election delays until after
+    // the start would be news.
+    until("the press is reported", || {
+        value(&cluster, "devices/m1/GPIO5/info").contains("\"presses\":2")
+    });
     cluster.start(0);
     until("the lamp is reported again", || {
         value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":0")
@@ -147,8 +148,13 @@ fn commands_for_many_devices_at_once_all_count() {
                 let cluster = &cluster;
                 scope.spawn(move || {
                     let device = format!("m0/GPIO{line}");
-                    let (status, text, error) = run_at(cluster, 1..3, &["gpio", "set", &device, level]);
-                    assert_eq!((status, &*text), (0, &*format!("{device} is {level}\n")), "{error}");
+                    let (status, text, error) =
+                        run_at(cluster, 1..3, &["gpio", "set", &device, level]);
+                    assert_eq!(
+                        (status, &*text),
+                        (0, &*format!("{device} is {level}\n")),
+                        "{error}"
+                    );
                 });
             }
         });
@@ -186,7 +192,9 @@ fn a_board_without_the_majority_obeys_its_own_commands() {
     cluster.start(2);
     until("the cluster serves", || command(&cluster, 1, "on").0 == 200);
     cluster.start(0);
-    until("the lamp is reported again", || value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":"));
+    until("the lamp is reported again", || {
+        value(&cluster, &format!("{LAMP}/info")).contains("\"changes\":")
+    });
     is(&cluster, LAMP, "on");
     assert_eq!(value(&cluster, &set), "on");
 }
@@ -271,7 +279,9 @@ fn programs_for_pigpio_use_the_lines_of_any_board() {
     assert_eq!((pigpio(&mut program, mode, 5, 0), pigpio(&mut program, direction, 5, 0)), (0, 0));
     assert_eq!((pigpio(&mut program, mode, 5, 1), pigpio(&mut program, read, 5, 0)), (0, 1));
     assert_eq!(pigpio(&mut program, mode, 7, 0), 0);
-    until("an output becomes an input", || value(&cluster, "devices/m1/GPIO7/info").contains("\"input\""));
+    until("an output becomes an input", || {
+        value(&cluster, "devices/m1/GPIO7/info").contains("\"input\"")
+    });
     is(&cluster, "devices/m1/GPIO5", "on");
     cluster.kill(1);
     cluster.start(1);

@@ -5,25 +5,21 @@
 //! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_devices_cost -- --ignored --nocapture
 //! ```
 //!
-//! Three boards are processes on this machine, and have ten outputs each. Their data is in `TMPDIR`.
+//! Three boards are processes on this machine, and have ten outputs each. Their data is in
+//! `TMPDIR`.
 
-use std::{
-    fmt::Write as _,
-    fs,
-    net::TcpStream,
-    thread,
-    time::{Duration, Instant},
-};
+use std::fmt::Write as _;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use tempfile::TempDir;
 
 use super::commands::{is, pigpio, reported};
-use crate::support::{
-    cluster::Cluster,
-    http::{Connection, PATIENCE, Request},
-    server::free_address,
-    wait::until,
-};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, PATIENCE, Request};
+use crate::support::server::free_address;
+use crate::support::wait::until;
 
 const DEVICES: usize = 10;
 const COMMANDS: usize = 300;
@@ -51,7 +47,11 @@ impl Use {
 }
 
 /// Starts the boards, lets them rest, and prints what each costs meanwhile.
-fn idle(what: &str, settings: &str, keys: &[(String, &str)]) -> (Cluster, TempDir, std::net::SocketAddr) {
+fn idle(
+    what: &str,
+    settings: &str,
+    keys: &[(String, &str)],
+) -> (Cluster, TempDir, std::net::SocketAddr) {
     let (mut cluster, folder, lines) =
         (Cluster::of(3), TempDir::new().expect("a temporary directory"), free_address());
     let file = folder.path().join("solder.toml");
@@ -101,7 +101,9 @@ fn what_devices_cost() {
     // Idle clusters do not disturb each other's counts, so they are measured at the same time.
     let (cluster, _folder, lines) = thread::scope(|scope| {
         scope.spawn(|| drop(idle("without devices", "", &[])));
-        scope.spawn(|| drop(idle("with ten outputs, a sensor and 20 automations", &automated, &automations)));
+        scope.spawn(|| {
+            drop(idle("with ten outputs, a sensor and 20 automations", &automated, &automations))
+        });
         idle("with ten outputs", &settings, &[])
     });
     is(&cluster, "devices/m0/lamp0", "off");

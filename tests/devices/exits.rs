@@ -1,8 +1,9 @@
 //! However the server ends, outputs that need it go to their safe level, without a service manager.
 
+use std::fs;
+use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Output};
-use std::{fs, net::TcpListener};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -43,7 +44,8 @@ fn levels(server: &Server) -> [String; 3] {
 }
 
 fn switch_all_on(server: &Server) {
-    for command in ["gpio set m0/heater on", "gpio set m0/lamp on", "gpio set m0/pump on --for 1h"] {
+    for command in ["gpio set m0/heater on", "gpio set m0/lamp on", "gpio set m0/pump on --for 1h"]
+    {
         until(command, || solder(server, &Vec::from_iter(command.split(' '))).status.success());
     }
 
@@ -70,11 +72,13 @@ fn with_board(test: impl FnOnce(&mut Server)) {
 #[test]
 fn every_terminating_signal_is_a_clean_stop() {
     with_board(|server| {
-        for signal in
-            "TERM INT QUIT USR1 USR2 ALRM STKFLT XCPU XFSZ VTALRM PROF IO PWR RTMIN RTMAX".split(' ')
+        for signal in "TERM INT QUIT USR1 USR2 ALRM STKFLT XCPU XFSZ VTALRM PROF IO PWR RTMIN RTMAX"
+            .split(' ')
         {
             start_with_outputs_on(server);
-            let kill = Command::new("bash").args(["-c", &format!("kill -{signal} {}", server.id())]).status();
+            let kill = Command::new("bash")
+                .args(["-c", &format!("kill -{signal} {}", server.id())])
+                .status();
             assert!(kill.is_ok_and(|status| status.success()));
 
             let status = server.wait_for_exit();
@@ -87,11 +91,18 @@ fn every_terminating_signal_is_a_clean_stop() {
 #[test]
 fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
     with_board(|server| {
-        for signal in
-            [Signal::ABORT, Signal::BUS, Signal::FPE, Signal::ILL, Signal::SEGV, Signal::SYS, Signal::TRAP]
-        {
+        for signal in [
+            Signal::ABORT,
+            Signal::BUS,
+            Signal::FPE,
+            Signal::ILL,
+            Signal::SEGV,
+            Signal::SYS,
+            Signal::TRAP,
+        ] {
             start_with_outputs_on(server);
-            fs::write(server.home().join("solder.toml"), "[devices").expect("the config file is writable");
+            fs::write(server.home().join("solder.toml"), "[devices")
+                .expect("the config file is writable");
             server.signal(signal);
 
             assert_eq!(server.wait_for_exit().signal(), Some(signal.as_raw()));
@@ -134,10 +145,13 @@ fn sighup_does_not_stop_the_server() {
 fn a_failed_disk_switches_outputs_off() {
     with_board(|server| {
         start_with_outputs_on(server);
-        fs::rename(server.data_dir(), server.home().join("unplugged")).expect("the directory exists");
+        fs::rename(server.data_dir(), server.home().join("unplugged"))
+            .expect("the directory exists");
 
         let value = "x".repeat(120_000);
-        until("the WAL needs a new file", || !solder(server, &["put", "key", &value]).status.success());
+        until("the WAL needs a new file", || {
+            !solder(server, &["put", "key", &value]).status.success()
+        });
         assert_eq!(server.wait_for_exit().code(), Some(1));
         assert_eq!(levels(server), SAFE);
     });
@@ -201,7 +215,8 @@ fn a_removed_board_switches_off_and_never_on_again() {
     cluster.kill(2);
     cluster.start(0);
     until("the board reports its removal", || {
-        String::from_utf8_lossy(&solder(cluster.server(0), &["get", "key"]).stderr).contains("was removed")
+        String::from_utf8_lossy(&solder(cluster.server(0), &["get", "key"]).stderr)
+            .contains("was removed")
     });
     assert_eq!(calls(cluster.server(0)), before);
 

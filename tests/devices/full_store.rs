@@ -100,7 +100,8 @@ fn remote_readings_are_unknown_during_a_corrupt_alarm() {
     is(&cluster, "devices/m0/heater", "on");
 
     cluster.lead(0);
-    let alarm = json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": cluster.id(2).to_string()});
+    let alarm =
+        json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": cluster.id(2).to_string()});
     cluster.call(0, "/v3/maintenance/alarm", &alarm);
     until("the heater is off", || gpio(&cluster, 0, "get m0/heater").as_deref() == Ok("off"));
     assert!(gpio(&cluster, 0, "get m1/temp").is_err_and(|error| error.contains("CORRUPT")));
@@ -121,15 +122,24 @@ fn other_boards_can_command_only_the_safe_level() {
 
     assert_eq!(gpio(&cluster, 2, "set m0/pump off").as_deref(), Ok("m0/pump is off"));
     assert_eq!(gpio(&cluster, 1, "set m0/fan on").as_deref(), Ok("m0/fan is on"));
-    assert_eq!(gpio(&cluster, 2, "set m0/pump off --for 1h").as_deref(), Ok("m0/pump is off for 1h"));
+    assert_eq!(
+        gpio(&cluster, 2, "set m0/pump off --for 1h").as_deref(),
+        Ok("m0/pump is off for 1h")
+    );
     for command in ["set m0/pump on", "set m0/fan off", "set m0/fan on --for 1h"] {
-        assert!(gpio(&cluster, 2, command).is_err_and(|error| error.contains("space exceeded")), "{command}");
+        assert!(
+            gpio(&cluster, 2, command).is_err_and(|error| error.contains("space exceeded")),
+            "{command}"
+        );
     }
 
     // After a restart, the board has no lease for its reports.
     cluster.lead(1);
     cluster.stop(0);
-    assert!(gpio(&cluster, 2, "set m0/heater off").is_err_and(|error| error.contains("outcome is unknown")));
+    assert!(
+        gpio(&cluster, 2, "set m0/heater off")
+            .is_err_and(|error| error.contains("outcome is unknown"))
+    );
     cluster.start(0);
     is(&cluster, "devices/m0/pump", "unknown");
     gpio(&cluster, 0, "set m0/pump on").expect("a local command");

@@ -1,14 +1,11 @@
 //! Devices at an MQTT broker. The test is the broker.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    io::{Read, Write},
-    net::{SocketAddr, TcpListener, TcpStream},
-    sync::{Arc, Mutex},
-    thread,
-    time::SystemTime,
-};
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+use std::{fs, thread};
 
 use rustls::{ServerConnection, StreamOwned};
 use serde_json::Value;
@@ -16,16 +13,12 @@ use solder_base::tls::{self, Clock};
 
 use super::commands::{is, lists, value};
 use super::full_store;
-use crate::{
-    cluster::members::commands::{ok, run_at},
-    support::{
-        certificates::certify,
-        cluster::Cluster,
-        http::{Connection, PATIENCE},
-        server::skip_on_etcd,
-        wait::until,
-    },
-};
+use crate::cluster::members::commands::{ok, run_at};
+use crate::support::certificates::certify;
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, PATIENCE};
+use crate::support::server::skip_on_etcd;
+use crate::support::wait::until;
 
 const CONNECT: u8 = 1;
 const PUBLISH: u8 = 3;
@@ -138,7 +131,8 @@ struct Broker {
 impl Broker {
     fn start() -> Broker {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let broker = Broker { address: listener.local_addr().expect("an address"), state: Arc::default() };
+        let broker =
+            Broker { address: listener.local_addr().expect("an address"), state: Arc::default() };
         let accepting = broker.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -151,10 +145,12 @@ impl Broker {
 
     fn serve(&self, mut stream: TcpStream) {
         let Some((_, connect)) = packet(&mut stream) else { return };
-        // After the protocol's name, its version, flags and the keep-alive: client id, topic and text of the last will, user, password.
+        // After the protocol's name, its version, flags and the keep-alive: client id, topic and
+        // text of the last will, user, password.
         let (texts, has_will) = (texts(&connect[10..], 0), connect[7] & 4 != 0);
         let (id, (will, login)) = (&texts[0], texts[1..].split_at(if has_will { 2 } else { 0 }));
-        let is_right = |state: &State| state.password.is_empty() || login.last() == Some(&state.password);
+        let is_right =
+            |state: &State| state.password.is_empty() || login.last() == Some(&state.password);
         {
             let mut state = self.state.lock().expect("no panic");
             state.seen.extend(has_will.then(|| id.clone()));
@@ -178,7 +174,8 @@ impl Broker {
             let is_own = |client: &&mut Client| client.stream.peer_addr().ok() == own;
             match kind >> 4 {
                 PUBLISH => {
-                    let (topic, text) = body[2..].split_at(usize::from(body[0]) << 8 | usize::from(body[1]));
+                    let (topic, text) =
+                        body[2..].split_at(usize::from(body[0]) << 8 | usize::from(body[1]));
                     state.publish(&String::from_utf8_lossy(topic), text, kind & 1 == 1);
                 }
                 SUBSCRIBE => {
@@ -188,7 +185,13 @@ impl Broker {
                             let _ = stream.write_all(&publish(topic, text, true));
                         }
                     }
-                    state.clients.iter_mut().find(is_own).expect("it is connected").filters.extend(filters);
+                    state
+                        .clients
+                        .iter_mut()
+                        .find(is_own)
+                        .expect("it is connected")
+                        .filters
+                        .extend(filters);
                 }
                 UNSUBSCRIBE => {
                     let gone = self::texts(&body[2..], 0);
@@ -212,11 +215,16 @@ impl Broker {
 
     fn text(&self, topic: &str) -> String {
         let state = self.state.lock().expect("no panic");
-        state.retained.get(topic).map_or(String::new(), |text| String::from_utf8_lossy(text).into_owned())
+        state
+            .retained
+            .get(topic)
+            .map_or(String::new(), |text| String::from_utf8_lossy(text).into_owned())
     }
 
     fn keeps(&self, topic: &str, text: &str) {
-        until(&format!("{topic} is {text:?} and not {:?}", self.text(topic)), || self.text(topic) == text);
+        until(&format!("{topic} is {text:?} and not {:?}", self.text(topic)), || {
+            self.text(topic) == text
+        });
     }
 
     fn topics(&self, prefix: &str) -> usize {
@@ -282,10 +290,14 @@ fn the_broker_is_corrected_and_its_commands_are_obeyed() {
     });
     assert_eq!(broker.topics("solder/m1/gone"), 0);
     assert_eq!(broker.topics("homeassistant/device/other"), 1, "it is of another program");
-    let config: Value =
-        serde_json::from_str(&broker.text("homeassistant/device/solder-m1/config")).expect("a config");
+    let config: Value = serde_json::from_str(&broker.text("homeassistant/device/solder-m1/config"))
+        .expect("a config");
     assert_eq!(config["components"]["GPIO6"]["unique_id"], "solder-m1-GPIO6");
-    assert_eq!(value(&cluster, "devices/m1/GPIO6"), "off", "a retained command is from another time");
+    assert_eq!(
+        value(&cluster, "devices/m1/GPIO6"),
+        "off",
+        "a retained command is from another time"
+    );
     // Names that a client has made up are no devices.
     let report = r#"{"state":"on","direction":"output","line":"GPIO9","set":0}"#;
     for key in ["m1/ghost", "ghost/lamp"] {
@@ -302,7 +314,8 @@ fn the_broker_is_corrected_and_its_commands_are_obeyed() {
     publisher(&mut cluster, 2, &format!("mqtt://{}", broker.address));
     cluster.wait_for_log(2, "stands by");
     let state = broker.state.lock().expect("no panic");
-    let hears_commands = |client: &&Client| client.filters.iter().any(|filter| filter.ends_with("/set"));
+    let hears_commands =
+        |client: &&Client| client.filters.iter().any(|filter| filter.ends_with("/set"));
     assert_eq!(state.clients.iter().filter(hears_commands).count(), 1);
     drop(state);
     cluster.kill(0);
@@ -328,7 +341,10 @@ fn a_copy_of_a_running_board_publishes_under_a_prefix_of_its_own() {
     ok(&copy, &["gpio", "set", "m0/GPIO7", "on"]);
     publisher(&mut copy, 0, &format!("mqtt://{}", broker.address));
     until("the copy publishes", || broker.topics("homeassistant/device/solder_") == 1);
-    assert_eq!((broker.text("solder/m0/GPIO6"), broker.topics("solder/m0/GPIO7")), ("on".to_owned(), 0));
+    assert_eq!(
+        (broker.text("solder/m0/GPIO6"), broker.topics("solder/m0/GPIO7")),
+        ("on".to_owned(), 0)
+    );
 }
 
 /// The right of a client to open the door may have ended meanwhile.
@@ -339,7 +355,8 @@ fn a_lock_obeys_no_other_machine_while_its_board_is_cut_off() {
     }
     let broker = Broker::start();
     let mut cluster = Cluster::of(3);
-    let settings = "gpio = \"simulated\"\n[devices.lock]\nline = \"GPIO6\"\nwhen-cut-off = \"Wires-only\"\n";
+    let settings =
+        "gpio = \"simulated\"\n[devices.lock]\nline = \"GPIO6\"\nwhen-cut-off = \"Wires-only\"\n";
     let file = cluster.home(0).join("solder.toml");
     fs::write(&file, settings).expect("room");
     cluster.set_environment(0, "SOLDER_CONFIG_FILE", file.to_str().expect("text"));
@@ -377,11 +394,19 @@ fn clusters_at_one_broker_have_topics_of_their_own() {
     let bridges = || {
         let state = broker.state.lock().expect("no panic");
         let topics = state.retained.iter().filter(|(topic, _)| topic.ends_with("/bridge"));
-        topics.filter(|(_, text)| **text == b"online").map(|(topic, _)| topic.clone()).collect::<Vec<_>>()
+        topics
+            .filter(|(_, text)| **text == b"online")
+            .map(|(topic, _)| topic.clone())
+            .collect::<Vec<_>>()
     };
     until("both publish", || bridges().len() == 2);
     clusters.iter().for_each(|cluster| drop(ok(cluster, &["gpio", "set", "m0/GPIO6", "on"])));
-    assert_eq!(bridges().iter().filter(|topic| *topic == "solder/bridge").count(), 1, "{:?}", bridges());
+    assert_eq!(
+        bridges().iter().filter(|topic| *topic == "solder/bridge").count(),
+        1,
+        "{:?}",
+        bridges()
+    );
     let configs = || {
         broker.topics("homeassistant/device/solder-") == 1
             && broker.topics("homeassistant/device/solder_") == 1
@@ -450,11 +475,19 @@ fn home_assistant_gets_classes_and_an_area() {
         ("lamp", "pwm = 'pwmchip0:0'\nclass = 'Light'", r#"["light",null,null]"#),
         ("fan", "line = 'GPIO2'\ndirection = 'output'\nclass = 'fan'", r#"["fan",null,null]"#),
         ("plain", "line = 'GPIO3'\ndirection = 'output'", r#"["switch",null,null]"#),
-        ("gate", "line = 'GPIO4'\nclass = 'garage door'", r#"["binary_sensor","garage_door",null]"#),
+        (
+            "gate",
+            "line = 'GPIO4'\nclass = 'garage door'",
+            r#"["binary_sensor","garage_door",null]"#,
+        ),
         ("air", "sensor = 'bme280/temperature'", r#"["sensor","temperature","measurement"]"#),
         ("damp", "sensor = 'bme280/humidity'", r#"["sensor","humidity","measurement"]"#),
         ("tank", "sensor = '/none'\nunit = 'L'", r#"["sensor",null,"measurement"]"#),
-        ("water", "line = 'GPIO5'\ncounter = true\nunit = 'L'", r#"["sensor","water","total_increasing"]"#),
+        (
+            "water",
+            "line = 'GPIO5'\ncounter = true\nunit = 'L'",
+            r#"["sensor","water","total_increasing"]"#,
+        ),
         (
             "gas",
             "line = 'GPIO6'\ncounter = true\nunit = 'm³'\nclass = 'gas'",
@@ -463,10 +496,15 @@ fn home_assistant_gets_classes_and_an_area() {
     ];
     let tables: String =
         devices.iter().map(|(name, keys, _)| format!("[devices.{name}]\n{keys}\n")).collect();
-    let board =
-        super::recipes::Board::start("hall", &format!("mqtt = 'mqtt://{}'\n{tables}", broker.address), 0);
+    let board = super::recipes::Board::start(
+        "hall",
+        &format!("mqtt = 'mqtt://{}'\n{tables}", broker.address),
+        0,
+    );
     for (name, room) in [("lamp", "Hall"), ("fan", "Attic"), ("gate", "Hall")] {
-        board.run(&format!(r#"solder put devices/hall/{name}/label '{{"name":"{name}!","room":"{room}"}}'"#));
+        board.run(&format!(
+            r#"solder put devices/hall/{name}/label '{{"name":"{name}!","room":"{room}"}}'"#
+        ));
     }
     let topic = "homeassistant/device/solder-hall/config";
     until("the config has all labels", || broker.text(topic).contains("gate!"));

@@ -1,19 +1,17 @@
-//! Programs made for pigpio: which edges they see, the pulses of their lines, and what the settings keep.
+//! Programs made for pigpio: which edges they see, the pulses of their lines, and what the settings
+//! keep.
 
-use std::{fs, net::TcpStream};
+use std::fs;
+use std::net::TcpStream;
 
 use tempfile::TempDir;
 
 use super::commands::{is, pigpio, reported};
-use crate::{
-    cluster::members::commands::ok,
-    support::{
-        cluster::Cluster,
-        http::PATIENCE,
-        server::{free_address, skip_on_etcd},
-        wait::until,
-    },
-};
+use crate::cluster::members::commands::ok;
+use crate::support::cluster::Cluster;
+use crate::support::http::PATIENCE;
+use crate::support::server::{free_address, skip_on_etcd};
+use crate::support::wait::until;
 
 const MODE: u32 = 0;
 const GET_MODE: u32 = 1;
@@ -58,7 +56,8 @@ fn board() -> (Cluster, TempDir, impl Fn() -> TcpStream) {
     (cluster, folder, connect)
 }
 
-/// pigpio.py reads the levels when it connects, and finds an edge by comparing each report with the one before.
+/// pigpio.py reads the levels when it connects, and finds an edge by comparing each report with the
+/// one before.
 #[test]
 fn a_program_sees_the_first_edge_after_a_pull() {
     if skip_on_etcd() {
@@ -107,7 +106,8 @@ fn pulses_are_what_programs_have_set() {
     }
     is(&cluster, "devices/m0/GPIO5", "7.5%");
     is(&cluster, "devices/m0/arm", "50%");
-    for (line, pulse, expected) in [(5, 1700, 1700), (12, 1700, 1700), (12, 500, 1000), (12, 0, 0)] {
+    for (line, pulse, expected) in [(5, 1700, 1700), (12, 1700, 1700), (12, 500, 1000), (12, 0, 0)]
+    {
         assert_eq!((ask(SERVO, line, pulse), ask(GET_SERVO, line, 0)), (0, expected), "GPIO{line}");
         assert_eq!(ask(GET_DUTY, line, 0), not_pwm);
     }
@@ -120,7 +120,8 @@ fn pulses_are_what_programs_have_set() {
     assert_eq!(ask(GET_DUTY, 12, 0), 0);
 }
 
-/// gpiozero's `close()` makes an input of the line and then ends its pull, which it refuses for outputs.
+/// gpiozero's `close()` makes an input of the line and then ends its pull, which it refuses for
+/// outputs.
 #[test]
 fn a_program_closes_an_output_of_the_settings() {
     if skip_on_etcd() {
@@ -133,5 +134,8 @@ fn a_program_closes_an_output_of_the_settings() {
     assert_eq!((ask(MODE, 0), ask(GET_MODE, 0), ask(PULL, 0), ask(READ, 0)), (0, 0, 0, 1));
     assert_eq!(pigpio(&mut other, GET_MODE, 17, 0), 1, "it stays an output");
     is(&cluster, "devices/m0/lamp", "on");
-    assert_eq!((ask(MODE, 1), ask(GET_MODE, 0), ask(READ, 0), ask(WRITE, 0), ask(READ, 0)), (0, 1, 1, 0, 0));
+    assert_eq!(
+        (ask(MODE, 1), ask(GET_MODE, 0), ask(READ, 0), ask(WRITE, 0), ask(READ, 0)),
+        (0, 1, 1, 0, 0)
+    );
 }

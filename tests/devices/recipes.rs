@@ -1,22 +1,29 @@
 //! Runs the manual's automation and alert recipes as they are printed, on simulated lines.
 
-use std::{env, fs, path::Path, process::Command, time::SystemTime};
+use std::path::Path;
+use std::process::Command;
+use std::time::SystemTime;
+use std::{env, fs};
 
 use tempfile::TempDir;
 
-use crate::support::{
-    runner::write_script,
-    server::{Server, binary, skip_on_etcd},
-    wait::{until, until_ok},
-};
+use crate::support::runner::write_script;
+use crate::support::server::{Server, binary, skip_on_etcd};
+use crate::support::wait::{until, until_ok};
 
-const PAGES: &str =
-    concat!(include_str!("../../docs/use/automations.md"), include_str!("../../docs/operate/monitoring.md"));
+const PAGES: &str = concat!(
+    include_str!("../../docs/use/automations.md"),
+    include_str!("../../docs/operate/monitoring.md")
+);
 
 fn blocks<'a>(heading: &str, kind: &str) -> Vec<&'a str> {
     let (_, rest) = PAGES.split_once(&format!("# {heading}\n")).expect("the heading");
     let section = rest.split("\n##").next().unwrap_or_default();
-    section.split(&format!("```{kind}\n")).skip(1).filter_map(|block| block.split("```").next()).collect()
+    section
+        .split(&format!("```{kind}\n"))
+        .skip(1)
+        .filter_map(|block| block.split("```").next())
+        .collect()
 }
 
 /// One board whose thermometer is a file.
@@ -26,24 +33,41 @@ pub(super) struct Board {
 }
 
 impl Board {
-    /// The board's time zone is chosen so that its clock shows this minute of a day from Monday to Saturday.
+    /// The board's time zone is chosen so that its clock shows this minute of a day from Monday to
+    /// Saturday.
     pub(super) fn start(name: &str, config: &str, minute: i64) -> Board {
         let folder = TempDir::new().expect("a temporary directory");
         let now = SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_secs() as i64 / 60;
         let ahead = (minute - now).rem_euclid(1440);
         // 1970-01-04 was a Sunday.
         let ahead = if (now + ahead) / 1440 % 7 == 3 { ahead - 1440 } else { ahead };
-        let zone =
-            format!("TEST{}{}:{:02}", if ahead < 0 { '+' } else { '-' }, ahead.abs() / 60, ahead.abs() % 60);
+        let zone = format!(
+            "TEST{}{}:{:02}",
+            if ahead < 0 { '+' } else { '-' },
+            ahead.abs() / 60,
+            ahead.abs() % 60
+        );
         let path = |name| folder.path().join(name).display().to_string();
         let config = config
             .replace("52.52, 13.40", &format!("0, {}", (ahead / 4 + 540) % 360 - 180))
-            .replace("\"28-0316a2790dd1\"", &format!("{:?}\ninterval = \"1s\"\nretries = 0", path("degrees")))
+            .replace(
+                "\"28-0316a2790dd1\"",
+                &format!("{:?}\ninterval = \"1s\"\nretries = 0", path("degrees")),
+            )
             .replace("/usr/local/bin/freezer-alarm", &path("alarm"));
         fs::write(path("solder.toml"), config).expect("free space");
-        write_script(Path::new(&path("alarm")), &format!("#!/bin/sh\necho $1 >> {}\n", path("calls")));
-        let flags =
-            ["--name", name, "--gpio=simulated", "--trust-clock", "--config-file", &path("solder.toml")];
+        write_script(
+            Path::new(&path("alarm")),
+            &format!("#!/bin/sh\necho $1 >> {}\n", path("calls")),
+        );
+        let flags = [
+            "--name",
+            name,
+            "--gpio=simulated",
+            "--trust-clock",
+            "--config-file",
+            &path("solder.toml"),
+        ];
         let mut board = Board { server: Server::stopped(folder.path(), &flags), folder };
         board.set_degrees("22");
         board.server.set_environment("TZ", &zone);
@@ -71,7 +95,10 @@ impl Board {
     pub(super) fn try_run(&self, line: &str) -> Result<String, String> {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("solder() {{ \"$0\" \"$@\"; }}; {line}")]).arg(binary());
-        let ran = shell.env("SOLDER_ENDPOINTS", self.server.address().to_string()).output().expect("a shell");
+        let ran = shell
+            .env("SOLDER_ENDPOINTS", self.server.address().to_string())
+            .output()
+            .expect("a shell");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
         if ran.status.success() { Ok(text(ran.stdout)) } else { Err(text(ran.stderr)) }
     }
@@ -119,7 +146,9 @@ fn thermostat() {
     let board = Board::of_recipe("Thermostat", "office", 0);
     board.run_recipe("Thermostat");
     // -127 is outside `min`.
-    for (degrees, state) in [("19.5", "on"), ("21", "off"), ("19", "on"), ("-127", "off"), ("19", "on")] {
+    for (degrees, state) in
+        [("19.5", "on"), ("21", "off"), ("19", "on"), ("-127", "off"), ("19", "on")]
+    {
         board.set_degrees(degrees);
         board.is("office/heater", state);
     }
@@ -138,7 +167,10 @@ fn irrigation() {
     board.is("garden/valve", "on");
     board.set_input("garden/rain", "on");
     board.is("garden/valve", "off");
-    assert_eq!(board.run("solder gpio set garden/valve on --for 10min"), "garden/valve is on for 10m\n");
+    assert_eq!(
+        board.run("solder gpio set garden/valve on --for 10min"),
+        "garden/valve is on for 10m\n"
+    );
 }
 
 #[test]
@@ -182,7 +214,10 @@ fn freezer_alarm() {
         board.set_degrees(degrees);
         board.is("pantry/alarm", state);
     }
-    assert_eq!(fs::read_to_string(board.folder.path().join("calls")).expect("it has run"), "on\noff\non\n");
+    assert_eq!(
+        fs::read_to_string(board.folder.path().join("calls")).expect("it has run"),
+        "on\noff\non\n"
+    );
 }
 
 /// `curl` and `mail` are replaced by a script that prints its arguments.
@@ -193,7 +228,8 @@ fn alert_scripts() {
     for program in ["curl", "mail"] {
         write_script(&folder.path().join(program), "#!/bin/sh\nprintf '<%s>' \"$@\"\ncat\n");
     }
-    let setting = blocks("Alerts", "toml")[0].replace("/usr/local/bin/notify", &notify.display().to_string());
+    let setting =
+        blocks("Alerts", "toml")[0].replace("/usr/local/bin/notify", &notify.display().to_string());
     fs::write(&config, format!("name = \"hall\"\n{setting}")).expect("free space");
     let expected = [
         "<--data-raw><hall: this is a test alert>",
@@ -202,7 +238,10 @@ fn alert_scripts() {
     for (at, expected) in expected.into_iter().enumerate() {
         write_script(&notify, blocks("Alerts", "shell")[at]);
         let mut command = Command::new(env!("CARGO_BIN_EXE_solder"));
-        command.env("PATH", format!("{}:{}", folder.path().display(), env::var("PATH").unwrap_or_default()));
+        command.env(
+            "PATH",
+            format!("{}:{}", folder.path().display(), env::var("PATH").unwrap_or_default()),
+        );
         let ran = command
             .args(["run-device", "alert/send", "--config-file"])
             .arg(&config)

@@ -1,12 +1,15 @@
-//! Timed commands, pulses and shutdown on real processes. Programs record what the hardware is told.
+//! Timed commands, pulses and shutdown on real processes. Programs record what the hardware is
+//! told.
 
-use std::{fs, path::PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
 use super::commands::is;
-use crate::{
-    cluster::members::commands::{ok, run_at},
-    support::{cluster::Cluster, runner::write_script, server::skip_on_etcd, wait::until},
-};
+use crate::cluster::members::commands::{ok, run_at};
+use crate::support::cluster::Cluster;
+use crate::support::runner::write_script;
+use crate::support::server::skip_on_etcd;
+use crate::support::wait::until;
 
 /// Three boards. The first has outputs that programs switch.
 struct Shed {
@@ -41,7 +44,10 @@ impl Shed {
     }
 
     fn calls(&self, output: &str) -> String {
-        fs::read_to_string(self.folder.join(output)).unwrap_or_default().trim_end().replace('\n', " ")
+        fs::read_to_string(self.folder.join(output))
+            .unwrap_or_default()
+            .trim_end()
+            .replace('\n', " ")
     }
 
     fn switch_all_on(&self) {
@@ -62,7 +68,10 @@ impl Shed {
         until("the programs have run at startup", || {
             self.calls("lamp") != "off on" && self.calls("pump") != "off on off"
         });
-        assert_eq!(["lamp", "pump"].map(|output| self.calls(output)), ["off on on", "off on off off"]);
+        assert_eq!(
+            ["lamp", "pump"].map(|output| self.calls(output)),
+            ["off on on", "off on off off"]
+        );
     }
 
     fn fail_safe(&self) {
@@ -87,16 +96,26 @@ fn timed_commands_and_pulses_work_from_any_board() {
         let run = |arguments: &[&str]| run_at(&shed.cluster, from..from + 1, arguments);
         assert!(run(&["gpio", "pulse", "m0/door"]).1.starts_with("m0/door was pulsed"));
         assert!(
-            run(&["gpio", "set", "m0/pump", "on", "--for", "100ms"]).1.starts_with("m0/pump is on for 100ms")
+            run(&["gpio", "set", "m0/pump", "on", "--for", "100ms"])
+                .1
+                .starts_with("m0/pump is on for 100ms")
         );
-        until("the pump is off again", || shed.calls("pump") == format!("off{}", " on off".repeat(from + 1)));
+        until("the pump is off again", || {
+            shed.calls("pump") == format!("off{}", " on off".repeat(from + 1))
+        });
         assert!(
-            run(&["gpio", "set", "m0/lamp", "off", "--for", "1s"]).1.starts_with("m0/lamp is off for 1s")
+            run(&["gpio", "set", "m0/lamp", "off", "--for", "1s"])
+                .1
+                .starts_with("m0/lamp is off for 1s")
         );
         assert!(run(&["gpio", "pulse", "m0/lamp"]).2.contains("--for"));
-        assert!(run(&["gpio", "set", "m0/pump", "toggle", "--for", "1s"]).2.contains("--for needs"));
+        assert!(
+            run(&["gpio", "set", "m0/pump", "toggle", "--for", "1s"]).2.contains("--for needs")
+        );
     }
-    assert!(!ok(&shed.cluster, &["gpio", "set", "m0/door", "off", "--for", "1s"]).contains("pulsed"));
+    assert!(
+        !ok(&shed.cluster, &["gpio", "set", "m0/door", "off", "--for", "1s"]).contains("pulsed")
+    );
     assert_eq!(shed.calls("door"), "on off on off");
 }
 
@@ -128,7 +147,9 @@ fn a_running_program_dies_with_the_server() {
     until("the program runs", || shed.calls("pid").parse::<u32>().is_ok());
     shed.cluster.kill(0);
     let stat = format!("/proc/{}/stat", shed.calls("pid"));
-    until("its child is gone", || fs::read_to_string(&stat).map_or(true, |stat| stat.contains(") Z ")));
+    until("its child is gone", || {
+        fs::read_to_string(&stat).map_or(true, |stat| stat.contains(") Z "))
+    });
 }
 
 #[test]
@@ -139,7 +160,9 @@ fn fail_safe_does_the_same_after_a_crash() {
     let mut shed = Shed::start();
     shed.switch_all_on();
     let live = shed.cluster.data_dir(0).join("devices.live");
-    until("the deadline is recorded", || fs::read_to_string(&live).is_ok_and(|text| text.contains("timed")));
+    until("the deadline is recorded", || {
+        fs::read_to_string(&live).is_ok_and(|text| text.contains("timed"))
+    });
     shed.cluster.kill(0);
     shed.fail_safe();
     shed.assert_safe_and_restart();

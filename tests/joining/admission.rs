@@ -1,24 +1,22 @@
-//! Tests admission when several boards ask at the same moment, and which members can admit boards after others are lost.
+//! Tests admission when several boards ask at the same moment, and which members can admit boards
+//! after others are lost.
 
-use std::{
-    collections::BTreeSet,
-    fs, thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use rustix::process::Signal;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    losses::is_voter,
-    refused::how_it_ended,
-    site::Site,
-};
-use crate::support::wait::until;
-use crate::support::{cluster::name, wait::TIMEOUT};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::losses::is_voter;
+use super::refused::how_it_ended;
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::wait::{TIMEOUT, until};
 
-/// Waits for each of these boards, and gives those that serve, and the last log lines of those that have ended.
+/// Waits for each of these boards, and gives those that serve, and the last log lines of those that
+/// have ended.
 fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
     let (mut serve, mut words) = (Vec::new(), Vec::new());
     for place in who {
@@ -28,7 +26,8 @@ fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
         if site.boards[*place].runs() {
             serve.push(*place);
         } else {
-            words.push(site.boards[*place].log_text().lines().last().unwrap_or_default().to_owned());
+            words
+                .push(site.boards[*place].log_text().lines().last().unwrap_or_default().to_owned());
         }
     }
     (serve, words)
@@ -37,8 +36,8 @@ fn what_became(site: &mut Site, who: &[usize]) -> (Vec<usize>, Vec<String>) {
 /// How long the boards ask before any of them can be admitted.
 const CROWDED: Duration = Duration::from_millis(700);
 
-/// The boards 3 to 8 are copies of one image. All of them ask while the cluster cannot commit anything, and are admitted
-/// together.
+/// The boards 3 to 8 are copies of one image. All of them ask while the cluster cannot commit
+/// anything, and are admitted together.
 #[test]
 fn boards_that_ask_at_once_get_different_names() {
     let host = |place| if place < 3 { name(place) } else { "same".to_owned() };
@@ -66,13 +65,14 @@ fn boards_that_ask_at_once_get_different_names() {
     assert!(refused[0].contains("\"chosen\" already"), "{refused:?}");
     is_one_cluster(&site, &[0, 1, 2, 3, 4, 5, 6, chosen[0]], 3, &book);
     let members = site.members(0);
-    let names: BTreeSet<&str> = members.iter().filter_map(|member| member["name"].as_str()).collect();
+    let names: BTreeSet<&str> =
+        members.iter().filter_map(|member| member["name"].as_str()).collect();
     assert!(members.len() == 8 && names.len() == 8, "{members:?}");
     assert!(["same", "chosen"].iter().all(|name| names.contains(name)), "{names:?}");
 }
 
-/// Three boards have copies of one image, and network cards with the same address. They found a cluster together, and none of
-/// them is taken for another one that has lost its data.
+/// Three boards have copies of one image, and network cards with the same address. They found a
+/// cluster together, and none of them is taken for another one that has lost its data.
 #[test]
 fn identical_boards_found_a_cluster_together() {
     let Some(mut site) = Site::with_hosts(3, |_| "same".to_owned()) else { return };
@@ -82,7 +82,8 @@ fn identical_boards_found_a_cluster_together() {
     site.all().iter().for_each(|place| site.serve(*place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     let members = site.members(0);
-    let names: BTreeSet<&str> = members.iter().filter_map(|member| member["name"].as_str()).collect();
+    let names: BTreeSet<&str> =
+        members.iter().filter_map(|member| member["name"].as_str()).collect();
     assert!(members.len() == 3 && names.len() == 3, "{members:?}");
 }
 
@@ -106,8 +107,8 @@ fn learners_beyond_the_limit_are_refused() {
     is_one_cluster(&site, &serve, 1, &book);
 }
 
-/// A member receives the CA's key before it becomes a voter. So boards can still join if the first board is lost just after
-/// others have become voters.
+/// A member receives the CA's key before it becomes a voter. So boards can still join if the first
+/// board is lost just after others have become voters.
 #[test]
 fn voters_have_the_ca_key_from_the_start() {
     let Some(mut site) = Site::build(4) else { return };
@@ -119,7 +120,8 @@ fn voters_have_the_ca_key_from_the_start() {
     };
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let voters: Vec<usize> = site.members(0).iter().filter(|one| is_voter(one)).map(place_of).collect();
+        let voters: Vec<usize> =
+            site.members(0).iter().filter(|one| is_voter(one)).map(place_of).collect();
         for place in &voters {
             let key = site.boards[*place].data_dir().join("tls/ca.key");
             assert!(
@@ -130,7 +132,8 @@ fn voters_have_the_ca_key_from_the_start() {
             );
         }
         // The first board shows a change before the others have it.
-        let knows = |place: usize| site.members(place).iter().filter(|one| is_voter(one)).count() == 3;
+        let knows =
+            |place: usize| site.members(place).iter().filter(|one| is_voter(one)).count() == 3;
         if voters.len() == 3 && (1..3).all(knows) {
             break;
         }
@@ -142,11 +145,14 @@ fn voters_have_the_ca_key_from_the_start() {
     site.join(3, &url);
     let told = ["n2", "n3"].map(|name| name.to_owned());
     let members = site.members(3);
-    assert!(told.iter().all(|name| members.iter().any(|one| one["name"] == name.as_str())), "{members:?}");
+    assert!(
+        told.iter().all(|name| members.iter().any(|one| one["name"] == name.as_str())),
+        "{members:?}"
+    );
 }
 
-/// In a cluster of two boards, only the first is a voter and has the CA's key. If it is lost, the other founds a new cluster with
-/// a new CA.
+/// In a cluster of two boards, only the first is a voter and has the CA's key. If it is lost, the
+/// other founds a new cluster with a new CA.
 #[test]
 fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     let Some(mut site) = Site::build(4) else { return };
@@ -169,8 +175,10 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     let url = site.invite(1, &[]);
     site.join(2, &url);
     // A URL that the old cluster has printed is of no use in the new one.
-    let elsewhere =
-        old.replace(&site.net().address(0, 2380).to_string(), &site.net().address(1, 2380).to_string());
+    let elsewhere = old.replace(
+        &site.net().address(0, 2380).to_string(),
+        &site.net().address(1, 2380).to_string(),
+    );
     site.serve(3, &["--discovery", &elsewhere]);
     let line = how_it_ended(&mut site, 3);
     assert!(line.contains("does not belong to the URL's cluster"), "{line}");
@@ -187,8 +195,10 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     }
     site.serve(2, &["--force-new-cluster"]);
     site.wait_until_serving(2);
-    let again =
-        url.replace(&site.net().address(1, 2380).to_string(), &site.net().address(2, 2380).to_string());
+    let again = url.replace(
+        &site.net().address(1, 2380).to_string(),
+        &site.net().address(2, 2380).to_string(),
+    );
     site.wipe(0);
     site.serve(0, &["--discovery", &again]);
     let line = how_it_ended(&mut site, 0);
@@ -204,7 +214,10 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     site.wait_until_serving(2);
     for place in [0, 2] {
         let said = site.command(place, &["invite"]);
-        assert!(said.status != 0 && said.errors.contains("no reachable voter has the CA key"), "{said:?}");
+        assert!(
+            said.status != 0 && said.errors.contains("no reachable voter has the CA key"),
+            "{said:?}"
+        );
         assert_eq!(said.errors.lines().count(), 1, "{said:?}");
     }
 }

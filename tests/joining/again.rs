@@ -1,13 +1,12 @@
-//! Tests boards that come back with their keys, but without their data. A board is identified by its key, but a member that has
-//! forgotten its votes must not continue as this member. The board is refused, and the log line says what to do.
+//! Tests boards that come back with their keys, but without their data. A board is identified by
+//! its key, but a member that has forgotten its votes must not continue as this member. The board
+//! is refused, and the log line says what to do.
 
-use super::{
-    invited::{first_board, listed_with},
-    judge::{Book, is_one_cluster},
-    losses::{REPLACE_AFTER, id_of},
-    refused::how_it_ended,
-    site::Site,
-};
+use super::invited::{first_board, listed_with};
+use super::judge::{Book, is_one_cluster};
+use super::losses::{REPLACE_AFTER, id_of};
+use super::refused::how_it_ended;
+use super::site::Site;
 use crate::support::cluster::unsigned;
 
 /// Starts the board twice. Each time it must end with a line that has all these words.
@@ -30,7 +29,8 @@ fn a_member_that_lost_its_data_is_refused() {
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
     site.join(1, &url);
-    // Autopilot must have seen the board first: it does not notice a board that comes and goes between two of its checks.
+    // Autopilot must have seen the board first: it does not notice a board that comes and goes
+    // between two of its checks.
     listed_with(&site, 0, "learner: with 2 voters the cluster would tolerate");
     let (id, before) = (id_of(&site, 1), ids(&site, 0));
     site.boards[1].kill();
@@ -55,11 +55,12 @@ fn a_removed_board_with_its_old_key_is_refused() {
     assert_eq!(said.status, 0, "{said:?}");
     let line = how_it_ended(&mut site, 1);
     assert!(line.contains("removed"), "{line}");
-    // With its data, the board learns from the members that it was removed. Without its data, it learns it from the member that
-    // it asks for admission.
+    // With its data, the board learns from the members that it was removed. Without its data, it
+    // learns it from the member that it asks for admission.
     ends_with(&mut site, 1, &["removed"]);
     site.lose_data(1);
-    let words = [&*format!("{id:x}"), "was removed", "clear the whole data directory", "new invitation"];
+    let words =
+        [&*format!("{id:x}"), "was removed", "clear the whole data directory", "new invitation"];
     ends_with(&mut site, 1, &words);
     assert_eq!(ids(&site, 0).len(), 1, "a removed board was admitted again");
     // With a new key it counts as a new board, but the invitation was for one board only.
@@ -84,7 +85,8 @@ fn a_founder_that_lost_its_data_founds_no_second_cluster() {
     site.boards[0].kill();
     site.lose_data(0);
     ends_with(&mut site, 0, &["already created the cluster", "lost its data", "solder invite"]);
-    // The advice in the line works. The others have received the CA's key about when they became voters.
+    // The advice in the line works. The others have received the CA's key about when they became
+    // voters.
     site.wipe(0);
     let url = site.invite(1, &[]);
     site.join(0, &url);

@@ -38,7 +38,8 @@ impl FakeClock {
     }
 
     fn boot(&self, offset: &str) {
-        solder_base::system::if_exists(fs::remove_dir_all(self.0.join("run"))).expect("a writable directory");
+        solder_base::system::if_exists(fs::remove_dir_all(self.0.join("run")))
+            .expect("a writable directory");
         fs::create_dir_all(self.0.join("run")).expect("a directory");
         self.write("proc/sys/kernel/random/boot_id", &fastrand::u64(..).to_string());
         self.set(offset);
@@ -47,7 +48,9 @@ impl FakeClock {
 
 /// Creates stopped boards whose unconfirmed clocks have these offsets.
 fn boards<const N: usize>(offsets: [&str; N]) -> Option<(Site, [FakeClock; N])> {
-    if env::var_os("SOLDER_RUNNER").is_some() || !cfg!(all(target_env = "gnu", target_pointer_width = "64")) {
+    if env::var_os("SOLDER_RUNNER").is_some()
+        || !cfg!(all(target_env = "gnu", target_pointer_width = "64"))
+    {
         skip::unsupported("libfaketime needs a native build with glibc");
         return None;
     }
@@ -209,12 +212,14 @@ fn a_token_expires_for_good_without_ntp_or_a_quorum() {
 fn a_jwt_lasts_for_its_ttl_whatever_the_clock_shows() {
     let Some((mut site, [clock])) = boards(["+0"]) else { return };
     clock.write("key", "secret");
-    let jwt = format!("--auth-token=jwt,priv-key={}/key,sign-method=HS256,ttl=15s", clock.0.display());
+    let jwt =
+        format!("--auth-token=jwt,priv-key={}/key,sign-method=HS256,ttl=15s", clock.0.display());
     start(&mut site, &[&jwt, "--bcrypt-cost=4"]);
     run(&site, 0, &["user", "add", "root:password"]);
     run(&site, 0, &["user", "grant-role", "root", "root"]);
     run(&site, 0, &["auth", "enable"]);
-    let login = site.ask(0, "/v3/auth/authenticate", &json!({"name": "root", "password": "password"}));
+    let login =
+        site.ask(0, "/v3/auth/authenticate", &json!({"name": "root", "password": "password"}));
     let login = login.expect("a login");
     let token = login["token"].as_str().expect("a token");
 
@@ -227,9 +232,12 @@ fn a_jwt_lasts_for_its_ttl_whatever_the_clock_shows() {
 /// The times of all saved entries of the device history.
 fn history_times(site: &Site) -> Vec<u64> {
     let mut times = Vec::new();
-    for file in fs::read_dir(site.boards[0].data_dir().join("past")).into_iter().flatten().flatten() {
+    for file in fs::read_dir(site.boards[0].data_dir().join("past")).into_iter().flatten().flatten()
+    {
         let text = fs::read_to_string(file.path()).unwrap_or_default();
-        times.extend(text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?[0].as_u64()));
+        times.extend(
+            text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?[0].as_u64()),
+        );
     }
     times
 }
@@ -237,7 +245,10 @@ fn history_times(site: &Site) -> Vec<u64> {
 #[test]
 fn saved_history_moves_only_with_the_clock_that_dated_it() {
     let Some((mut site, [clock])) = boards(["+0"]) else { return };
-    clock.write("solder.toml", "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n");
+    clock.write(
+        "solder.toml",
+        "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n",
+    );
     let config = format!("--config-file={}/solder.toml", clock.0.display());
 
     // Each correction must leave the entries of the earlier boots in place.

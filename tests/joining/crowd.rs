@@ -1,14 +1,14 @@
-//! Tests many boards that join with the URL of the first one, and measures how long a board takes to join.
+//! Tests many boards that join with the URL of the first one, and measures how long a board takes
+//! to join.
 
 use std::time::Instant;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster, voters_of},
-    site::Site,
-    together::VOTERS_MAX,
-};
-use crate::support::{skip::print_uncaptured, wait::TIMEOUT};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster, voters_of};
+use super::site::Site;
+use super::together::VOTERS_MAX;
+use crate::support::skip::print_uncaptured;
+use crate::support::wait::TIMEOUT;
 
 #[test]
 fn twenty_boards_join_ten_at_a_time() {
@@ -18,7 +18,8 @@ fn twenty_boards_join_ten_at_a_time() {
     (1..3).for_each(|place| site.join(place, &url));
     for number in 0..500 {
         let (key, value) = (format!("book/{number}"), number.to_string());
-        site.client(0, TIMEOUT, |client| client.put(key.as_bytes(), value.as_bytes())).expect("it serves");
+        site.client(0, TIMEOUT, |client| client.put(key.as_bytes(), value.as_bytes()))
+            .expect("it serves");
         book.insert(key, value);
     }
     for more in [3..13, 13..23] {
@@ -29,8 +30,9 @@ fn twenty_boards_join_ten_at_a_time() {
     }
 }
 
-/// Measures the time from the start of a new board's process until it serves, with little and with more data. Run by hand, with a
-/// release build: `cargo test --release --test integration time_until -- --ignored --nocapture`
+/// Measures the time from the start of a new board's process until it serves, with little and with
+/// more data. Run by hand, with a release build: `cargo test --release --test integration
+/// time_until -- --ignored --nocapture`
 #[test]
 #[ignore = "a long measurement"]
 fn time_until_a_new_board_serves() {

@@ -1,11 +1,10 @@
-//! Tests URLs with several hosts of which some are unreachable and others belong to another cluster.
+//! Tests URLs with several hosts of which some are unreachable and others belong to another
+//! cluster.
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::is_refused,
-    site::Site,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::refused::is_refused;
+use super::site::Site;
 
 /// A host of another cluster is a reason to give up only if no other host can be the right one.
 #[test]

@@ -1,25 +1,19 @@
-//! Real etcd members form a cluster with one token of the discovery service, while Solder's boards form theirs with another.
+//! Real etcd members form a cluster with one token of the discovery service, while Solder's boards
+//! form theirs with another.
 
-use std::{
-    env,
-    fs::File,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    thread,
-    time::Duration,
-};
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use std::{env, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{
-    judge::{Book, is_one_cluster},
-    site::Site,
-};
-use crate::support::{
-    skip,
-    wait::{TIMEOUT, until_ok},
-};
+use super::judge::{Book, is_one_cluster};
+use super::site::Site;
+use crate::support::skip;
+use crate::support::wait::{TIMEOUT, until_ok};
 
 struct Etcds(Vec<Child>);
 
@@ -34,7 +28,8 @@ impl Drop for Etcds {
 
 /// Starts an etcd with the flags that a member of a cluster of several needs.
 fn etcd(site: &Site, place: usize, binary: &PathBuf, url: &str, home: &TempDir) -> Child {
-    let (words, host) = (site.net().runner_of_board(place, "etcd"), site.net().address(place, 0).ip());
+    let (words, host) =
+        (site.net().runner_of_board(place, "etcd"), site.net().address(place, 0).ip());
     let log = File::create(home.path().join(format!("log{place}"))).expect("a file");
     let flags = [
         format!("--name=e{place}"),
@@ -70,7 +65,8 @@ fn etcd_members_and_solder_boards_use_one_discovery_service() {
     }
     is_one_cluster(&site, &[0, 1, 2], 3, &Book::new());
     for place in 3..6 {
-        let put = |site: &Site| site.ask(place, "/v3/kv/put", &json!({"key": "YQ==", "value": "YQ=="}));
+        let put =
+            |site: &Site| site.ask(place, "/v3/kv/put", &json!({"key": "YQ==", "value": "YQ=="}));
         until_ok(TIMEOUT, || put(&site));
         assert_eq!(site.members(place).len(), 3);
     }

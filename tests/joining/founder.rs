@@ -1,24 +1,19 @@
-//! Tests the founder of a cluster: it dies at each step and comes back, or is lost, or comes back with another identity.
+//! Tests the founder of a cluster: it dies at each step and comes back, or is lost, or comes back
+//! with another identity.
 
-use std::{
-    fs,
-    net::Ipv4Addr,
-    thread,
-    time::{Duration, Instant},
-};
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use super::{
-    judge::{Book, is_one_cluster},
-    moves::{move_to, tell_names},
-    refused::how_it_ended,
-    site::Site,
-};
-use crate::support::{
-    cluster::name,
-    wait::{TIMEOUT, until},
-};
+use super::judge::{Book, is_one_cluster};
+use super::moves::{move_to, tell_names};
+use super::refused::how_it_ended;
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::wait::{TIMEOUT, until};
 
-/// Kills the founder as soon as `is_there` holds. The others start meanwhile, and then the founder comes back.
+/// Kills the founder as soon as `is_there` holds. The others start meanwhile, and then the founder
+/// comes back.
 fn dies(is_there: impl Fn(&Site, &str) -> bool) {
     let Some(mut site) = Site::build(3) else { return };
     site.start_service();
@@ -34,7 +29,11 @@ fn dies(is_there: impl Fn(&Site, &str) -> bool) {
     assert!(put.is_err(), "boards that wait for their founder have accepted a write");
     site.boards[0].launch();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
-    assert!([1, 2].iter().all(|place| !site.boards[*place].log_text().contains("is creating the cluster")));
+    assert!(
+        [1, 2]
+            .iter()
+            .all(|place| !site.boards[*place].log_text().contains("is creating the cluster"))
+    );
 }
 
 #[test]
@@ -49,11 +48,14 @@ fn the_founder_dies_after_it_has_founded_the_cluster() {
 
 #[test]
 fn the_founder_dies_while_it_waits_for_the_others() {
-    dies(|site, _| site.status(0).is_some_and(|status| status.leader == status.id && status.leader != 0));
+    dies(|site, _| {
+        site.status(0).is_some_and(|status| status.leader == status.id && status.leader != 0)
+    });
 }
 
-/// The founder keeps a file until the cluster is formed. After a power cut this file may still be there. The founder must not
-/// form the cluster again, because it would wait for as many boards as there were at first.
+/// The founder keeps a file until the cluster is formed. After a power cut this file may still be
+/// there. The founder must not form the cluster again, because it would wait for as many boards as
+/// there were at first.
 #[test]
 fn the_founder_dies_after_it_has_admitted_all() {
     let Some(mut site) = Site::build(3) else { return };
@@ -66,7 +68,8 @@ fn the_founder_dies_after_it_has_admitted_all() {
     let (other, third) = ((founder + 1) % 3, (founder + 2) % 3);
     let id = site.status_in_time(third).id;
     let deadline = Instant::now() + TIMEOUT;
-    // The command fails at first, because members that have only just connected do not count as healthy, as in etcd.
+    // The command fails at first, because members that have only just connected do not count as
+    // healthy, as in etcd.
     while let said = site.command(founder, &["member", "remove", &format!("{id:x}")])
         && said.status != 0
     {
@@ -81,7 +84,8 @@ fn the_founder_dies_after_it_has_admitted_all() {
     let text = format!("token = {token:?}\nsecret = {secret:?}\nsize = 3\n");
     fs::write(&kept, text).expect("room");
     site.boards[founder].launch();
-    // Autopilot leaves an even number of voters as it is until one of them is unreachable for a long time.
+    // Autopilot leaves an even number of voters as it is until one of them is unreachable for a
+    // long time.
     is_one_cluster(&site, &[founder, other], 2, &Book::new());
     until("the file of the finished formation is deleted", || !kept.exists());
 }
@@ -92,7 +96,8 @@ fn is_registered(site: &Site, url: &str, boards: usize) {
     }
 }
 
-/// The founder's old address stays registered with the service, but its host name leads to the new one.
+/// The founder's old address stays registered with the service, but its host name leads to the new
+/// one.
 #[test]
 fn the_founder_gets_another_address() {
     let Some(mut site) = Site::build(3) else { return };
@@ -107,8 +112,8 @@ fn the_founder_gets_another_address() {
     is_one_cluster(&site, &site.all(), 3, &Book::new());
 }
 
-/// No board can know whether others had joined the lost founder, so none founds a second cluster with this token. Each says what
-/// to do.
+/// No board can know whether others had joined the lost founder, so none founds a second cluster
+/// with this token. Each says what to do.
 #[test]
 fn the_founder_loses_its_disk() {
     let Some(mut site) = Site::build(3) else { return };
@@ -137,8 +142,8 @@ fn the_founder_loses_its_disk() {
     is_one_cluster(&site, &site.all(), 3, &Book::new());
 }
 
-/// Two boards have joined, and wait for the third, which has registered and never comes. `None` if this machine has no network
-/// namespaces.
+/// Two boards have joined, and wait for the third, which has registered and never comes. `None` if
+/// this machine has no network namespaces.
 fn without_the_third(boards: usize) -> Option<(Site, String)> {
     let mut site = Site::build(boards)?;
     site.start_service();
@@ -231,8 +236,8 @@ fn a_copied_card_gets_a_key_of_its_own() {
         let is_another = site.boards[place].log_text().contains("was copied from another board");
         assert_eq!(is_another, place > 0, "{}", site.log_tails());
     }
-    // If a member's card is put into another board, this board continues as the member. It logs a warning that there may be two
-    // now.
+    // If a member's card is put into another board, this board continues as the member. It logs a
+    // warning that there may be two now.
     site.boards[2].kill();
     site.wipe(2);
     site.boards[1].kill();
@@ -252,7 +257,8 @@ fn a_copied_key_is_refused() {
     site.serve(0, &["--discovery", &url]);
     site.wait_for_log(0, "cannot reach the discovery service");
     site.boards[0].kill();
-    std::fs::remove_file(site.boards[0].data_dir().join("tls/origin.toml")).expect("it was written");
+    std::fs::remove_file(site.boards[0].data_dir().join("tls/origin.toml"))
+        .expect("it was written");
     copy_card(&site, 0, 1);
     site.start_service();
     site.serve(0, &["--discovery", &url]);

@@ -1,19 +1,15 @@
-//! Tests the hosts of a discovery URL, some of which may be members; strangers that use a discovery token; and boards that
-//! already have data.
+//! Tests the hosts of a discovery URL, some of which may be members; strangers that use a discovery
+//! token; and boards that already have data.
 
 use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use super::{
-    judge::{Book, is_one_cluster},
-    refused::how_it_ended,
-    site::Site,
-};
-use crate::support::{
-    cluster::name,
-    http::{Connection, Request},
-};
+use super::judge::{Book, is_one_cluster};
+use super::refused::how_it_ended;
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::http::{Connection, Request};
 
 /// Makes a member serve clients on all its addresses, so that other boards can reach it.
 const EVERYWHERE: &str = "--listen-client-urls=http://0.0.0.0:2379";
@@ -24,7 +20,8 @@ fn at_hosts(url: &str, hosts: &[String]) -> String {
     format!("http://{}/{rest}", hosts.join(","))
 }
 
-/// The hosts of the URL may be the service and a member in any order, a service that is gone, or only members.
+/// The hosts of the URL may be the service and a member in any order, a service that is gone, or
+/// only members.
 #[test]
 fn any_host_of_a_discovery_url_may_be_a_member() {
     let Some(mut site) = Site::build(6) else { return };
@@ -35,7 +32,8 @@ fn any_host_of_a_discovery_url_may_be_a_member() {
     let service = site.net().address(site.service_place(), 2379).to_string();
     let member = site.net().address(1, 2379).to_string();
     site.join(2, &at_hosts(&url, &[member.clone(), service.clone()]));
-    // The only host of this URL is a member. It does not know the service's token, but it can admit the board.
+    // The only host of this URL is a member. It does not know the service's token, but it can admit
+    // the board.
     site.join(3, &at_hosts(&url, std::slice::from_ref(&member)));
     site.kill_service();
     site.join(4, &at_hosts(&url, &[service.clone(), member.clone()]));
@@ -65,7 +63,8 @@ fn register(site: &Site, url: &str, id: &str) {
     assert_eq!(answer.status, 201, "{}", answer.text());
 }
 
-/// Before all boards, two strangers register: one with an id like a board's, and one with an id like a real etcd member's.
+/// Before all boards, two strangers register: one with an id like a board's, and one with an id
+/// like a real etcd member's.
 #[test]
 fn strangers_that_register_are_not_counted() {
     let Some(mut site) = Site::build(3) else { return };

@@ -1,17 +1,15 @@
-//! Tests the way for a single user: `solder serve` on the first board, `solder invite` there, and the URL on all others.
+//! Tests the way for a single user: `solder serve` on the first board, `solder invite` there, and
+//! the URL on all others.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
-use super::{
-    judge::{Book, is_one_cluster, voters_of},
-    losses::is_voter,
-    site::Site,
-    together::VOTERS_MAX,
-};
-use crate::support::{
-    cluster::{name, unsigned},
-    wait::{TIMEOUT, until, until_ok},
-};
+use super::judge::{Book, is_one_cluster, voters_of};
+use super::losses::is_voter;
+use super::site::Site;
+use super::together::VOTERS_MAX;
+use crate::support::cluster::{name, unsigned};
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 /// Starts the first board alone, and writes a key that must not get lost later.
 pub(crate) fn alone(site: &mut Site, flags: &[&str], book: &mut Book) {
@@ -28,8 +26,8 @@ pub(crate) fn first_board(site: &mut Site, flags: &[&str], book: &mut Book) -> S
     site.invite(0, &[])
 }
 
-/// Commands find the server of their board, whichever address it listens on. A board that serves clients only on its loopback
-/// address cannot be asked by others.
+/// Commands find the server of their board, whichever address it listens on. A board that serves
+/// clients only on its loopback address cannot be asked by others.
 #[test]
 fn commands_find_a_board_that_does_not_serve_loopback() {
     let Some(mut site) = Site::build(2) else { return };
@@ -53,7 +51,10 @@ fn boards_come(boards: usize, together: bool) {
     let mut book = Book::new();
     let url = first_board(&mut site, &[], &mut book);
     let host = site.net().address(0, 2380);
-    assert!(url.starts_with(&format!("https://{host}/join/")), "{url} is not how others reach {host}");
+    assert!(
+        url.starts_with(&format!("https://{host}/join/")),
+        "{url} is not how others reach {host}"
+    );
     for place in 1..boards {
         site.serve(place, &["--discovery", &url]);
         if !together {
@@ -62,8 +63,8 @@ fn boards_come(boards: usize, together: bool) {
     }
     is_one_cluster(&site, &site.all(), voters_of(boards, VOTERS_MAX), &book);
     assert_keys_are_where_they_belong(&site);
-    // Every boot uses the same command line. A board with data uses the URL only to find members again, and the first board never
-    // had one.
+    // Every boot uses the same command line. A board with data uses the URL only to find members
+    // again, and the first board never had one.
     for board in &mut site.boards {
         board.kill();
         board.launch();
@@ -73,7 +74,10 @@ fn boards_come(boards: usize, together: bool) {
     for place in site.all() {
         let url = site.invite(place, &["--ttl=1h"]);
         let host = site.net().address(place, 2380);
-        assert!(url.starts_with(&format!("https://{host}")), "{url} begins elsewhere than at {host}");
+        assert!(
+            url.starts_with(&format!("https://{host}")),
+            "{url} begins elsewhere than at {host}"
+        );
     }
     let why = match boards {
         2 => "learner: with 2 voters",
@@ -109,12 +113,16 @@ fn assert_keys_are_where_they_belong(site: &Site) {
     }
 }
 
-/// Waits until the list of members contains this reason for a member's role. Autopilot gives reasons only after it has watched
-/// for a while.
+/// Waits until the list of members contains this reason for a member's role. Autopilot gives
+/// reasons only after it has watched for a while.
 pub(crate) fn listed_with(site: &Site, place: usize, why: &str) -> String {
     until_ok(TIMEOUT, || {
         let said = site.command(place, &["member", "list"]);
-        if said.output.contains(why) { Ok(said.output) } else { Err(format!("{said:?} lacks {why:?}")) }
+        if said.output.contains(why) {
+            Ok(said.output)
+        } else {
+            Err(format!("{said:?} lacks {why:?}"))
+        }
     })
 }
 

@@ -5,11 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::site::Site;
-use crate::support::{
-    client::Trouble,
-    cluster::{name, unsigned},
-    wait::{TIMEOUT, until_ok},
-};
+use crate::support::client::Trouble;
+use crate::support::cluster::{name, unsigned};
+use crate::support::wait::{TIMEOUT, until_ok};
 
 /// The keys and values that clients were told are stored.
 pub(crate) type Book = BTreeMap<String, String>;
@@ -20,8 +18,9 @@ pub(crate) fn voters_of(boards: usize, most: usize) -> usize {
     count - (count + 1) % 2
 }
 
-/// Waits until these boards, and no others, are the members of one cluster with this number of voters. Then each board must
-/// accept a write, hold everything that the book holds, and have the same hash as the others.
+/// Waits until these boards, and no others, are the members of one cluster with this number of
+/// voters. Then each board must accept a write, hold everything that the book holds, and have the
+/// same hash as the others.
 pub(crate) fn is_one_cluster(site: &Site, who: &[usize], voters: usize, book: &Book) {
     until_ok(TIMEOUT, || looks_right(site, who, voters));
     let (first, all_write) = (who[0], who.iter().map(|place| write(site, *place)));
@@ -46,7 +45,8 @@ fn wait_until_ready(site: &Site, place: usize) {
 fn looks_right(site: &Site, who: &[usize], voters: usize) -> Result<(), String> {
     let (mut clusters, mut ids) = (BTreeSet::new(), BTreeSet::new());
     for place in who {
-        let status = site.status(*place).ok_or_else(|| format!("{} does not answer", name(*place)))?;
+        let status =
+            site.status(*place).ok_or_else(|| format!("{} does not answer", name(*place)))?;
         clusters.insert(status.cluster);
         ids.insert(status.id);
     }
@@ -65,9 +65,11 @@ fn knows_all(
 ) -> Result<(), String> {
     let members = site.members(place);
     let known: BTreeSet<u64> = members.iter().map(|member| unsigned(&member["ID"])).collect();
-    let names: BTreeSet<&str> = members.iter().filter_map(|member| member["name"].as_str()).collect();
+    let names: BTreeSet<&str> =
+        members.iter().filter_map(|member| member["name"].as_str()).collect();
     let voting = members.iter().filter(|member| member["isLearner"] != Value::Bool(true)).count();
-    let urls: BTreeSet<&str> = members.iter().filter_map(|member| member["peerURLs"][0].as_str()).collect();
+    let urls: BTreeSet<&str> =
+        members.iter().filter_map(|member| member["peerURLs"][0].as_str()).collect();
     let expected: BTreeSet<String> =
         who.iter().map(|place| format!("https://{}", site.net().address(*place, 2380))).collect();
     let is_right = known == *ids
@@ -87,7 +89,9 @@ fn knows_all(
 /// Writes a key on this board, which shows that it accepts writes. Gives the revision.
 fn write(site: &Site, place: usize) -> i64 {
     let key = format!("judged/{}", name(place));
-    site.client(place, TIMEOUT, |client| client.until(TIMEOUT, |client| client.put(key.as_bytes(), b"")))
+    site.client(place, TIMEOUT, |client| {
+        client.until(TIMEOUT, |client| client.put(key.as_bytes(), b""))
+    })
 }
 
 fn hash(site: &Site, place: usize, revision: i64) -> Value {

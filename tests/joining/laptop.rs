@@ -4,13 +4,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    site::Site,
-};
-use crate::support::wait::until;
-use crate::support::{cluster::name, wait::TIMEOUT};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::wait::{TIMEOUT, until};
 
 const LAPTOP: usize = 3;
 
@@ -24,7 +22,8 @@ fn house_with_access() -> Option<(Site, String)> {
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     let made = site.command(0, &["access", "new", "laptop"]);
     assert_eq!(made.status, 0, "{made:?}\n{}", site.log_tails());
-    // Each board publishes its HTTPS key with its own access token, after it has installed its certificate.
+    // Each board publishes its HTTPS key with its own access token, after it has installed its
+    // certificate.
     for place in [0, 1, 2] {
         until("the board knows the HTTPS keys and URLs of all boards", || {
             site.members(place).iter().filter(|member| serves_https(member)).count() == 3
@@ -43,7 +42,8 @@ fn serves_https(member: &Value) -> bool {
 fn a_laptop_uses_three_boards() {
     let Some((mut site, url)) = house_with_access() else { return };
     // The fingerprint of another CA: the boards are strangers then, and get no secret.
-    let other = format!("{}{}", &url[..url.len() - 4], if url.ends_with("0000") { "1111" } else { "0000" });
+    let other =
+        format!("{}{}", &url[..url.len() - 4], if url.ends_with("0000") { "1111" } else { "0000" });
     let refused = site.typed(LAPTOP, &other, &["login"]);
     assert!(refused.status != 0 && refused.errors.contains("from another CA"), "{refused:?}");
     let nothing = site.command(LAPTOP, &["get", "a"]);
@@ -69,12 +69,18 @@ fn a_laptop_uses_three_boards() {
     // Revoked in the midst of a watch.
     let (watched, took) = std::thread::scope(|scope| {
         let watching = scope.spawn(|| {
-            (site.command(LAPTOP, &["watch", "a", "--rev", "1", "--dial-timeout", "1min"]), Instant::now())
+            (
+                site.command(LAPTOP, &["watch", "a", "--rev", "1", "--dial-timeout", "1min"]),
+                Instant::now(),
+            )
         });
         until_watched(&site, &[1, 2]);
         let revoked = site.command(1, &["access", "revoke", "laptop"]);
         assert_eq!(revoked.status, 0, "{revoked:?}");
-        assert!(revoked.errors.contains(&format!("until they catch up: {}", name(0))), "{revoked:?}");
+        assert!(
+            revoked.errors.contains(&format!("until they catch up: {}", name(0))),
+            "{revoked:?}"
+        );
         let at = Instant::now();
         let (watched, ended) = watching.join().expect("no panic");
         (watched, ended.duration_since(at))
@@ -97,7 +103,8 @@ fn a_phone_goes_on_at_another_board() {
     let jar = tempfile::NamedTempFile::new().expect("room");
     let jar = jar.path().to_str().expect("text");
     let ask = |site: &Site, url: &str, body: Option<&str>| {
-        let body = body.iter().flat_map(|body| ["-H", "Content-Type: application/json", "-d", body]);
+        let body =
+            body.iter().flat_map(|body| ["-H", "Content-Type: application/json", "-d", body]);
         let arguments: Vec<&str> = ["-b", jar, "-c", jar, url].into_iter().chain(body).collect();
         site.curl(LAPTOP, &arguments).output
     };
@@ -112,7 +119,8 @@ fn a_phone_goes_on_at_another_board() {
     let pages = told["pages"].as_array().expect("a list");
     assert_eq!(pages.len(), 2, "{told}\n{}", site.log_tails());
     site.boards[0].kill();
-    let (board, code) = pages[0]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
+    let (board, code) =
+        pages[0]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
     let (other, _) = pages[1]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
     assert!(log_in(&site, other, code).contains("already used"), "it is for one board");
     assert_eq!(log_in(&site, board, code), r#"{"access":"phone"}"#);
@@ -155,12 +163,18 @@ fn a_board_reaches_the_others() {
         site.curl(LAPTOP, &["https://10.77.0.3:2379/livez"]).status == 0
     });
     let again = site.command(2, &["endpoint", "health", "--cluster"]);
-    assert_eq!((again.status, again.output.lines().count()), (0, 3), "{again:?}\n{}", site.log_tails());
+    assert_eq!(
+        (again.status, again.output.lines().count()),
+        (0, 3),
+        "{again:?}\n{}",
+        site.log_tails()
+    );
     a_removed_board_watches_no_longer(&site, 2);
     a_stolen_board_cannot_join_again(&site, 1);
 }
 
-/// Its own access ends on the boards that remain, also for a watch that is open. `removed` does not lead, since it started last.
+/// Its own access ends on the boards that remain, also for a watch that is open. `removed` does not
+/// lead, since it started last.
 fn a_removed_board_watches_no_longer(site: &Site, removed: usize) {
     let own = site.ask(removed, "/v3/cluster/access/own", &json!({})).expect("it has an access");
     let own = own["url"].as_str().expect("a URL");
@@ -169,8 +183,16 @@ fn a_removed_board_watches_no_longer(site: &Site, removed: usize) {
     assert_eq!(login.status, 0, "{login:?}");
     assert_eq!(site.command(0, &["put", "before", "1"]).status, 0);
     // A board that remains: the laptop would choose any.
-    let watch =
-        ["watch", "before", "--rev", "1", "--dial-timeout", "1min", "--endpoints", "https://10.77.0.1:2379"];
+    let watch = [
+        "watch",
+        "before",
+        "--rev",
+        "1",
+        "--dial-timeout",
+        "1min",
+        "--endpoints",
+        "https://10.77.0.1:2379",
+    ];
     let watched = std::thread::scope(|scope| {
         let watching = scope.spawn(|| site.command(LAPTOP, &watch));
         until_watched(site, &[0]);
@@ -191,7 +213,10 @@ fn a_stolen_board_cannot_join_again(site: &Site, left: usize) {
     assert!(removal.status == 0 && removal.errors.contains("can still rejoin"), "{removal:?}");
     assert!(!invitations().is_empty());
     let removal = site.command(0, &["member", "remove", &format!("{stolen:x}"), "--stolen"]);
-    assert!(removal.status == 0 && removal.errors.contains("revoked the invitations"), "{removal:?}");
+    assert!(
+        removal.status == 0 && removal.errors.contains("revoked the invitations"),
+        "{removal:?}"
+    );
     assert_eq!(invitations(), "");
 }
 
@@ -208,11 +233,16 @@ fn a_stolen_voter_ends_the_ca() {
         own["url"].as_str().filter(|url| !url.is_empty()).map(pin)
     };
     let removal = site.command(0, &["member", "remove", &name(2), "--stolen"]);
-    assert!(removal.status == 0 && removal.errors.contains("new access tokens: laptop"), "{removal:?}");
+    assert!(
+        removal.status == 0 && removal.errors.contains("new access tokens: laptop"),
+        "{removal:?}"
+    );
     // All have taken it over, and can sign with it: any of them may be lost.
     let keys = |place: usize| site.boards[place].data_dir().join("tls/https-ca.key").exists();
     until("there is a new CA", || {
-        [0, 1].iter().all(|place| served(&site, *place).is_some_and(|pin| pin != old) && keys(*place))
+        [0, 1]
+            .iter()
+            .all(|place| served(&site, *place).is_some_and(|pin| pin != old) && keys(*place))
     });
     // This login knows the boards by their keys.
     assert_eq!(site.command(LAPTOP, &["put", "a", "1"]).status, 0);

@@ -1,29 +1,25 @@
-//! Tests voters that die, and boards that come back: with their data, without it, or after a long time.
+//! Tests voters that die, and boards that come back: with their data, without it, or after a long
+//! time.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::how_it_ended,
-    seeds,
-    site::Site,
-    writer::{FOR_ALL, meanwhile},
-};
-use crate::support::{
-    cluster::{name, unsigned},
-    skip::print_uncaptured,
-    wait::until,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::refused::how_it_ended;
+use super::seeds;
+use super::site::Site;
+use super::writer::{FOR_ALL, meanwhile};
+use crate::support::cluster::{name, unsigned};
+use crate::support::skip::print_uncaptured;
+use crate::support::wait::until;
 
 pub(crate) const REPLACE_AFTER: &str = "--replace-after=5s";
 
-/// Enough for an election and for a client that goes to another board, and far less than a user would take for a failure.
+/// Enough for an election and for a client that goes to another board, and far less than a user
+/// would take for a failure.
 const PAUSE_MAX: Duration = Duration::from_secs(6);
 
 /// A cluster with three voters. The other boards are learners that can replace them.
@@ -51,7 +47,8 @@ fn wait(site: &Site, what: &str, is_so: impl Fn(&Site) -> bool) {
     until(what, || is_so(site));
 }
 
-/// Kills a voter. Another board must take its place, and the lost one must come back as a learner, which its log says.
+/// Kills a voter. Another board must take its place, and the lost one must come back as a learner,
+/// which its log says.
 fn is_replaced(site: &mut Site, lost: usize) {
     let (id, others) = (id_of(site, lost), site.all_but(lost));
     let began = Instant::now();
@@ -63,7 +60,10 @@ fn is_replaced(site: &mut Site, lost: usize) {
     };
     wait(site, "three vote again, without the dead", is_replaced);
     let took = began.elapsed();
-    assert!(took >= Duration::from_secs(5), "replaced after {took:?} already: that may have been a restart");
+    assert!(
+        took >= Duration::from_secs(5),
+        "replaced after {took:?} already: that may have been a restart"
+    );
     site.boards[lost].launch();
     site.wait_until_serving(lost);
     site.wait_for_log(lost, "this board is a learner now");
@@ -81,20 +81,27 @@ fn a_voter_killed_for_good_is_replaced() {
         let (written, pause) = meanwhile(&mut site, &all, |site| {
             // The lost board is the leader or a voter that follows.
             let leader = site.leader_among(&site.all());
-            let voters =
-                site.all_but(leader).into_iter().filter(|place| votes(site, leader, id_of(site, *place)));
+            let voters = site
+                .all_but(leader)
+                .into_iter()
+                .filter(|place| votes(site, leader, id_of(site, *place)));
             let voter = rng.choice(voters.collect::<Vec<_>>()).expect("three vote");
             let lost = if rng.bool() { leader } else { voter };
             is_replaced(site, lost);
         });
         print_uncaptured(&format!("{} writes, none for {pause:?}", written.len()));
-        assert!(pause.is_within(PAUSE_MAX), "no write was accepted for {pause:?}\n{}", site.log_tails());
+        assert!(
+            pause.is_within(PAUSE_MAX),
+            "no write was accepted for {pause:?}\n{}",
+            site.log_tails()
+        );
         book.extend(written);
         is_one_cluster(&site, &site.all(), 3, &book);
     }
 }
 
-/// After a board has got a new card, the same URL makes it a member again, and its old member is removed.
+/// After a board has got a new card, the same URL makes it a member again, and its old member is
+/// removed.
 #[test]
 fn a_board_that_lost_its_disk_comes_back_by_itself() {
     let mut book = Book::new();
@@ -109,9 +116,11 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
             site.wait_until_serving(place);
             let new = id_of(site, place);
             assert_ne!(new, id, "a board without its old votes must get a new id");
-            let is_gone = |site: &Site| !site.members(0).iter().any(|member| unsigned(&member["ID"]) == id);
+            let is_gone =
+                |site: &Site| !site.members(0).iter().any(|member| unsigned(&member["ID"]) == id);
             wait(site, "the old member is removed", is_gone);
-            // Wait for three voters: with only two, the cluster would lose its majority when another board loses its data.
+            // Wait for three voters: with only two, the cluster would lose its majority when
+            // another board loses its data.
             let are_three =
                 |site: &Site| site.members(0).iter().filter(|member| is_voter(member)).count() == 3;
             wait(site, "three vote again", are_three);
@@ -126,8 +135,8 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
     }
 }
 
-/// The next leader was not the leader while the old member ran, but it remembers that board as a follower, too. So the lost
-/// member is removed soon, not after ten minutes.
+/// The next leader was not the leader while the old member ran, but it remembers that board as a
+/// follower, too. So the lost member is removed soon, not after ten minutes.
 #[test]
 fn a_leader_that_lost_its_disk_is_replaced_soon() {
     let Some(mut site) = Site::build(3) else { return };
@@ -155,8 +164,8 @@ fn a_leader_that_lost_its_disk_is_replaced_soon() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// Some makers sell boards with equal serial numbers. An absent board must not be taken for its twin, whichever board is the
-/// leader and whatever it remembers.
+/// Some makers sell boards with equal serial numbers. An absent board must not be taken for its
+/// twin, whichever board is the leader and whatever it remembers.
 #[test]
 fn an_absent_board_is_not_taken_for_its_twin() {
     let Some(mut site) = Site::build(4) else { return };
@@ -167,14 +176,16 @@ fn an_absent_board_is_not_taken_for_its_twin() {
     (1..4).for_each(|place| site.serve(place, &["--discovery", &url, FOR_ALL]));
     is_one_cluster(&site, &site.all(), 3, &book);
     wait(&site, "a board logs that the twins are different boards", |site| {
-        site.boards.iter().any(|board| board.log_text().contains("are different boards with the same"))
+        site.boards
+            .iter()
+            .any(|board| board.log_text().contains("are different boards with the same"))
     });
     let leader = site.leader_among(&site.all());
     let away = *twins.iter().find(|place| **place != leader).expect("one leads");
     let (id, at) = (id_of(&site, away), site.all_but(away)[0]);
     site.boards[away].kill();
-    // After these restarts, no leader has seen both twins at the same time while it was the leader, nor as a follower that
-    // remembers.
+    // After these restarts, no leader has seen both twins at the same time while it was the leader,
+    // nor as a follower that remembers.
     for place in site.all_but(away) {
         site.boards[place].kill();
         site.boards[place].launch();
@@ -183,7 +194,8 @@ fn an_absent_board_is_not_taken_for_its_twin() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(20) {
         let members = site.members(at);
-        let is_in = members.is_empty() || members.iter().any(|member| unsigned(&member["ID"]) == id);
+        let is_in =
+            members.is_empty() || members.iter().any(|member| unsigned(&member["ID"]) == id);
         assert!(is_in, "the absent board was taken for its twin\n{}", site.log_tails());
         thread::sleep(Duration::from_millis(200));
     }
@@ -193,18 +205,23 @@ fn an_absent_board_is_not_taken_for_its_twin() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// While a board is off, another takes its place, a third comes back as a new member, and the leader restarts.
+/// While a board is off, another takes its place, a third comes back as a new member, and the
+/// leader restarts.
 #[test]
 fn a_board_comes_back_after_the_others_have_changed() {
     let mut book = Book::new();
     let Some(mut site) = with_spares(4, &mut book) else { return };
     let leader = site.leader_among(&site.all());
     let others = site.all_but(leader);
-    let off = *others.iter().find(|place| votes(&site, leader, id_of(&site, **place))).expect("three vote");
+    let off = *others
+        .iter()
+        .find(|place| votes(&site, leader, id_of(&site, **place)))
+        .expect("three vote");
     let id = id_of(&site, off);
     site.boards[off].kill();
     wait(&site, "three vote without it", |site| {
-        !votes(site, leader, id) && site.members(leader).iter().filter(|member| is_voter(member)).count() == 3
+        !votes(site, leader, id)
+            && site.members(leader).iter().filter(|member| is_voter(member)).count() == 3
     });
     let lost = *others.iter().find(|place| **place != off).expect("four boards");
     site.boards[lost].kill();
@@ -218,7 +235,8 @@ fn a_board_comes_back_after_the_others_have_changed() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// The founder has created the cluster, its keys and its first token. The others have all of that, too.
+/// The founder has created the cluster, its keys and its first token. The others have all of that,
+/// too.
 #[test]
 fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
     let Some(mut site) = Site::build(3) else { return };
@@ -229,7 +247,9 @@ fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     // The others receive the CA's key about when they become voters.
-    [1, 2].into_iter().for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
+    [1, 2]
+        .into_iter()
+        .for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
     site.boards[0].kill();
     site.wipe(0);
     site.boards[0].launch();
@@ -241,7 +261,8 @@ fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
     );
 }
 
-/// The URL names only this board itself. It learns the addresses of the others when they try to connect to it.
+/// The URL names only this board itself. It learns the addresses of the others when they try to
+/// connect to it.
 #[test]
 fn the_first_board_that_lost_its_disk_comes_back_by_its_own_url() {
     let Some(mut site) = Site::build(3) else { return };
@@ -249,7 +270,9 @@ fn the_first_board_that_lost_its_disk_comes_back_by_its_own_url() {
     let url = first_board(&mut site, &[], &mut book);
     [1, 2].into_iter().for_each(|place| site.join(place, &url));
     is_one_cluster(&site, &site.all(), 3, &book);
-    [1, 2].into_iter().for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
+    [1, 2]
+        .into_iter()
+        .for_each(|place| site.wait_for_log(place, "it can admit boards from now on"));
     site.boards[0].kill();
     site.wipe(0);
     site.serve(0, &["--discovery", &url]);
@@ -279,8 +302,8 @@ fn a_removed_board_can_join_again_without_its_data() {
 
 const NOWHERE: &str = "--initial-advertise-peer-urls=https://10.77.0.200:2380";
 
-/// Admits board 1 with an advertised address where it cannot be reached, and kills it before any member has connected to it.
-/// Gives its id.
+/// Admits board 1 with an advertised address where it cannot be reached, and kills it before any
+/// member has connected to it. Gives its id.
 fn let_in_and_off(site: &mut Site, url: &str) -> u64 {
     site.serve(1, &["--discovery", url, NOWHERE]);
     site.wait_for_log(1, "serving clients at");
@@ -326,7 +349,10 @@ fn a_member_that_no_other_contacts_says_so() {
     let_in_and_off(&mut site, &url);
     site.boards[0].kill();
     site.serve(1, &["--discovery", &url]);
-    site.wait_for_log(1, "this board was admitted to the cluster, but no member has connected to it");
+    site.wait_for_log(
+        1,
+        "this board was admitted to the cluster, but no member has connected to it",
+    );
     site.boards[0].launch();
     site.wait_until_serving(1);
 }

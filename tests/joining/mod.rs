@@ -1,5 +1,5 @@
-//! Tests boards that become one cluster with the help of a URL. Each board is a real process with its own network card, address
-//! and host name.
+//! Tests boards that become one cluster with the help of a URL. Each board is a real process with
+//! its own network card, address and host name.
 //!
 //! ```text
 //!   together  N boards with one discovery URL; in any order, killed, restarted and cut off meanwhile
@@ -35,10 +35,11 @@
 //!   judge     one cluster, all members in it, an odd number of voters, all data, equal hashes, all serve
 //! ```
 //!
-//! `discovery` tests the discovery service on loopback, and `simulation` tests its protocol without processes.
+//! `discovery` tests the discovery service on loopback, and `simulation` tests its protocol without
+//! processes.
 //!
-//! The other tests need root and `ip`, and are skipped otherwise. `SEED=..` repeats the same steps (their timing, and
-//! so the result, may differ), and `ROUNDS=..` is for long runs.
+//! The other tests need root and `ip`, and are skipped otherwise. `SEED=..` repeats the same steps
+//! (their timing, and so the result, may differ), and `ROUNDS=..` is for long runs.
 
 mod admission;
 mod again;
@@ -74,10 +75,8 @@ mod voters;
 mod waiting;
 mod writer;
 
-use crate::support::{
-    rounds::{env_number, seed},
-    skip::print_uncaptured,
-};
+use crate::support::rounds::{env_number, seed};
+use crate::support::skip::print_uncaptured;
 
 /// The seeds of a randomized test. Before each one is used, the command that repeats it is printed.
 fn seeds(test: &str, rounds: u64) -> impl Iterator<Item = u64> {

@@ -1,33 +1,27 @@
 //! Tests boards that get other addresses.
 
-use std::{
-    fmt::Write as _,
-    net::Ipv4Addr,
-    thread,
-    time::{Duration, Instant},
-};
+use std::fmt::Write as _;
+use std::net::Ipv4Addr;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    losses::id_of,
-    seeds,
-    site::Site,
-};
-use crate::support::wait::until;
-use crate::support::wait::until_ok;
-use crate::support::{
-    cluster::{name, unsigned},
-    skip::print_uncaptured,
-    wait::TIMEOUT,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::losses::id_of;
+use super::seeds;
+use super::site::Site;
+use crate::support::cluster::{name, unsigned};
+use crate::support::skip::print_uncaptured;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
-/// A cluster of boards that can resolve each other's host names, with a URL that contains these names.
+/// A cluster of boards that can resolve each other's host names, with a URL that contains these
+/// names.
 fn by_names(boards: usize, book: &mut Book) -> Option<Site> {
     let mut site = Site::build(boards)?;
     tell_names(&site);
     let url = first_board(&mut site, &[], book);
-    let names: Vec<String> = site.all().into_iter().map(|place| format!("{}:2380", name(place))).collect();
+    let names: Vec<String> =
+        site.all().into_iter().map(|place| format!("{}:2380", name(place))).collect();
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     let url = format!("https://{}/join/{rest}", names.join(","));
     site.boards[0].kill();
@@ -39,7 +33,8 @@ fn by_names(boards: usize, book: &mut Book) -> Option<Site> {
 pub(crate) fn tell_names(site: &Site) {
     let mut hosts = String::new();
     for place in site.all() {
-        writeln!(hosts, "{} {}", site.net().address(place, 0).ip(), name(place)).expect("a String takes it");
+        writeln!(hosts, "{} {}", site.net().address(place, 0).ip(), name(place))
+            .expect("a String takes it");
     }
     site.all().into_iter().for_each(|place| site.net().name_hosts(place, &hosts));
 }
@@ -59,10 +54,14 @@ pub(crate) fn settle(site: &Site, book: &Book, what: &str) {
     });
     let written = began.elapsed();
     is_one_cluster(site, &site.all(), 3, book);
-    print_uncaptured(&format!("{what}: written after {written:?}, all is known after {:?}", began.elapsed()));
+    print_uncaptured(&format!(
+        "{what}: written after {written:?}, all is known after {:?}",
+        began.elapsed()
+    ));
 }
 
-/// A learner that has moved must connect to the others itself, because no member can find it at its new address.
+/// A learner that has moved must connect to the others itself, because no member can find it at its
+/// new address.
 #[test]
 fn members_move_one_after_the_other() {
     let mut book = Book::new();
@@ -71,10 +70,14 @@ fn members_move_one_after_the_other() {
     let is_learner = |place: &usize| {
         let status = site.status_in_time(*place);
         let members = site.members(leader);
-        let own = members.iter().find(|member| unsigned(&member["ID"]) == status.id).expect("it is a member");
+        let own = members
+            .iter()
+            .find(|member| unsigned(&member["ID"]) == status.id)
+            .expect("it is a member");
         own["isLearner"] == serde_json::Value::Bool(true)
     };
-    let (learners, voters): (Vec<usize>, Vec<usize>) = site.all_but(leader).into_iter().partition(is_learner);
+    let (learners, voters): (Vec<usize>, Vec<usize>) =
+        site.all_but(leader).into_iter().partition(is_learner);
     let moves = [
         (learners[0], 101, "a learner moves"),
         (voters[0], 102, "a voter moves"),
@@ -153,7 +156,8 @@ fn random_members_move() {
             if off {
                 who.iter().for_each(|place| site.boards[*place].kill());
             }
-            // Another network would be out of reach for the boards that stay, so only all boards together move to one.
+            // Another network would be out of reach for the boards that stay, so only all boards
+            // together move to one.
             network += u8::from(who.len() == 4);
             for place in &who {
                 let last = u8::try_from(20 + 10 * step + place).expect("few boards");
@@ -163,7 +167,11 @@ fn random_members_move() {
             if off {
                 who.iter().for_each(|place| site.boards[*place].launch());
             }
-            settle(&site, &book, &format!("{who:?} move{}", if off { " while they are off" } else { "" }));
+            settle(
+                &site,
+                &book,
+                &format!("{who:?} move{}", if off { " while they are off" } else { "" }),
+            );
         }
     }
 }
@@ -179,7 +187,9 @@ fn a_peer_url_set_by_an_operator_stays_until_the_member_moves() {
     let known = |site: &Site| -> Vec<String> {
         let members = site.members(1);
         let own = members.iter().find(|member| unsigned(&member["ID"]) == id);
-        own.map_or_else(Vec::new, |own| vec![own["peerURLs"][0].as_str().unwrap_or_default().to_owned()])
+        own.map_or_else(Vec::new, |own| {
+            vec![own["peerURLs"][0].as_str().unwrap_or_default().to_owned()]
+        })
     };
     let wait_for_url = |site: &Site, what: &str| {
         until(&format!("the peer URL is {what}"), || known(site) == [what]);

@@ -1,30 +1,22 @@
 //! Tests members that are found by multicast DNS, with a URL that has no hosts.
 
-use std::{
-    fs,
-    net::{IpAddr, Ipv4Addr, UdpSocket},
-    path::Path,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
-};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
-use domain::{
-    base::{Message, MessageBuilder, Name, ParsedRecord, Rtype},
-    rdata::{A, Aaaa, Ptr, Srv},
-};
+use domain::base::{Message, MessageBuilder, Name, ParsedRecord, Rtype};
+use domain::rdata::{A, Aaaa, Ptr, Srv};
 use rustix::net::sockopt::set_ip_multicast_if;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    moves::settle,
-    site::Site,
-};
-use crate::support::{
-    cluster::name,
-    skip,
-    wait::{TIMEOUT, until},
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::moves::settle;
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::skip;
+use crate::support::wait::{TIMEOUT, until};
 
 #[test]
 fn boards_find_each_other_by_multicast() {
@@ -35,7 +27,8 @@ fn boards_find_each_other_by_multicast() {
     let url = first_board(&mut site, &["--no-mdns"], &mut book);
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     let url = format!("mdns:///join/{rest}");
-    // The first board does not answer by mDNS until it is started with the URL, too. Until then, the others wait.
+    // The first board does not answer by mDNS until it is started with the URL, too. Until then,
+    // the others wait.
     site.serve(2, &["--discovery", &url]);
     site.wait_for_log(2, "responds to mDNS queries");
     site.boards[0].kill();
@@ -44,7 +37,8 @@ fn boards_find_each_other_by_multicast() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// A neighbour may answer by mDNS without being a member of the right cluster. The secret decides that.
+/// A neighbour may answer by mDNS without being a member of the right cluster. The secret decides
+/// that.
 #[test]
 fn a_neighbour_of_another_cluster_is_not_joined() {
     let Some(mut site) = Site::build(3) else { return };
@@ -72,7 +66,8 @@ fn near_url(site: &Site, place: usize) -> String {
     words.unwrap_or_else(|| panic!("{said:?} has no such URL")).to_owned()
 }
 
-/// All boards get new addresses, as from a new router, and no name can be resolved. Only mDNS can help them to find each other.
+/// All boards get new addresses, as from a new router, and no name can be resolved. Only mDNS can
+/// help them to find each other.
 #[test]
 fn members_without_names_find_each_other_after_a_move() {
     let Some(mut site) = Site::build(3) else { return };
@@ -99,14 +94,15 @@ fn members_without_names_find_each_other_after_a_move() {
     settle(&site, &book, "all move while they are off, and have no names");
 }
 
-/// A board that is started without a URL founds a cluster of its own. Its log names the cluster nearby that its owner may have
-/// meant.
+/// A board that is started without a URL founds a cluster of its own. Its log names the cluster
+/// nearby that its owner may have meant.
 #[test]
 fn a_board_that_starts_alone_names_the_cluster_nearby() {
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
     let _ = first_board(&mut site, &["--discovery", "mdns"], &mut book);
-    // The member does not answer by mDNS at first: for about a second, it checks that its name is free.
+    // The member does not answer by mDNS at first: for about a second, it checks that its name is
+    // free.
     ask(&site, 0, &[SERVICE], &format!("_solder._tcp.local PTR {}._solder._tcp.local", name(0)));
     site.serve(1, &["--discovery", "mdns"]);
     site.wait_until_serving(1);
@@ -114,7 +110,8 @@ fn a_board_that_starts_alone_names_the_cluster_nearby() {
     let details = nearby["details"].as_str().expect("details");
     assert!(details.contains("10.77.0.1:2380"), "{details}");
     assert!(site.boards[0].conditions("other-cluster-nearby").is_empty(), "{}", site.log_tails());
-    // The line is logged only at the first start, when the user can still change the choice without losing data.
+    // The line is logged only at the first start, when the user can still change the choice without
+    // losing data.
     site.boards[1].kill();
     site.boards[1].launch();
     site.wait_until_serving(1);
@@ -142,13 +139,15 @@ pub(crate) struct Answer {
     pub(crate) records: Vec<String>,
 }
 
-/// Sends an mDNS query from the last board, as a resolver does that does not know mDNS, until `place` answers with this record.
+/// Sends an mDNS query from the last board, as a resolver does that does not know mDNS, until
+/// `place` answers with this record.
 pub(crate) fn ask(site: &Site, place: usize, questions: &[(&str, Rtype)], wanted: &str) -> Answer {
     let address = |place| site.net().address(place, 0).ip();
     ask_from(site, address(site.boards.len() - 1), address(place), questions, wanted)
 }
 
-/// The same in the network of this address of the last board. `asked`: the other board's address there.
+/// The same in the network of this address of the last board. `asked`: the other board's address
+/// there.
 pub(crate) fn ask_from(
     site: &Site,
     from: IpAddr,
@@ -193,8 +192,10 @@ pub(crate) fn ask_from(
 fn read(answer: &[u8]) -> Answer {
     let answer = Message::from_slice(answer).expect("a packet");
     let records = answer.answer().expect("questions").chain(answer.additional().expect("records"));
-    let records = records.map(|record| text(&record.expect("a record")).expect("data").replace("\\ ", " "));
-    let questions = answer.question().map(|question| question.expect("a question").qname().to_string());
+    let records =
+        records.map(|record| text(&record.expect("a record")).expect("data").replace("\\ ", " "));
+    let questions =
+        answer.question().map(|question| question.expect("a question").qname().to_string());
     Answer { id: answer.header().id(), questions: questions.collect(), records: records.collect() }
 }
 
@@ -218,8 +219,8 @@ const SERVICE: (&str, Rtype) = ("_solder._tcp.local", Rtype::PTR);
 const SERVICES: (&str, Rtype) = ("_services._dns-sd._udp.local", Rtype::PTR);
 const LISTED: &str = "_services._dns-sd._udp.local PTR _solder._tcp.local";
 
-/// Without avahi, the member answers for its service, so that any tool can find it. It must not answer for host names, even if
-/// the member has the name of a host.
+/// Without avahi, the member answers for its service, so that any tool can find it. It must not
+/// answer for host names, even if the member has the name of a host.
 #[test]
 fn a_member_answers_mdns_queries_without_avahi() {
     let Some(mut site) = Site::build(2) else { return };
@@ -228,7 +229,8 @@ fn a_member_answers_mdns_queries_without_avahi() {
     let answer = ask(&site, 0, &[SERVICE], "_solder._tcp.local PTR n2._solder._tcp.local");
     assert_eq!((answer.id, answer.questions), (0x1234, vec![SERVICE.0.to_owned()]));
     let host = format!("solder-{:016x}.local", site.status_in_time(0).id);
-    for record in [format!("n2._solder._tcp.local SRV {host} 2380"), format!("{host} A 10.77.0.1")] {
+    for record in [format!("n2._solder._tcp.local SRV {host} 2380"), format!("{host} A 10.77.0.1")]
+    {
         assert!(answer.records.contains(&record), "{:?} lacks {record:?}", answer.records);
     }
     let hosts = [("n1.local", Rtype::A), ("n2.local", Rtype::A), SERVICES];
@@ -244,21 +246,25 @@ pub(crate) struct Avahi {
 impl Avahi {
     /// If avahi is not installed, it says so and gives `None`.
     pub(crate) fn start(site: &mut Site, place: usize) -> Option<Avahi> {
-        if !["/usr/sbin/avahi-daemon", "/usr/bin/dbus-daemon"].iter().all(|file| Path::new(file).exists()) {
+        if !["/usr/sbin/avahi-daemon", "/usr/bin/dbus-daemon"]
+            .iter()
+            .all(|file| Path::new(file).exists())
+        {
             skip::missing("the programs avahi-daemon and dbus-daemon");
             return None;
         }
-        let (socket, config) = (site.scratch.path().join("bus"), site.scratch.path().join("bus.conf"));
+        let (socket, config) =
+            (site.scratch.path().join("bus"), site.scratch.path().join("bus.conf"));
         let address = format!("unix:path={}", socket.display());
-        let allowed =
-            "<allow user='*'/><allow own='*'/><allow send_destination='*'/><allow eavesdrop='true'/>";
+        let allowed = "<allow user='*'/><allow own='*'/><allow send_destination='*'/><allow eavesdrop='true'/>";
         let text = format!(
             "<busconfig><listen>{address}</listen><auth>EXTERNAL</auth><policy context='default'>{allowed}</policy></busconfig>"
         );
         fs::write(&config, text).expect("it can be written");
         site.boards[place].set_environment("DBUS_SYSTEM_BUS_ADDRESS", &address);
         let config = format!("--config-file={}", config.display());
-        let bus = on_board(site, place, &address, &["dbus-daemon", "--nofork", "--nopidfile", &config]);
+        let bus =
+            on_board(site, place, &address, &["dbus-daemon", "--nofork", "--nopidfile", &config]);
         until("the bus listens", || socket.exists());
         Some(Avahi { bus, daemon: avahi_daemon(site, place, &address) })
     }
@@ -284,7 +290,8 @@ fn end(child: &mut Child) {
 
 /// The board gets a `/run` of its own for avahi's files.
 fn avahi_daemon(site: &Site, place: usize, bus: &str) -> Child {
-    let daemon = "mount -t tmpfs run /run && exec avahi-daemon --no-drop-root --no-chroot --no-rlimits";
+    let daemon =
+        "mount -t tmpfs run /run && exec avahi-daemon --no-drop-root --no-chroot --no-rlimits";
     on_board(site, place, bus, &["unshare", "--mount", "sh", "-c", daemon])
 }
 
@@ -292,11 +299,16 @@ fn on_board(site: &Site, place: usize, bus: &str, command: &[&str]) -> Child {
     let words = site.net().runner_of_board(place, &name(place));
     let mut board = Command::new(&words[0]);
     board.args(&words[1..]).args(command).env("DBUS_SYSTEM_BUS_ADDRESS", bus);
-    board.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it is installed")
+    board
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("it is installed")
 }
 
-/// On a board with avahi, avahi answers for the member. The name of a neighbour's member without avahi is the same, and must not
-/// take the name from this one.
+/// On a board with avahi, avahi answers for the member. The name of a neighbour's member without
+/// avahi is the same, and must not take the name from this one.
 #[test]
 fn avahi_answers_for_its_board() {
     let Some(mut site) = Site::build(3) else { return };
@@ -310,9 +322,11 @@ fn avahi_answers_for_its_board() {
     ask(&site, 1, &[SERVICE], "_solder._tcp.local PTR n1 (2)._solder._tcp.local");
     assert_eq!(ask(&site, 1, &[("n1.local", Rtype::A), SERVICES], LISTED).records, [LISTED]);
     ask(&site, 0, &[("n1.local", Rtype::A)], "n1.local A 10.77.0.1");
-    // Only avahi may have a socket on the mDNS port, because it must receive all unicast packets to this port.
-    let sockets =
-        site.net().at_home(0, || fs::read_to_string("/proc/thread-self/net/udp").expect("it is there"));
+    // Only avahi may have a socket on the mDNS port, because it must receive all unicast packets to
+    // this port.
+    let sockets = site
+        .net()
+        .at_home(0, || fs::read_to_string("/proc/thread-self/net/udp").expect("it is there"));
     assert_eq!(sockets.matches(":14E9 ").count(), 1, "{sockets}");
     avahi.restart(&site, 0);
     let place = "n1._solder._tcp.local SRV n1.local 2380";
@@ -330,7 +344,8 @@ fn avahi_publishes_the_names_of_services() {
     [0, 1].into_iter().for_each(|place| site.serve(place, &[]));
     [0, 1].into_iter().for_each(|place| site.wait_until_serving(place));
     let add = |site: &Site, place: usize, name: &str| {
-        let added = site.command(place, &["service", "add", name, "--port", "80", "--check", "off"]);
+        let added =
+            site.command(place, &["service", "add", name, "--port", "80", "--check", "off"]);
         assert_eq!(added.status, 0, "{added:?}");
     };
     add(&site, 0, "web");

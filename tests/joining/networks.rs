@@ -4,15 +4,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use domain::base::Rtype;
 
-use super::{
-    invited::{alone, first_board},
-    judge::{Book, is_one_cluster, voters_of},
-    moves::move_to,
-    nearby::{Avahi, ask, ask_from},
-    site::Site,
-    together::VOTERS_MAX,
-};
-use crate::support::{skip, wait::until};
+use super::invited::{alone, first_board};
+use super::judge::{Book, is_one_cluster, voters_of};
+use super::moves::move_to;
+use super::nearby::{Avahi, ask, ask_from};
+use super::site::Site;
+use super::together::VOTERS_MAX;
+use crate::support::skip;
+use crate::support::wait::until;
 
 /// There is no router, and so no default route.
 #[test]
@@ -33,8 +32,8 @@ fn boards_join_over_ipv6_alone() {
     is_one_cluster(&site, &site.all(), voters_of(2, VOTERS_MAX), &book);
 }
 
-/// The first board cannot know in which network the others will be. So its URL contains its current address in each of its
-/// networks.
+/// The first board cannot know in which network the others will be. So its URL contains its current
+/// address in each of its networks.
 #[test]
 fn an_invitation_names_the_board_in_each_network() {
     let Some(mut site) = Site::build(2) else { return };
@@ -61,7 +60,8 @@ fn add(site: &Site, name: &str) {
     assert_eq!(added.status, 0, "{added:?}");
 }
 
-/// A board between a router and its own access point. It serves more than avahi takes in one group of records.
+/// A board between a router and its own access point. It serves more than avahi takes in one group
+/// of records.
 #[test]
 fn a_service_is_found_in_each_network() {
     for has_avahi in [false, true] {
@@ -118,12 +118,17 @@ fn a_service_is_found_over_ipv6_alone() {
 /// The first board signs its own certificate. The second board is a learner, and must request one.
 #[test]
 fn boards_with_many_interfaces_serve_https() {
-    let Some(mut site) = Site::with_hosts(2, |board| format!("{}{board}.lan", "h".repeat(55))) else {
+    let Some(mut site) = Site::with_hosts(2, |board| format!("{}{board}.lan", "h".repeat(55)))
+    else {
         return;
     };
     for board in site.all() {
         for network in 0..40 {
-            site.net().add_network(board, &format!("vlan{network}"), Ipv4Addr::new(10, 10, network, 7));
+            site.net().add_network(
+                board,
+                &format!("vlan{network}"),
+                Ipv4Addr::new(10, 10, network, 7),
+            );
         }
     }
     site.net().route_by_default(0);

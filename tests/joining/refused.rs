@@ -1,17 +1,14 @@
-//! Tests URLs that do not admit a board, or not yet. One log line says what is wrong and what to do.
+//! Tests URLs that do not admit a board, or not yet. One log line says what is wrong and what to
+//! do.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::thread;
+use std::time::{Duration, Instant};
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    site::Site,
-};
-use crate::support::wait::until;
-use crate::support::{cluster::name, wait::TIMEOUT};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::wait::{TIMEOUT, until};
 
 /// Waits until the board has ended, and gives its last log line.
 pub(crate) fn how_it_ended(site: &mut Site, place: usize) -> String {
@@ -20,7 +17,12 @@ pub(crate) fn how_it_ended(site: &mut Site, place: usize) -> String {
         if let Some(status) = site.boards[place].ended() {
             break status;
         }
-        assert!(Instant::now() < deadline, "{} goes on\n{}", name(place), site.boards[place].log_tail());
+        assert!(
+            Instant::now() < deadline,
+            "{} goes on\n{}",
+            name(place),
+            site.boards[place].log_tail()
+        );
         thread::sleep(Duration::from_millis(20));
     };
     let text = site.boards[place].log_text();
@@ -28,11 +30,15 @@ pub(crate) fn how_it_ended(site: &mut Site, place: usize) -> String {
     text.lines().last().unwrap_or_default().to_owned()
 }
 
-/// Starts a board without data with these flags. It must end with a line that has all these words. Its disk is cleared afterwards.
+/// Starts a board without data with these flags. It must end with a line that has all these words.
+/// Its disk is cleared afterwards.
 pub(crate) fn is_refused(site: &mut Site, place: usize, flags: &[&str], words: &[&str]) {
     site.serve(place, flags);
     let line = how_it_ended(site, place);
-    assert!(words.iter().all(|word| line.contains(word)), "{flags:?}: {line:?} lacks some of {words:?}");
+    assert!(
+        words.iter().all(|word| line.contains(word)),
+        "{flags:?}: {line:?} lacks some of {words:?}"
+    );
     assert!(!line.contains('\t') && line.len() < 600, "{line:?} is long");
     site.wipe(place);
 }
@@ -77,7 +83,12 @@ fn a_wrong_url_is_refused_with_a_reason() {
     let (host, _) = url.split_once("/join/").expect("an invitation");
     let (_, rest) = theirs.split_once("/join/").expect("an invitation");
     let mixed = format!("{host}/join/{rest}");
-    is_refused(&mut site, 1, &["--discovery", &mixed], &["does not belong to the URL's cluster", new]);
+    is_refused(
+        &mut site,
+        1,
+        &["--discovery", &mixed],
+        &["does not belong to the URL's cluster", new],
+    );
     // Texts that are no valid URL.
     for (bad, word) in [
         ("https://10.77.0.1:2380/join/12", "--discovery"),
@@ -120,7 +131,10 @@ fn invitations_that_have_ended() {
     // An invitation that never expires, for an image. The command warns of the risk.
     let said = site.command(0, &["invite", "--ttl=0"]);
     let forever = said.output.trim().to_owned();
-    assert!(said.errors.contains("never expires") && said.errors.contains("invite remove"), "{said:?}");
+    assert!(
+        said.errors.contains("never expires") && said.errors.contains("invite remove"),
+        "{said:?}"
+    );
     assert!(site.command(0, &["invite", "--list"]).output.contains(id_in(&forever)));
     [2, 3].into_iter().for_each(|place| site.join(place, &forever));
     is_one_cluster(&site, &site.all(), 3, &book);
@@ -155,7 +169,8 @@ fn boards_with_equal_names_get_suffixes() {
     (1..4).for_each(|place| site.join(place, &url));
     is_one_cluster(&site, &site.all(), 3, &book);
     let members = site.members(0);
-    let mut names: Vec<&str> = members.iter().filter_map(|member| member["name"].as_str()).collect();
+    let mut names: Vec<&str> =
+        members.iter().filter_map(|member| member["name"].as_str()).collect();
     names.sort();
     // The suffixes are the last digits of the network cards' addresses.
     assert_eq!(names, ["door", "raspberrypi", "raspberrypi-0003", "raspberrypi-0004"]);
@@ -248,7 +263,10 @@ fn replicas_never_vote() {
     thread::sleep(Duration::from_secs(7));
     is_one_cluster(&site, &site.all(), 1, &book);
     let listed = site.command(0, &["member", "list"]);
-    assert!(listed.output.contains("a replica, which holds the data and never votes"), "{listed:?}");
+    assert!(
+        listed.output.contains("a replica, which holds the data and never votes"),
+        "{listed:?}"
+    );
 }
 
 /// It is enough if one host answers. If that member cannot admit boards itself, it names others.
@@ -264,8 +282,8 @@ fn one_reachable_host_is_enough() {
     let begun = Instant::now();
     site.join(2, &url);
     let usual = begun.elapsed();
-    // For an address in its own network, a board learns quickly that no host has it. For any other address, it has to wait for a
-    // timeout.
+    // For an address in its own network, a board learns quickly that no host has it. For any other
+    // address, it has to wait for a timeout.
     site.net().route_by_default(3);
     let begun = Instant::now();
     site.join(3, &url.replace("10.77.0.200", "192.0.2.7"));
@@ -277,14 +295,17 @@ fn one_reachable_host_is_enough() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// A service that does not answer delays the board only once. While one does not answer, the token must not be called unknown.
+/// A service that does not answer delays the board only once. While one does not answer, the token
+/// must not be called unknown.
 #[test]
 fn one_reachable_discovery_service_is_enough() {
     let Some(mut site) = Site::build(1) else { return };
     site.start_service();
     let url = site.new_token(1);
-    let dead =
-        url.replacen("http://", "http://192.0.2.7:2379,", 1).to_uppercase().replacen("HTTP", "http", 1);
+    let dead = url
+        .replacen("http://", "http://192.0.2.7:2379,", 1)
+        .to_uppercase()
+        .replacen("HTTP", "http", 1);
     let (start, _) = dead.rsplit_once('/').expect("a token");
     let unknown = format!("{start}/{}#{}", "0".repeat(32), "0".repeat(32));
     site.net().route_by_default(0);

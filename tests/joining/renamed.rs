@@ -23,7 +23,8 @@ fn commands_and_wires_follow_a_new_name() {
     let Some(mut site) = Site::build(2) else { return };
     let file = site.scratch.path().join("solder.toml");
     let start = |site: &mut Site, name: &str, devices: &str| {
-        fs::write(&file, format!("name = \"{name}\"\ngpio = \"simulated\"\n{devices}")).expect("room");
+        fs::write(&file, format!("name = \"{name}\"\ngpio = \"simulated\"\n{devices}"))
+            .expect("room");
         site.boards[0].kill();
         site.serve(0, &["--config-file", file.to_str().expect("UTF-8")]);
         site.wait_until_serving(0);
@@ -39,8 +40,7 @@ fn commands_and_wires_follow_a_new_name() {
     ok(&site, 1, &["gpio", "set", "n2/GPIO5", "off"]);
     ok(&site, 1, &["gpio", "wire", "kitchen/button", "n2/GPIO5", "--toggle"]);
 
-    let lamp =
-        "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n[devices.bell]\nline = \"GPIO27\"\n";
+    let lamp = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n[devices.bell]\nline = \"GPIO27\"\n";
     start(&mut site, "hall", lamp);
     is(&site, "hall/lamp", "on");
     assert_eq!(ok(&site, 0, &["get", "--prefix", "--keys-only", "devices/kitchen"]).trim(), "");

@@ -1,18 +1,22 @@
-//! Tests that boards renew their keys: while clients write, killed at each step, and while others are away.
+//! Tests that boards renew their keys: while clients write, killed at each step, and while others
+//! are away.
 
-use std::{fs, path::Path, time::Duration};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    site::Site,
-    writer::{FOR_ALL, meanwhile},
-};
-use crate::support::{cluster::name, skip::print_uncaptured, wait::until};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::site::Site;
+use super::writer::{FOR_ALL, meanwhile};
+use crate::support::cluster::name;
+use crate::support::skip::print_uncaptured;
+use crate::support::wait::until;
 
 const DIE_AT: &str = "SOLDER_TEST_DIE_AT";
 
-/// Far less than a client waits for an answer. That no election interrupts the writes is checked by the leader, which stays.
+/// Far less than a client waits for an answer. That no election interrupts the writes is checked by
+/// the leader, which stays.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 fn three(flags: &[&str], book: &mut Book) -> Option<Site> {
@@ -62,7 +66,8 @@ fn keys_are_renewed_while_clients_write() {
     copy(&site.boards[1].data_dir().join("tls"), &stolen);
     let all = site.all();
     let (written, pause) = meanwhile(&mut site, &all, |site| {
-        // Each board renews its key once, including the leader, and then the leader renews it once more.
+        // Each board renews its key once, including the leader, and then the leader renews it once
+        // more.
         let leader = site.leader_among(&site.all());
         for place in [0, 1, 2, leader] {
             let status = site.status_in_time(place);
@@ -76,7 +81,11 @@ fn keys_are_renewed_while_clients_write() {
         assert_eq!(site.leader_among(&site.all()), leader, "the renewal has changed the leader");
     });
     print_uncaptured(&format!("{} writes, none for {pause:?}", written.len()));
-    assert!(pause.is_within(PAUSE_MAX), "no write was accepted for {pause:?}\n{}", site.log_tails());
+    assert!(
+        pause.is_within(PAUSE_MAX),
+        "no write was accepted for {pause:?}\n{}",
+        site.log_tails()
+    );
     book.extend(written);
     is_one_cluster(&site, &site.all(), 3, &book);
     for place in site.all() {
@@ -124,7 +133,8 @@ fn a_renewal_survives_a_crash_at_each_step() {
     let renewals = |site: &Site, place: usize| site.log(place).matches("old key revoked").count();
     for (number, step) in ["made", "certified", "half", "kept", "told"].into_iter().enumerate() {
         let others = site.all_but(site.leader_among(&site.all()));
-        // Any board may be the one that dies. At the steps in the middle, the leader is one of them, too.
+        // Any board may be the one that dies. At the steps in the middle, the leader is one of
+        // them, too.
         let who = match step {
             "half" | "kept" => vec![site.leader_among(&site.all()), others[0]],
             _ => vec![others[number % 2]],
@@ -134,8 +144,8 @@ fn a_renewal_survives_a_crash_at_each_step() {
             let before = renewals(&site, place);
             dies_at(&mut site, place, &format!("renewal: {step}"), is_renewed);
             if is_renewed {
-                // The board completes the renewal without help. All others must know its new key even after a restart, when they
-                // have only their stored list of members.
+                // The board completes the renewal without help. All others must know its new key
+                // even after a restart, when they have only their stored list of members.
                 until("the board completes the renewal", || renewals(&site, place) > before);
                 site.all_but(place).into_iter().for_each(|other| restart(&mut site, other));
             }
@@ -146,7 +156,8 @@ fn a_renewal_survives_a_crash_at_each_step() {
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// A board that was away has an outdated key of the leader in its list. Only the leader can send it the newer list.
+/// A board that was away has an outdated key of the leader in its list. Only the leader can send it
+/// the newer list.
 #[test]
 fn a_board_that_was_away_learns_the_newest_keys() {
     let mut book = Book::new();
@@ -172,7 +183,8 @@ fn a_board_that_was_away_learns_the_newest_keys() {
     site.boards[other].set_environment(DIE_AT, "");
     [leader, away].into_iter().for_each(|place| restart(&mut site, place));
     site.boards[leader].kill();
-    // Now two boards run, and one of them has never heard of the other's new key. They must form a majority all the same.
+    // Now two boards run, and one of them has never heard of the other's new key. They must form a
+    // majority all the same.
     site.boards[other].launch();
     site.wait_until_serving(other);
     site.wait_for_log(other, "old key revoked");
@@ -206,7 +218,8 @@ fn a_lone_board_and_a_learner_renew_their_keys() {
     is_one_cluster(&site, &site.all(), 1, &book);
     site.all().into_iter().for_each(|place| restart(&mut site, place));
     is_one_cluster(&site, &site.all(), 1, &book);
-    // No voter is there that could sign a certificate for the learner's new key, so nothing changes.
+    // No voter is there that could sign a certificate for the learner's new key, so nothing
+    // changes.
     site.boards[0].kill();
     let before = key(&site, 1);
     let said = site.command(1, &["member", "renew-key"]);

@@ -1,22 +1,25 @@
-//! Tests boards that take the place of another by `--replace`: of a dead one, of a living one, of none.
+//! Tests boards that take the place of another by `--replace`: of a dead one, of a living one, of
+//! none.
 
-use std::{thread, time::Duration};
+use std::thread;
+use std::time::Duration;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    losses::{REPLACE_AFTER, id_of},
-    refused::how_it_ended,
-    site::Site,
-};
-use crate::support::{cluster::name, wait::until};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::losses::{REPLACE_AFTER, id_of};
+use super::refused::how_it_ended;
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::wait::until;
 
 const GPIO: &str = "--gpio=simulated";
 
 fn names(site: &Site, at: usize) -> Vec<String> {
     let members = site.members(at);
-    let mut names: Vec<String> =
-        members.iter().map(|member| member["name"].as_str().unwrap_or_default().to_owned()).collect();
+    let mut names: Vec<String> = members
+        .iter()
+        .map(|member| member["name"].as_str().unwrap_or_default().to_owned())
+        .collect();
     names.sort();
     names
 }
@@ -82,7 +85,10 @@ fn neither_a_living_board_nor_none_is_replaced() {
     site.serve(2, &["--discovery", &url, "--replace=n2"]);
     // An older `solder join` matches the beginning of the details of both conditions.
     let running = site.boards[2].wait_for_condition("not-replaced");
-    assert!(running["details"].to_string().contains("n2 is not replaced: n2 is running"), "{running}");
+    assert!(
+        running["details"].to_string().contains("n2 is not replaced: n2 is running"),
+        "{running}"
+    );
     site.wait_until_serving(2);
     site.serve(3, &["--discovery", &url, "--replace=attic"]);
     let unknown = site.boards[3].wait_for_condition("not-replaced");
@@ -90,7 +96,10 @@ fn neither_a_living_board_nor_none_is_replaced() {
     site.wait_until_serving(3);
     is_one_cluster(&site, &site.all(), 3, &book);
     let joined = names(&site, 0);
-    assert!(joined.len() == 4 && joined[0] == "attic" && joined[3].starts_with("n2-"), "{joined:?}");
+    assert!(
+        joined.len() == 4 && joined[0] == "attic" && joined[3].starts_with("n2-"),
+        "{joined:?}"
+    );
     let status = site.command(2, &["endpoint", "status"]);
     assert!(format!("{status:?}").contains("start this board with --name=n2"), "{status:?}");
 

@@ -1,13 +1,13 @@
 //! Tests a lost cluster that is restored from a snapshot, with its CA's key and without.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::how_it_ended,
-    site::Site,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::refused::how_it_ended;
+use super::site::Site;
 use crate::support::cluster::unsigned;
 
 fn ok(site: &Site, place: usize, arguments: &[&str]) -> String {
@@ -34,8 +34,9 @@ fn a_restored_ca_keeps_old_urls_valid() {
     let (file, copy) = (text(&scratch.join("file")), text(&scratch.join("file.authority")));
     let dir = |site: &Site, place: usize| text(&site.boards[place].data_dir());
     let with = |site: &Site, place: usize| format!("--with-authority={}", dir(site, place));
-    let save =
-        |site: &Site, at: usize, of: usize| site.command(at, &["snapshot", "save", &file, &with(site, of)]);
+    let save = |site: &Site, at: usize, of: usize| {
+        site.command(at, &["snapshot", "save", &file, &with(site, of)])
+    };
     // A cluster without a CA has no key to save, and later the learner has none either.
     let said = save(&site, 0, 0);
     assert!(said.status != 0 && said.errors.contains("has no CA key"), "{said:?}");
@@ -79,12 +80,14 @@ fn a_restored_ca_keeps_old_urls_valid() {
     site.boards[1].kill();
     let offline = text(&scratch.join("offline"));
     ok(&site, 0, &["snapshot", "save", &offline, "--data-dir", &dir(&site, 0), "--with-authority"]);
-    let copies = [&copy, &format!("{offline}.authority")].map(|path| fs::read(path).expect("a copy"));
+    let copies =
+        [&copy, &format!("{offline}.authority")].map(|path| fs::read(path).expect("a copy"));
     assert_eq!(copies[0], copies[1]);
     site.wipe(0);
     let restore = ["snapshot", "restore", &file, "--data-dir", &dir(&site, 0)];
     let together = "--initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
-    let said = site.command(0, &[&restore[..], &["--name=n1", "--with-authority", together]].concat());
+    let said =
+        site.command(0, &[&restore[..], &["--name=n1", "--with-authority", together]].concat());
     assert!(said.status != 0 && said.errors.contains("--initial-cluster"), "{said:?}");
     // If the CA's key is not restored, the old URL is not valid for the new cluster.
     let said = ok(&site, 0, &restore);
@@ -111,7 +114,8 @@ fn a_restored_ca_keeps_old_urls_valid() {
         site.join(place, &url);
     });
     is_one_cluster(&site, &[0, 2, 3], 3, &book);
-    // A member of the old cluster that still has its old data is not a member of the new cluster, and does not disturb it.
+    // A member of the old cluster that still has its old data is not a member of the new cluster,
+    // and does not disturb it.
     site.boards[1].launch();
     assert!(!site.serves(1), "the old member found a majority\n{}", site.log_tails());
     is_one_cluster(&site, &[0, 2, 3], 3, &book);

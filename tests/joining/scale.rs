@@ -1,37 +1,32 @@
-//! Measures what clusters of different sizes cost, with more voters or with many learners. Run by hand, because it prints a table
-//! and checks nothing:
+//! Measures what clusters of different sizes cost, with more voters or with many learners. Run by
+//! hand, because it prints a table and checks nothing:
 //!
 //! ```text
 //! cargo build --release
 //! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_a_cluster_costs -- --ignored --nocapture
 //! ```
 //!
-//! All members are processes on this machine. They are connected over loopback, and their data is in `TMPDIR`; if that is on a
-//! disk, they share it. The clients ask the leader. `CLUSTERS=3,5,3+20` sets the number of voters and learners of each cluster
-//! (with `3+20+house` each board has four devices and a service),
-//! and `SECONDS_OF_PUTS=..` and `SECONDS_IDLE=..` set how long it measures. It needs root, because `ss` shows the owner of a
-//! connection only to root.
+//! All members are processes on this machine. They are connected over loopback, and their data is
+//! in `TMPDIR`; if that is on a disk, they share it. The clients ask the leader.
+//! `CLUSTERS=3,5,3+20` sets the number of voters and learners of each cluster (with `3+20+house`
+//! each board has four devices and a service), and `SECONDS_OF_PUTS=..` and `SECONDS_IDLE=..` set
+//! how long it measures. It needs root, because `ss` shows the owner of a connection only to root.
 
-use std::{
-    collections::BTreeMap,
-    env, fs,
-    io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    process::{Command, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
 
 use serde_json::json;
 
-use crate::support::{
-    client::{Client, Trouble, b64},
-    cluster::{Cluster, unsigned},
-    follower::Follower,
-    rounds::env_number,
-    server::{Server, binary, free_address},
-    skip::print_uncaptured,
-};
+use crate::support::client::{Client, Trouble, b64};
+use crate::support::cluster::{Cluster, unsigned};
+use crate::support::follower::Follower;
+use crate::support::rounds::env_number;
+use crate::support::server::{Server, binary, free_address};
+use crate::support::skip::print_uncaptured;
 
 const CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CLIENTS: usize = 16;
@@ -58,7 +53,12 @@ service.sensor = { port = 5683, udp = true }
 #[ignore = "a long measurement"]
 fn what_a_cluster_costs() {
     let sizes = env::var("CLUSTERS").unwrap_or_else(|_| CLUSTERS.to_owned());
-    print_uncaptured(&format!("{} of {}, data in {}", sizes, binary().display(), env::temp_dir().display()));
+    print_uncaptured(&format!(
+        "{} of {}, data in {}",
+        sizes,
+        binary().display(),
+        env::temp_dir().display()
+    ));
     let rows: Vec<String> = sizes.split(',').map(|size| measure(size).row(size)).collect();
     println!("{HEAD}\n{}", rows.join("\n"));
 }
@@ -85,7 +85,8 @@ impl Fleet {
     pub(crate) fn found(voters: usize, is_house: bool) -> Fleet {
         let service = Server::fresh();
         let endpoint = service.address().to_string();
-        let url = solder(&["discovery", "new", "--size", &voters.to_string(), "--endpoints", &endpoint]);
+        let url =
+            solder(&["discovery", "new", "--size", &voters.to_string(), "--endpoints", &endpoint]);
         let mut cluster = Fleet { cluster: Cluster::named(&[]), is_house, voters };
         cluster.launch(voters, &["--discovery", &url, "--voters", &voters.to_string()]);
         cluster.wait_for(voters);
@@ -109,12 +110,16 @@ impl Fleet {
             let name = format!("m{}", self.cluster.boards.len());
             let member = self.cluster.add_board(&name);
             let home = self.cluster.home(member);
-            let (name, peers) =
-                (format!("--name={name}"), format!("--listen-peer-urls=https://{}", free_address()));
+            let (name, peers) = (
+                format!("--name={name}"),
+                format!("--listen-peer-urls=https://{}", free_address()),
+            );
             let settings = home.join("solder.toml");
             fs::write(&settings, if self.is_house { HOUSE } else { "" }).expect("room");
-            let (settings, dns) =
-                (format!("--config-file={}", settings.display()), format!("--dns={}", free_address()));
+            let (settings, dns) = (
+                format!("--config-file={}", settings.display()),
+                format!("--dns={}", free_address()),
+            );
             let all = [&[&name, &peers, &settings, &dns, "--no-mdns"], flags].concat();
             self.cluster.boards[member].set_args(&all);
             self.cluster.start(member);
@@ -133,7 +138,11 @@ impl Fleet {
                 .partition(|member| member["isLearner"] == true);
             match (voters.len() == self.voters, voters.len() + learners.len() == count) {
                 (true, true) => Ok(()),
-                _ => Err(Trouble::Unsent(format!("{} voters, {} learners", voters.len(), learners.len()))),
+                _ => Err(Trouble::Unsent(format!(
+                    "{} voters, {} learners",
+                    voters.len(),
+                    learners.len()
+                ))),
             }
         });
         print_uncaptured(&format!("{count} members after {:?}", began.elapsed()));
@@ -146,7 +155,8 @@ impl Fleet {
         if self.is_house {
             let endpoint = leader.address().to_string();
             let keys = solder(&["get", "", "--prefix", "--keys-only", "--endpoints", &endpoint]);
-            let published = ["/door/info", "services/sensor/"].map(|part| keys.matches(part).count());
+            let published =
+                ["/door/info", "services/sensor/"].map(|part| keys.matches(part).count());
             assert_eq!(published, [self.cluster.boards.len(); 2], "{keys}");
         }
         let time = seconds("SECONDS_IDLE", 60);
@@ -164,7 +174,8 @@ impl Fleet {
         let spread = self.spread(leader);
         let before = self.look();
         let (puts, took) = put_for(leader.address(), seconds("SECONDS_OF_PUTS", 8));
-        // Learners may still be behind. Their remaining work is caused by these puts, so it is measured, too.
+        // Learners may still be behind. Their remaining work is caused by these puts, so it is
+        // measured, too.
         self.wait_until_all_have_all(leader);
         let after = self.look();
         let loaded = after[place].since(&before[place]);
@@ -185,8 +196,11 @@ impl Fleet {
     }
 
     fn look(&self) -> Vec<Look> {
-        let asked =
-            Command::new("ss").arg("-tinpOH").args(["state", "established"]).output().expect("ss runs");
+        let asked = Command::new("ss")
+            .arg("-tinpOH")
+            .args(["state", "established"])
+            .output()
+            .expect("ss runs");
         let sockets = String::from_utf8(asked.stdout).expect("text");
         self.cluster.boards.iter().map(|member| Look::at(member, &sockets)).collect()
     }
@@ -203,7 +217,8 @@ impl Fleet {
             .collect();
         let mut times = [(); 21].map(|()| {
             thread::sleep(Duration::from_millis(250));
-            let (began, revision) = (Instant::now(), client.put(b"spread", b"").expect("it serves"));
+            let (began, revision) =
+                (Instant::now(), client.put(b"spread", b"").expect("it serves"));
             while watches.iter().any(|watch| watch.last() < revision) {
                 assert!(began.elapsed() < PATIENCE, "a member never gets revision {revision}");
                 thread::sleep(Duration::from_micros(500));
@@ -231,8 +246,10 @@ impl Fleet {
     /// The median for the voters, and the one for the learners.
     fn anonymous(&self) -> (u64, Option<u64>) {
         let median = |members: &[Server]| {
-            let mut bytes: Vec<u64> =
-                members.iter().map(|member| member.memory().anonymous_bytes().expect("it runs")).collect();
+            let mut bytes: Vec<u64> = members
+                .iter()
+                .map(|member| member.memory().anonymous_bytes().expect("it runs"))
+                .collect();
             bytes.sort_unstable();
             bytes.get(bytes.len() / 2).copied()
         };
@@ -246,7 +263,8 @@ struct Look {
     written_bytes: u64,
     cpu: Duration,
     wakeups: u64,
-    /// The key consists of the addresses of both ends, because connections may end and others begin between two measurements.
+    /// The key consists of the addresses of both ends, because connections may end and others begin
+    /// between two measurements.
     connections: BTreeMap<String, Traffic>,
 }
 
@@ -295,7 +313,8 @@ impl Look {
 fn cpu(server: &Server) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{}/stat", server.id())).expect("it runs");
     let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
-    let ticks = fields.split(' ').skip(11).take(2).map(|field| field.parse::<u32>().expect("a number"));
+    let ticks =
+        fields.split(' ').skip(11).take(2).map(|field| field.parse::<u32>().expect("a number"));
     CPU_TICK * ticks.sum()
 }
 
@@ -312,21 +331,23 @@ fn connection(line: &str) -> (String, Traffic) {
         let word = words.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix(':'));
         word.map_or(0, |value| value.parse().expect("a number"))
     };
-    let traffic = Traffic { packets: value("segs_out") + value("segs_in"), bytes_sent: value("bytes_sent") };
+    let traffic =
+        Traffic { packets: value("segs_out") + value("segs_in"), bytes_sent: value("bytes_sent") };
     (format!("{} {}", words[2], words[3]), traffic)
 }
 
 /// Several clients put values for this time. Gives the number of puts, and how long they took.
 fn put_for(address: SocketAddr, time: Duration) -> (u64, Duration) {
     let began = Instant::now();
-    let clients: Vec<_> =
-        (0..CLIENTS).map(|client| thread::spawn(move || put_on(address, client, began + time))).collect();
+    let clients: Vec<_> = (0..CLIENTS)
+        .map(|client| thread::spawn(move || put_on(address, client, began + time)))
+        .collect();
     let puts = clients.into_iter().map(|client| client.join().expect("no panic")).sum();
     (puts, began.elapsed())
 }
 
-/// Sends one request after the other on one connection. It does as little work as possible, because the clients share the machine
-/// with the members.
+/// Sends one request after the other on one connection. It does as little work as possible, because
+/// the clients share the machine with the members.
 fn put_on(address: SocketAddr, client: usize, until: Instant) -> u64 {
     let mut socket = TcpStream::connect(address).expect("it listens");
     socket.set_nodelay(true).expect("a socket");
@@ -418,7 +439,8 @@ fn seconds(name: &str, default: u64) -> Duration {
 
 /// Runs a command that must succeed, and gives its output.
 pub(crate) fn solder(arguments: &[&str]) -> String {
-    let ended = Command::new(binary()).args(arguments).stdin(Stdio::null()).output().expect("it runs");
+    let ended =
+        Command::new(binary()).args(arguments).stdin(Stdio::null()).output().expect("it runs");
     assert!(ended.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&ended.stderr));
     String::from_utf8(ended.stdout).expect("text").trim().to_owned()
 }

@@ -1,30 +1,21 @@
-//! Services that are found by their names: from the boards that serve them, from others, and from a machine that is no board.
+//! Services that are found by their names: from the boards that serve them, from others, and from a
+//! machine that is no board.
 
-use std::{
-    collections::BTreeSet,
-    net::{Ipv4Addr, TcpListener, UdpSocket},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
-use domain::{
-    base::{Message, MessageBuilder, Name, Rtype},
-    rdata::A,
-};
+use domain::base::{Message, MessageBuilder, Name, Rtype};
+use domain::rdata::A;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    nearby::ask,
-    site::Site,
-};
-use crate::support::wait::TIMEOUT;
-use crate::support::wait::until;
-use crate::support::wait::until_ok;
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::nearby::ask;
+use super::site::Site;
+use crate::support::wait::{TIMEOUT, until, until_ok};
 
 const PORT: u16 = 8080;
 
@@ -34,8 +25,9 @@ struct Service(Arc<AtomicBool>, Option<thread::JoinHandle<()>>);
 impl Service {
     fn start(site: &Site, place: usize) -> Service {
         let ends = Arc::new(AtomicBool::new(false));
-        let listener =
-            site.net().at_home(place, || TcpListener::bind(("0.0.0.0", PORT)).expect("a free port"));
+        let listener = site
+            .net()
+            .at_home(place, || TcpListener::bind(("0.0.0.0", PORT)).expect("a free port"));
         listener.set_nonblocking(true).expect("it is open");
         let until = ends.clone();
         let serving = thread::spawn(move || {
@@ -61,7 +53,9 @@ impl Drop for Service {
 /// The addresses that a board's own DNS has for the service. `None`: there is no such name.
 fn resolved(site: &Site, place: usize) -> Option<BTreeSet<Ipv4Addr>> {
     let mut query = MessageBuilder::new_vec().question();
-    query.push((Name::vec_from_str("web.solder.internal").expect("a name"), Rtype::A)).expect("room");
+    query
+        .push((Name::vec_from_str("web.solder.internal").expect("a name"), Rtype::A))
+        .expect("room");
     let query = query.finish();
     site.net().at_home(place, || {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
@@ -106,14 +100,21 @@ fn services_are_found_while_they_are_healthy() {
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     let mut services: Vec<Service> = [0, 1].map(|place| Service::start(&site, place)).into();
     for place in [0, 1] {
-        let added = site.command(place, &["service", "add", "web", "--port", "8080", "--interval", "1s"]);
+        let added =
+            site.command(place, &["service", "add", "web", "--port", "8080", "--interval", "1s"]);
         assert_eq!(added.status, 0, "{added:?}");
         assert!(added.output.starts_with("web is served by "), "{added:?}");
     }
     until_found(&site, 2, &[0, 1], "both serve it");
-    // From a machine that is no board. The founder has no URL to announce itself, but its services have names.
+    // From a machine that is no board. The founder has no URL to announce itself, but its services
+    // have names.
     for place in [0, 1] {
-        ask(&site, place, &[("web.local", Rtype::A)], &format!("web.local A 10.77.0.{}", place + 1));
+        ask(
+            &site,
+            place,
+            &[("web.local", Rtype::A)],
+            &format!("web.local A 10.77.0.{}", place + 1),
+        );
     }
     drop(services.remove(0));
     until_found(&site, 2, &[1], "one service has ended");
@@ -124,7 +125,8 @@ fn services_are_found_while_they_are_healthy() {
 
     site.boards[1].kill();
     until_found(&site, 2, &[0], "a board was killed");
-    // Without the majority a board tries by itself what answers, and the leases of the others do not end.
+    // Without the majority a board tries by itself what answers, and the leases of the others do
+    // not end.
     site.net().unplug(0);
     until_found(&site, 2, &[], "the majority is lost");
     site.net().plug(0);

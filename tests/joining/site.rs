@@ -1,27 +1,24 @@
 //! Several boards in one network, and a discovery service on a machine of its own.
 //!
-//! The boards are counted from 0, as everywhere in these tests, and the service comes after the last one. Requests to a board are
-//! sent on the board itself, to its loopback address, so that an unplugged wire does not affect them.
+//! The boards are counted from 0, as everywhere in these tests, and the service comes after the
+//! last one. Requests to a board are sent on the board itself, to its loopback address, so that an
+//! unplugged wire does not affect them.
 
-use std::{
-    fs,
-    io::Write as _,
-    net::{Ipv4Addr, SocketAddr},
-    ops::{Deref, DerefMut},
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::fs;
+use std::io::Write as _;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::{Deref, DerefMut};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    client::{Client, Trouble},
-    cluster::{Cluster, STATUS_TIMEOUT, name},
-    http::{Answer, Connection, Request},
-    runner,
-    server::Server,
-    wait::until,
-};
+use crate::support::client::{Client, Trouble};
+use crate::support::cluster::{Cluster, STATUS_TIMEOUT, name};
+use crate::support::http::{Answer, Connection, Request};
+use crate::support::runner;
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 const HERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
@@ -54,7 +51,8 @@ pub(crate) struct Said {
 }
 
 impl Site {
-    /// Boards that are switched off. If the machine does not support them, it says so and gives `None`.
+    /// Boards that are switched off. If the machine does not support them, it says so and gives
+    /// `None`.
     pub(crate) fn build(boards: usize) -> Option<Site> {
         Site::with_hosts(boards, name)
     }
@@ -88,17 +86,22 @@ impl Site {
 
     /// A new discovery URL of the service.
     pub(crate) fn new_token(&self, size: usize) -> String {
-        let said = self.command(self.service_place(), &["discovery", "new", "--size", &size.to_string()]);
+        let said =
+            self.command(self.service_place(), &["discovery", "new", "--size", &size.to_string()]);
         assert_eq!(said.status, 0, "{said:?}");
         let url = said.output.trim().to_owned();
         let host = self.net().address(self.service_place(), 2379);
-        assert!(url.starts_with(&format!("http://{host}/")), "boards do not reach the service by {url}");
+        assert!(
+            url.starts_with(&format!("http://{host}/")),
+            "boards do not reach the service by {url}"
+        );
         url
     }
 
     /// The number of boards that have registered with the service.
     pub(crate) fn registered(&self, url: &str) -> usize {
-        let path = url.splitn(4, '/').nth(3).and_then(|path| path.split('#').next()).expect("a token");
+        let path =
+            url.splitn(4, '/').nth(3).and_then(|path| path.split('#').next()).expect("a token");
         let path = format!("/{path}");
         let body: Value =
             serde_json::from_slice(&self.get(self.service_place(), &path).expect("it serves").body)
@@ -160,7 +163,9 @@ impl Site {
             .args(program.get_args())
             .args(arguments);
         // Whatever the user of this machine has there is not for a test.
-        command.env_remove("XDG_CONFIG_HOME").env("HOME", self.scratch.path().join(place.to_string()));
+        command
+            .env_remove("XDG_CONFIG_HOME")
+            .env("HOME", self.scratch.path().join(place.to_string()));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut running = command.spawn().expect("it starts");
         running.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("it is short");

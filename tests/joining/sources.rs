@@ -2,29 +2,25 @@
 //!
 //! `LEARNERS=40 ROUNDS=150` takes ten minutes.
 
-use std::{
-    collections::BTreeMap,
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::scale::{Fleet, solder};
-use crate::support::cluster::Cluster;
-use crate::support::{
-    client::Trouble,
-    cluster::unsigned,
-    follower::Follower,
-    http::{Connection, Request},
-    rounds::env_number,
-    skip::print_uncaptured,
-};
+use crate::support::client::Trouble;
+use crate::support::cluster::{Cluster, unsigned};
+use crate::support::follower::Follower;
+use crate::support::http::{Connection, Request};
+use crate::support::rounds::env_number;
+use crate::support::skip::print_uncaptured;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Waits until the leader feeds no learner. Gives the places of the sources, each with the number of its learners.
+/// Waits until the leader feeds no learner. Gives the places of the sources, each with the number
+/// of its learners.
 fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
     cluster.boards[3].client().until(PATIENCE, |client| {
         let answer = client.call("/v3/cluster/positions", &json!({}))?;
@@ -36,7 +32,9 @@ fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
         for learner in 3..ids.len() {
             // Only the leader has no source.
             let source = fed.get(&learner).filter(|source| fed.contains_key(source));
-            *sources.entry(*source.ok_or_else(|| Trouble::Unsent(format!("{fed:?}")))?).or_default() += 1;
+            *sources
+                .entry(*source.ok_or_else(|| Trouble::Unsent(format!("{fed:?}")))?)
+                .or_default() += 1;
         }
         Ok(sources)
     })
@@ -50,18 +48,20 @@ fn watches_on_learners_outlive_their_sources() {
             .client()
             .until(PATIENCE, |client| client.call("/v3/maintenance/status", &json!({})))
     };
-    let ids: Vec<u64> =
-        (0..cluster.boards.len()).map(|place| unsigned(&status(place)["header"]["member_id"])).collect();
+    let ids: Vec<u64> = (0..cluster.boards.len())
+        .map(|place| unsigned(&status(place)["header"]["member_id"]))
+        .collect();
     sources(&cluster, &ids);
     let learner = cluster.boards[3].address();
     let list = solder(&["member", "list", "--positions", "--endpoints", &learner.to_string()]);
     assert_eq!(list.matches(", from m").count(), ids.len() - 1, "{list}");
-    let metrics =
-        Connection::open(learner).and_then(|mut connection| connection.call(&Request::get("/metrics")));
+    let metrics = Connection::open(learner)
+        .and_then(|mut connection| connection.call(&Request::get("/metrics")));
     assert!(metrics.expect("it serves").text().contains("\nsolder_source{source="));
     let mut watches: Vec<Follower> =
         cluster.boards.iter().map(|member| Follower::new(member.address(), b"k", 1)).collect();
-    let (mut chance, mut events, mut longest) = (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
+    let (mut chance, mut events, mut longest) =
+        (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
     for round in 0..env_number("ROUNDS").unwrap_or(3_usize) {
         let sources = sources(&cluster, &ids);
         assert!(sources.values().all(|count| *count <= 8), "{sources:?}");
@@ -69,14 +69,19 @@ fn watches_on_learners_outlive_their_sources() {
         let voter = &cluster.boards[(victim + 1) % 3];
         let (mut client, mut load, is_stopped) = (voter.client(), voter.client(), round % 3 == 2);
         // A put that fails may count or not: the watches are compared with each other.
-        let load =
-            thread::spawn(move || (0..300).for_each(|step: u32| drop(load.put(b"k", &step.to_be_bytes()))));
+        let load = thread::spawn(move || {
+            (0..300).for_each(|step: u32| drop(load.put(b"k", &step.to_be_bytes())))
+        });
         thread::sleep(Duration::from_millis(chance.u64(..100)));
         let begun = Instant::now();
         // A stopped process closes no connection, like a board without power.
         cluster.boards[victim].signal(if is_stopped { Signal::STOP } else { Signal::KILL });
         let revision = client.until(PATIENCE, |client| client.put(b"k", b"after"));
-        while watches.iter().enumerate().any(|(place, watch)| place != victim && watch.last() < revision) {
+        while watches
+            .iter()
+            .enumerate()
+            .any(|(place, watch)| place != victim && watch.last() < revision)
+        {
             assert!(begun.elapsed() < PATIENCE, "round {round}: a learner is not fed again");
             thread::sleep(Duration::from_millis(5));
         }
@@ -87,7 +92,10 @@ fn watches_on_learners_outlive_their_sources() {
         let last = client.until(PATIENCE, |client| client.put(b"k", b"last"));
         let told: Vec<_> = watches.iter_mut().map(|watch| watch.reach(last)).collect();
         assert!(told[0].is_sorted_by(|one, next| one.revision < next.revision), "round {round}");
-        assert!(told.iter().all(|changes| *changes == told[0]), "round {round}: the watches differ");
+        assert!(
+            told.iter().all(|changes| *changes == told[0]),
+            "round {round}: the watches differ"
+        );
         events += told[0].len();
     }
     let [killed, stopped] = longest;

@@ -1,20 +1,19 @@
 //! Tests boards that form a cluster with one URL, in any order and under faults.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::thread;
+use std::time::{Duration, Instant};
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster, voters_of},
-    seeds,
-    site::Site,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster, voters_of};
+use super::seeds;
+use super::site::Site;
+use crate::support::cluster::name;
+use crate::support::net::Net;
 use crate::support::rounds::rounds;
-use crate::support::{cluster::name, net::Net, skip::print_uncaptured};
+use crate::support::skip::print_uncaptured;
 
-/// A put that succeeds is answered within this time. A board that waits for others does not answer in time.
+/// A put that succeeds is answered within this time. A board that waits for others does not answer
+/// in time.
 const HASTE: Duration = Duration::from_millis(150);
 
 /// The largest number of voters that a cluster has by default.
@@ -31,7 +30,8 @@ struct Beginning {
     /// The boards that have been switched on, including those that have been killed since.
     begun: Vec<usize>,
     book: Book,
-    /// The number of attempted writes. A write without an answer may still take effect later, so no key is written twice.
+    /// The number of attempted writes. A write without an answer may still take effect later, so no
+    /// key is written twice.
     tried: usize,
 }
 
@@ -80,7 +80,13 @@ impl Beginning {
         Some(Beginning { begun: vec![0], book, ..Beginning::new(site, rng, url, 1, others) })
     }
 
-    fn new(site: Site, mut rng: fastrand::Rng, url: String, size: usize, mut order: Vec<usize>) -> Beginning {
+    fn new(
+        site: Site,
+        mut rng: fastrand::Rng,
+        url: String,
+        size: usize,
+        mut order: Vec<usize>,
+    ) -> Beginning {
         rng.shuffle(&mut order);
         let pause = Duration::from_millis([0, 100, 1000][rng.usize(..3)]);
         let mut at = Instant::now();
@@ -95,7 +101,8 @@ impl Beginning {
     fn run(mut self, is_troubled: bool) {
         let began = Instant::now();
         let last = self.due.iter().map(|(at, _)| *at).max().unwrap_or(began);
-        let until = if is_troubled { last + Duration::from_millis(self.rng.u64(..4000)) } else { last };
+        let until =
+            if is_troubled { last + Duration::from_millis(self.rng.u64(..4000)) } else { last };
         while !self.due.is_empty() || Instant::now() < until {
             self.switch_on();
             if is_troubled {
@@ -146,7 +153,8 @@ impl Beginning {
                 self.site.boards[place].kill();
             }
             Trouble::Restart => {
-                let down = self.begun.iter().copied().filter(|place| !self.site.boards[*place].runs());
+                let down =
+                    self.begun.iter().copied().filter(|place| !self.site.boards[*place].runs());
                 if let Some(place) = self.rng.choice(down.collect::<Vec<_>>()) {
                     self.site.boards[place].launch();
                 }
@@ -171,7 +179,8 @@ impl Beginning {
         }
     }
 
-    /// Writes a key on a random board. If the board accepts it, the cluster must have as many members as the token is for.
+    /// Writes a key on a random board. If the board accepts it, the cluster must have as many
+    /// members as the token is for.
     fn write(&mut self) {
         let place = self.any();
         if !self.site.boards[place].runs() {
@@ -179,7 +188,8 @@ impl Beginning {
         }
         self.tried += 1;
         let (key, value) = (format!("book/{:06}", self.tried), self.rng.u64(..).to_string());
-        let put = self.site.client(place, HASTE, |client| client.put(key.as_bytes(), value.as_bytes()));
+        let put =
+            self.site.client(place, HASTE, |client| client.put(key.as_bytes(), value.as_bytes()));
         if put.is_ok() {
             let members = self.site.members(place);
             assert!(
@@ -196,8 +206,14 @@ impl Beginning {
 
     fn assert_nobody_ended(&mut self) {
         for place in self.begun.clone() {
-            let ended = if self.site.boards[place].runs() { self.site.boards[place].ended() } else { None };
-            assert!(ended.is_none(), "{} ended by itself: {ended:?}\n{}", name(place), self.site.log_tails());
+            let ended =
+                if self.site.boards[place].runs() { self.site.boards[place].ended() } else { None };
+            assert!(
+                ended.is_none(),
+                "{} ended by itself: {ended:?}\n{}",
+                name(place),
+                self.site.log_tails()
+            );
         }
     }
 
@@ -266,7 +282,9 @@ fn invited_boards_join_under_faults() {
         thread::scope(|scope| {
             for boards in [2, 3, 5] {
                 scope.spawn(move || {
-                    if let Some(beginning) = Beginning::invited(boards, seed ^ (boards as u64) << 32) {
+                    if let Some(beginning) =
+                        Beginning::invited(boards, seed ^ (boards as u64) << 32)
+                    {
                         beginning.run(true);
                     }
                 });

@@ -1,27 +1,21 @@
 //! Tests how the uses of an invitation are counted, and when a used one ends.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use async_io::block_on;
 use solder_base::types::{Bytes, Command, MemberRow, NodeId};
-use solder_node::{
-    member::join::{Discovery, JoinUrl},
-    peer::{
-        JoinClient, JoinCredentials, JoinRequest, JoinResponse, ListedMember, MemberList, PeerUrl,
-        TlsIdentity,
-    },
+use solder_node::member::join::{Discovery, JoinUrl};
+use solder_node::peer::{
+    JoinClient, JoinCredentials, JoinRequest, JoinResponse, ListedMember, MemberList, PeerUrl,
+    TlsIdentity,
 };
 use tempfile::TempDir;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster},
-    refused::{id_in, is_refused},
-    site::Site,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster};
+use super::refused::{id_in, is_refused};
+use super::site::Site;
 use crate::support::wait::TIMEOUT;
 
 /// The invitation's line in the list, if there is one.
@@ -47,7 +41,12 @@ fn a_refused_board_does_not_use_up_the_invitation() {
     assert_listed(&site, &twice, "1 of 2");
     for place in [2, 3] {
         is_refused(&mut site, place, &["--discovery", &twice], &["--max-learners limit"]);
-        is_refused(&mut site, place, &["--discovery", &twice, "--name=door"], &["\"door\" already"]);
+        is_refused(
+            &mut site,
+            place,
+            &["--discovery", &twice, "--name=door"],
+            &["\"door\" already"],
+        );
     }
     assert_listed(&site, &twice, "1 of 2");
     let said = site.command(0, &["cluster", "set", "--max-learners", "2"]);
@@ -58,7 +57,8 @@ fn a_refused_board_does_not_use_up_the_invitation() {
     is_one_cluster(&site, &[0, 1, 2], 1, &book);
 }
 
-/// An invitation that was used can still be revoked, and its count of uses is removed together with it.
+/// An invitation that was used can still be revoked, and its count of uses is removed together with
+/// it.
 #[test]
 fn a_used_invitation_can_still_be_revoked() {
     let Some(mut site) = Site::build(4) else { return };
@@ -133,7 +133,8 @@ fn rows(member_list: &MemberList) -> Vec<(NodeId, MemberRow)> {
     member_list.members.iter().map(row).collect()
 }
 
-/// A newcomer may ask any number of times, because answers can be lost. It remains one member, one use and one key.
+/// A newcomer may ask any number of times, because answers can be lost. It remains one member, one
+/// use and one key.
 #[test]
 fn a_newcomer_that_asks_again_is_the_same_member() {
     let Some(mut site) = Site::build(2) else { return };
@@ -145,9 +146,12 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
     let mut welcomed: Vec<(NodeId, String)> = Vec::new();
     for _ in 0..3 {
         let answer = newcomer.asks(&site);
-        let JoinResponse::Welcome { member, name, member_list, .. } = answer else { panic!("{answer:?}") };
+        let JoinResponse::Welcome { member, name, member_list, .. } = answer else {
+            panic!("{answer:?}")
+        };
         welcomed.push((member, name));
-        // Members are identified by their keys, so every member in the list needs one, and the newcomer must have its own.
+        // Members are identified by their keys, so every member in the list needs one, and the
+        // newcomer must have its own.
         let rows = rows(&member_list);
         assert!(rows.len() == 2 && rows.iter().all(|(_, row)| row.key.len() == 32), "{rows:?}");
         let own = rows.into_iter().find(|(id, _)| *id == member).map(|(_, row)| row.key);
@@ -169,13 +173,15 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
     assert!(why.contains("is used up."), "{why}");
 }
 
-/// A newcomer has proved only that it knows the secret, so its request is checked before anything is stored.
+/// A newcomer has proved only that it knows the secret, so its request is checked before anything
+/// is stored.
 #[test]
 fn invalid_requests_of_a_newcomer_are_refused() {
     let Some(mut site) = Site::build(2) else { return };
     let url = first_board(&mut site, &[], &mut Book::new());
     let scratch = TempDir::new().expect("a temporary directory");
-    let good = Newcomer::new(&scratch.path().join("one"), &url, &site.net().address(1, 2380).to_string());
+    let good =
+        Newcomer::new(&scratch.path().join("one"), &url, &site.net().address(1, 2380).to_string());
     let named = |name: &str, good: Newcomer| Newcomer { name: name.to_owned(), ..good };
     let at = |peer_url: &str, good: Newcomer| Newcomer { peer_url: peer_url.to_owned(), ..good };
     let again = || Newcomer::new(&scratch.path().join("one"), &url, "10.77.0.2:2380");
@@ -199,7 +205,8 @@ fn invalid_requests_of_a_newcomer_are_refused() {
     assert!(matches!(answer, JoinResponse::Welcome { .. }), "{answer:?}");
 }
 
-/// A board gets its old name again if it has the same hardware, unless a member with this hardware still runs.
+/// A board gets its old name again if it has the same hardware, unless a member with this hardware
+/// still runs.
 #[test]
 fn a_board_gets_its_old_name_again() {
     let Some(mut site) = Site::build(3) else { return };
@@ -213,8 +220,10 @@ fn a_board_gets_its_old_name_again() {
     };
     let name_of = |answer: JoinResponse| {
         let JoinResponse::Welcome { name, member_list, .. } = answer else { panic!("{answer:?}") };
-        let board =
-            rows(&member_list).into_iter().find(|(_, row)| row.name == "n3").map(|(_, row)| row.board);
+        let board = rows(&member_list)
+            .into_iter()
+            .find(|(_, row)| row.name == "n3")
+            .map(|(_, row)| row.board);
         (name, board.expect("there is one"))
     };
     let (name, board) = name_of(newcomer("other", 2380, Bytes::from("another board")).asks(&site));

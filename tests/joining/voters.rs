@@ -1,29 +1,24 @@
 //! Tests how many boards vote, and when a board becomes a voter.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{
-    invited::{first_board, listed_with},
-    judge::{Book, is_one_cluster},
-    losses::is_voter,
-    site::Site,
-};
-use crate::support::{
-    cluster::{Status, unsigned},
-    server::scaled,
-    skip,
-    wait::{TIMEOUT, until},
-};
+use super::invited::{first_board, listed_with};
+use super::judge::{Book, is_one_cluster};
+use super::losses::is_voter;
+use super::site::Site;
+use crate::support::cluster::{Status, unsigned};
+use crate::support::server::scaled;
+use crate::support::skip;
+use crate::support::wait::{TIMEOUT, until};
 
 /// How long a board has to be a learner before it becomes a voter.
 const STEADY: Duration = Duration::from_secs(5);
 
-/// The size of the test's values. A learner that keeps up may lack the last `UNDER_WAY` of them, which are still being sent.
+/// The size of the test's values. A learner that keeps up may lack the last `UNDER_WAY` of them,
+/// which are still being sent.
 const LARGE: usize = 100_000;
 const UNDER_WAY: i64 = 11;
 
@@ -43,8 +38,8 @@ fn stays(site: &Site, most: usize, time: Duration) {
     }
 }
 
-/// With `--voters=3`, three of five boards vote, even after the time when all could have become voters. The setting can be
-/// changed while the cluster serves.
+/// With `--voters=3`, three of five boards vote, even after the time when all could have become
+/// voters. The setting can be changed while the cluster serves.
 #[test]
 fn the_number_of_voters_is_limited() {
     let Some(mut site) = Site::build(5) else { return };
@@ -60,8 +55,9 @@ fn the_number_of_voters_is_limited() {
     }
 }
 
-/// Boards that found a cluster become voters at once, because no client uses it yet. A board that joins later must first be
-/// present for a while: otherwise, each board that joins and leaves again could cost the cluster its majority.
+/// Boards that found a cluster become voters at once, because no client uses it yet. A board that
+/// joins later must first be present for a while: otherwise, each board that joins and leaves again
+/// could cost the cluster its majority.
 #[test]
 fn a_later_board_becomes_a_voter_after_a_while() {
     let Some(mut site) = Site::build(5) else { return };
@@ -77,8 +73,8 @@ fn a_later_board_becomes_a_voter_after_a_while() {
     assert!(took >= scaled(STEADY), "they vote {took:?} after they were switched on");
 }
 
-/// A learner that has not caught up does not become a voter, however long it has been present, and even if it has served before.
-/// A majority would have to wait for it.
+/// A learner that has not caught up does not become a voter, however long it has been present, and
+/// even if it has served before. A majority would have to wait for it.
 #[test]
 fn a_learner_that_lags_behind_does_not_become_a_voter() {
     let Some(mut site) = Site::build(3) else { return };
@@ -103,12 +99,18 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
     let began = Instant::now();
     loop {
         // The list of voters must be read before the revisions, because revisions only grow.
-        let voting: Vec<u64> = voters(&site, 0).iter().map(|member| unsigned(&member["ID"])).collect();
-        let there: Vec<Status> = site.all().into_iter().filter_map(|place| site.status(place)).collect();
+        let voting: Vec<u64> =
+            voters(&site, 0).iter().map(|member| unsigned(&member["ID"])).collect();
+        let there: Vec<Status> =
+            site.all().into_iter().filter_map(|place| site.status(place)).collect();
         let (with_most, behind): (Vec<Status>, Vec<Status>) =
             there.into_iter().partition(|status| status.revision >= revision - UNDER_WAY);
         let is_early = behind.iter().any(|status| voting.contains(&status.id));
-        assert!(!is_early, "{voting:x?} vote, {behind:?} are behind {revision}\n{}", site.log_tails());
+        assert!(
+            !is_early,
+            "{voting:x?} vote, {behind:?} are behind {revision}\n{}",
+            site.log_tails()
+        );
         if with_most.len() == 3 {
             break;
         }
@@ -116,12 +118,16 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
         thread::sleep(Duration::from_millis(50));
     }
     let took = began.elapsed();
-    assert!(took > scaled(STEADY), "{took:?} is too short to prove anything: the network was too fast");
+    assert!(
+        took > scaled(STEADY),
+        "{took:?} is too short to prove anything: the network was too fast"
+    );
     site.net().mend_all();
     is_one_cluster(&site, &site.all(), 3, &book);
 }
 
-/// Two boards that cannot reach each other do not vote together, and a third board can be the partner of either.
+/// Two boards that cannot reach each other do not vote together, and a third board can be the
+/// partner of either.
 #[test]
 fn boards_that_cannot_reach_each_other_are_not_both_promoted() {
     let Some(mut site) = Site::build(6) else { return };
@@ -131,7 +137,11 @@ fn boards_that_cannot_reach_each_other_are_not_both_promoted() {
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     site.net().cut_both(3, 4);
     [3, 4].into_iter().for_each(|place| site.join(place, &url));
-    listed_with(&site, 0, "learner: learners are promoted in pairs, and the two must reach each other");
+    listed_with(
+        &site,
+        0,
+        "learner: learners are promoted in pairs, and the two must reach each other",
+    );
     is_one_cluster(&site, &[0, 1, 2, 3, 4], 3, &book);
     site.join(5, &url);
     is_one_cluster(&site, &site.all(), 5, &book);
@@ -146,7 +156,11 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
     [1, 2].into_iter().for_each(|place| site.join(place, &url));
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     site.net().cut_both(1, 2);
-    listed_with(&site, 0, "voter: one of 3, until a learner that reaches every voter can replace it");
+    listed_with(
+        &site,
+        0,
+        "voter: one of 3, until a learner that reaches every voter can replace it",
+    );
     site.join(3, &url);
     until("the new board votes", || learners(&site, &[3]) == 0);
     is_one_cluster(&site, &site.all(), 3, &book);

@@ -5,12 +5,10 @@ use std::os::unix::net::UnixDatagram;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{
-    invited::first_board,
-    judge::{Book, is_one_cluster, voters_of},
-    site::Site,
-    together::VOTERS_MAX,
-};
+use super::invited::first_board;
+use super::judge::{Book, is_one_cluster, voters_of};
+use super::site::Site;
+use super::together::VOTERS_MAX;
 use crate::support::wait::TIMEOUT;
 
 /// The test acts as the service manager.

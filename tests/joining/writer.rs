@@ -1,16 +1,13 @@
 //! A client that writes all the time to any board that accepts it, and measures the longest pause.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
-use super::{judge::Book, site::Site};
+use super::judge::Book;
+use super::site::Site;
 use crate::support::client::Client;
 
 /// After this time without an answer, the client tries another board.
@@ -42,15 +39,22 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    /// Other programs may make all writes slow. What counts is how much the longest pause adds to that.
+    /// Other programs may make all writes slow. What counts is how much the longest pause adds to
+    /// that.
     pub(crate) fn is_within(&self, most: Duration) -> bool {
         self.longest < most + 20 * self.usual
     }
 }
 
-/// Runs `happenings` while a client writes to these boards. Gives the acknowledged writes, and the pauses between them.
-pub(crate) fn meanwhile(site: &mut Site, who: &[usize], happenings: impl FnOnce(&mut Site)) -> (Book, Pause) {
-    let addresses: Vec<SocketAddr> = who.iter().map(|place| site.net().address(*place, 2379)).collect();
+/// Runs `happenings` while a client writes to these boards. Gives the acknowledged writes, and the
+/// pauses between them.
+pub(crate) fn meanwhile(
+    site: &mut Site,
+    who: &[usize],
+    happenings: impl FnOnce(&mut Site),
+) -> (Book, Pause) {
+    let addresses: Vec<SocketAddr> =
+        who.iter().map(|place| site.net().address(*place, 2379)).collect();
     let (stop, record) = (AtomicBool::new(false), Mutex::new(Record::default()));
     thread::scope(|scope| {
         let _ending = Ending(&stop);

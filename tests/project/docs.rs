@@ -1,19 +1,15 @@
-//! README and the pages of docs/ say what is true: their commands work as printed, and the links, paths, flags and messages that
-//! they name exist.
+//! README and the pages of docs/ say what is true: their commands work as printed, and the links,
+//! paths, flags and messages that they name exist.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
-use crate::support::{
-    http::{Connection, Request},
-    server::free_address,
-    skip,
-    wait::until,
-};
+use crate::support::http::{Connection, Request};
+use crate::support::server::free_address;
+use crate::support::skip;
+use crate::support::wait::until;
 
 /// A store that was started as in README, in a directory of its own.
 struct Store {
@@ -45,7 +41,8 @@ impl Store {
             let ended = self.child.try_wait().expect("it can be asked");
             assert!(ended.is_none(), "the server ended: {ended:?}");
             let connection = Connection::open(([127, 0, 0, 1], self.port).into());
-            let answer = connection.and_then(|mut connection| connection.call(&Request::get("/readyz")));
+            let answer =
+                connection.and_then(|mut connection| connection.call(&Request::get("/readyz")));
             answer.is_ok_and(|answer| answer.status == 200)
         });
     }
@@ -91,7 +88,8 @@ fn readme() -> String {
 
 /// All files below a folder whose names end like this.
 pub(super) fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let entries =
+        fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let paths = entries.map(|entry| entry.expect("a readable folder").path());
     let found = paths.flat_map(|path| if path.is_dir() { files(&path, end) } else { vec![path] });
     found.filter(|path| path.to_string_lossy().ends_with(end)).collect()
@@ -166,8 +164,12 @@ fn headline_figures_are_measured() {
     for row in rows {
         let numbers: Vec<_> =
             row.split('|').skip(2).filter_map(|cell| cell.split_whitespace().next()).collect();
-        let has_all = |line: &str| numbers.iter().all(|number| line.contains(&format!("| {number}")));
-        assert!(figures.lines().any(has_all), "no row of docs/reference/benchmarks.md has {numbers:?}");
+        let has_all =
+            |line: &str| numbers.iter().all(|number| line.contains(&format!("| {number}")));
+        assert!(
+            figures.lines().any(has_all),
+            "no row of docs/reference/benchmarks.md has {numbers:?}"
+        );
     }
 }
 
@@ -188,7 +190,12 @@ fn console_lines_print_what_the_pages_show() {
             if !lacks_gpio && (has_curl || !command.starts_with("curl")) {
                 let store = store.as_ref().expect("there are blocks");
                 let printed = store.run(&command.replace("curl ", "curl -sS "));
-                assert_eq!(printed.trim_end(), expected.trim_end(), "{}: {command}", path.display());
+                assert_eq!(
+                    printed.trim_end(),
+                    expected.trim_end(),
+                    "{}: {command}",
+                    path.display()
+                );
             }
         }
     }
@@ -202,8 +209,10 @@ fn links(text: &str) -> impl Iterator<Item = &str> {
 
 /// What GitHub makes of the headings of a page, as the part of a link behind the `#`.
 fn anchors(text: &str) -> Vec<String> {
-    let headings =
-        text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let headings = text
+        .lines()
+        .filter(|line| line.starts_with('#'))
+        .map(|line| line.trim_start_matches('#').trim());
     let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
     headings
         .map(|line| line.to_lowercase().chars().filter(kept).collect::<String>().replace(' ', "-"))
@@ -215,16 +224,21 @@ fn links_lead_to_a_file_and_a_heading() {
     for (path, text) in pages() {
         for link in links(&text) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target =
-                if file.is_empty() { path.clone() } else { path.parent().expect("a folder").join(file) };
+            let target = if file.is_empty() {
+                path.clone()
+            } else {
+                path.parent().expect("a folder").join(file)
+            };
             assert!(target.exists(), "{}: {link} leads nowhere", path.display());
-            let found = anchor.is_empty() || anchors(&read(&target)).iter().any(|heading| heading == anchor);
+            let found = anchor.is_empty()
+                || anchors(&read(&target)).iter().any(|heading| heading == anchor);
             assert!(found, "{}: {link} names no heading", path.display());
         }
     }
 }
 
-/// The pages about the architecture are listed by their overview, all others by README or the index.
+/// The pages about the architecture are listed by their overview, all others by README or the
+/// index.
 #[test]
 fn every_page_is_in_a_table() {
     let lists = |index: &str| {
@@ -234,7 +248,9 @@ fn every_page_is_in_a_table() {
         let targets = links(&text).filter_map(|link| link.split('#').next());
         targets.filter_map(|file| fs::canonicalize(folder.join(file)).ok()).collect::<Vec<_>>()
     };
-    let listed = ["README.md", "docs/README.md", "docs/internals/architecture/README.md"].map(lists).concat();
+    let listed = ["README.md", "docs/README.md", "docs/internals/architecture/README.md"]
+        .map(lists)
+        .concat();
     for page in files(&root().join("docs"), ".md") {
         let page = fs::canonicalize(&page).expect("it was found");
         assert!(listed.contains(&page), "{} is in no table", page.display());
@@ -243,14 +259,19 @@ fn every_page_is_in_a_table() {
 
 /// What stands between backticks on one line.
 fn code_spans(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().filter(|line| !line.starts_with("```")).flat_map(|line| line.split('`').skip(1).step_by(2))
+    text.lines()
+        .filter(|line| !line.starts_with("```"))
+        .flat_map(|line| line.split('`').skip(1).step_by(2))
 }
 
 #[test]
 fn files_that_the_pages_name_exist() {
-    let folders = ["src/", "tests/", "boards/", "systemd/", "packaging/", "fuzz/", "benches/", "docs/"];
+    let folders =
+        ["src/", "tests/", "boards/", "systemd/", "packaging/", "fuzz/", "benches/", "docs/"];
     for (path, text) in pages() {
-        for span in code_spans(&text).filter(|span| folders.iter().any(|folder| span.starts_with(folder))) {
+        for span in
+            code_spans(&text).filter(|span| folders.iter().any(|folder| span.starts_with(folder)))
+        {
             // A script may have arguments.
             let file = span.split(' ').next().unwrap_or_default();
             assert!(root().join(file).exists(), "{}: {file} does not exist", path.display());
@@ -261,8 +282,11 @@ fn files_that_the_pages_name_exist() {
 /// Units, scripts and comments refer to pages by their path, and must follow when a page moves.
 #[test]
 fn pages_that_other_files_name_exist() {
-    let mut paths =
-        vec![root().join("CONTRIBUTING.md"), root().join("Cargo.toml"), root().join("benches/figures")];
+    let mut paths = vec![
+        root().join("CONTRIBUTING.md"),
+        root().join("Cargo.toml"),
+        root().join("benches/figures"),
+    ];
     for folder in ["src", "systemd", "packaging", "tests/system", "tests/clients/examples"] {
         paths.extend(files(&root().join(folder), ""));
     }
@@ -292,8 +316,11 @@ fn flags(text: &str) -> BTreeSet<&str> {
 #[test]
 fn flags_that_the_pages_name_exist() {
     let dir = tempfile::tempdir().expect("a directory");
-    let status =
-        Command::new(env!("CARGO_BIN_EXE_solder")).arg("man").arg(dir.path()).status().expect("solder runs");
+    let status = Command::new(env!("CARGO_BIN_EXE_solder"))
+        .arg("man")
+        .arg(dir.path())
+        .status()
+        .expect("solder runs");
     assert!(status.success(), "solder man: {status}");
     let manuals: String = files(dir.path(), ".1")
         .iter()
@@ -320,8 +347,10 @@ fn flags_that_the_pages_name_exist() {
         .iter()
         .any(|tool| line.contains(tool))
     };
-    // The benchmarks name the flags of other programs, and the generated settings page lists etcd's.
-    let is_exempt = |path: &Path| path.ends_with("benchmarks.md") || path.ends_with("reference/settings.md");
+    // The benchmarks name the flags of other programs, and the generated settings page lists
+    // etcd's.
+    let is_exempt =
+        |path: &Path| path.ends_with("benchmarks.md") || path.ends_with("reference/settings.md");
     for (path, text) in pages().iter().filter(|(path, _)| !is_exempt(path)) {
         for line in text.lines().filter(|line| !is_of_others(line)) {
             let unknown: Vec<_> = flags(line).difference(&known).copied().collect();
@@ -350,7 +379,8 @@ fn each_condition_code_has_an_entry() {
     let guide = read(&root().join("docs/operate/troubleshooting.md"));
     let entries: Vec<&str> =
         guide.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect();
-    let codes: BTreeSet<&str> = solder_client::rpc::conditions::ALL.iter().map(|(code, _)| *code).collect();
+    let codes: BTreeSet<&str> =
+        solder_client::rpc::conditions::ALL.iter().map(|(code, _)| *code).collect();
     assert_eq!(entries.iter().copied().collect::<BTreeSet<_>>(), codes);
     assert_eq!(entries.len(), codes.len());
 }

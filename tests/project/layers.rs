@@ -1,21 +1,29 @@
-//! Checks that the folders inside a crate are layers. The compiler enforces the layers between crates.
+//! Checks that the folders inside a crate are layers. The compiler enforces the layers between
+//! crates.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
 
-/// Folders of `src/`, each with its layers from the bottom up. Modules in one layer must not import each other.
+/// Folders of `src/`, each with its layers from the bottom up. Modules in one layer must not import
+/// each other.
 ///
-/// Files directly in the folder may import anything. Subfolders may import only what is listed here.
+/// Files directly in the folder may import anything. Subfolders may import only what is listed
+/// here.
 const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "base",
-        &[&["collections"], &["types", "logging", "system", "input", "signal", "budget"], &["tls", "dbus"]],
+        &[
+            &["collections"],
+            &["types", "logging", "system", "input", "signal", "budget"],
+            &["tls", "dbus"],
+        ],
     ),
     ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
-    ("core", &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]]),
+    (
+        "core",
+        &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]],
+    ),
     ("node", &[&["clock"], &["auth"], &["peer", "mdns"], &["member"], &["recipes"]]),
     ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     (
@@ -62,8 +70,9 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
 fn layers_import_only_what_is_below_them() {
     let mut violations = Vec::new();
     for (folder, layers) in LAYERS {
-        let layer =
-            |name: &str| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(layers.len());
+        let layer = |name: &str| {
+            layers.iter().position(|layer| layer.contains(&name)).unwrap_or(layers.len())
+        };
         let edges = edges(folder);
         assert!(!edges.is_empty(), "found no imports between the subfolders of src/{folder}");
         let upward = edges.into_iter().filter(|(from, to)| layer(from) <= layer(to));
@@ -103,15 +112,19 @@ fn src() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
-/// Returns the pairs `(from, to)` where the subfolder `from` imports something from its sibling `to`.
+/// Returns the pairs `(from, to)` where the subfolder `from` imports something from its sibling
+/// `to`.
 fn edges(folder: &str) -> BTreeSet<(String, String)> {
     let folder = src().join(folder);
     let parent = module(&folder);
     let mut edges = BTreeSet::new();
     for path in rust_files(&folder) {
         let module = module(&path);
-        let Some(from) = module.get(parent.len()).filter(|name| folder.join(name).is_dir()) else { continue };
-        let code = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let Some(from) = module.get(parent.len()).filter(|name| folder.join(name).is_dir()) else {
+            continue;
+        };
+        let code =
+            fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         for import in imports(&code, &module) {
             if import.starts_with(&parent)
                 && let Some(to) = import.get(parent.len()).filter(|to| *to != from)
@@ -126,11 +139,15 @@ fn edges(folder: &str) -> BTreeSet<(String, String)> {
 /// Lists the source files except unit tests, which may import higher layers.
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
+    for entry in
+        fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()))
+    {
         let path = entry.expect("a folder that can be read").path();
         if path.is_dir() {
             files.extend(rust_files(&path));
-        } else if path.extension().is_some_and(|extension| extension == "rs") && !path.ends_with("tests.rs") {
+        } else if path.extension().is_some_and(|extension| extension == "rs")
+            && !path.ends_with("tests.rs")
+        {
             files.push(path);
         }
     }
@@ -140,15 +157,20 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 /// Returns the module path `crate::a::b` for `src/CRATE/a/b.rs` and for `src/CRATE/a/b/mod.rs`.
 fn module(path: &Path) -> Vec<String> {
     let inside = path.strip_prefix(src()).expect("a path below src").with_extension("");
-    let names = inside.components().skip(1).map(|part| part.as_os_str().to_string_lossy().into_owned());
+    let names =
+        inside.components().skip(1).map(|part| part.as_os_str().to_string_lossy().into_owned());
     ["crate".to_owned()].into_iter().chain(names.filter(|name| name != "mod")).collect()
 }
 
-/// Returns the absolute form of each path that starts with `crate::` or `super::`, ignoring unit tests.
+/// Returns the absolute form of each path that starts with `crate::` or `super::`, ignoring unit
+/// tests.
 fn imports(code: &str, module: &[String]) -> BTreeSet<Vec<String>> {
     let code = code.split("\nmod tests {").next().unwrap_or_default();
-    let code: String =
-        code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join(" ");
+    let code: String = code
+        .lines()
+        .map(|line| line.split("//").next().unwrap_or_default())
+        .collect::<Vec<_>>()
+        .join(" ");
     let tokens = tokens(&code);
     let mut found = BTreeSet::new();
     for position in 0..tokens.len() {
@@ -183,7 +205,9 @@ fn collect_paths(
                 }
                 return position + 1;
             }
-            Some(&"super") if path.is_empty() => path.extend_from_slice(&module[..module.len() - 1]),
+            Some(&"super") if path.is_empty() => {
+                path.extend_from_slice(&module[..module.len() - 1])
+            }
             Some(&"super") => drop(path.pop()),
             Some(&"self") => {}
             Some(name) if is_name(name) || *name == "*" => path.push((*name).to_owned()),

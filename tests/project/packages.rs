@@ -1,6 +1,10 @@
-//! What the Debian packages are made of, as far as it can be checked without building or installing one.
+//! What the Debian packages are made of, as far as it can be checked without building or installing
+//! one.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 
 fn root(path: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(path)
@@ -15,7 +19,8 @@ fn scripts_are_valid_for_the_shell_that_runs_them() {
     let scripts = fs::read_dir(root("packaging/debian"))
         .expect("readable")
         .map(|entry| entry.expect("readable").path());
-    let others = ["build", "import", "install", "repository"].map(|name| root("packaging").join(name));
+    let others =
+        ["build", "import", "install", "repository"].map(|name| root("packaging").join(name));
     let mut checked = 0;
     for path in scripts.chain(others) {
         let text = fs::read_to_string(&path).expect("UTF-8");
@@ -24,8 +29,13 @@ fn scripts_are_valid_for_the_shell_that_runs_them() {
         else {
             continue;
         };
-        let output = Command::new(["sh", "bash"][shell]).arg("-n").arg(&path).output().expect("a shell");
-        assert!(output.status.success() && output.stderr.is_empty(), "{}: {output:?}", path.display());
+        let output =
+            Command::new(["sh", "bash"][shell]).arg("-n").arg(&path).output().expect("a shell");
+        assert!(
+            output.status.success() && output.stderr.is_empty(),
+            "{}: {output:?}",
+            path.display()
+        );
         assert!(text.contains("\nset -e"), "{}: an error must not pass unnoticed", path.display());
         checked += 1;
     }
@@ -40,15 +50,21 @@ fn unit_scripts_and_settings_agree() {
         let line = unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         line.unwrap_or_else(|| panic!("the unit has no {name}="))
     };
-    let (user, state, etc) = (setting("User"), setting("StateDirectory"), setting("ConfigurationDirectory"));
+    let (user, state, etc) =
+        (setting("User"), setting("StateDirectory"), setting("ConfigurationDirectory"));
     assert_eq!(setting("EnvironmentFile"), "-/etc/default/solder");
     assert!(read("systemd/solder.sysusers.conf").contains(&format!("u {user} - ")));
     let tmpfiles = read("systemd/solder.tmpfiles.conf");
     assert!(
-        tmpfiles.contains(&format!("d /var/lib/{state} {} {user} {user} -", setting("StateDirectoryMode"))),
+        tmpfiles.contains(&format!(
+            "d /var/lib/{state} {} {user} {user} -",
+            setting("StateDirectoryMode")
+        )),
         "{tmpfiles}"
     );
-    assert!(read("packaging/debian/postinst").contains(&format!("settings=/etc/{etc}/solder.toml\n")));
+    assert!(
+        read("packaging/debian/postinst").contains(&format!("settings=/etc/{etc}/solder.toml\n"))
+    );
     let purge = read("packaging/debian/postrm");
     for trace in [
         format!("rm -rf /etc/{etc} "),
@@ -70,16 +86,20 @@ fn what_a_package_contains_is_there() {
         assert!(root(from).is_file(), "{from}");
         assert!(places.insert(to.to_owned()), "{to}");
     }
-    // The settings are made by postinst, and would be a conffile if they were packaged in their place.
+    // The settings are made by postinst, and would be a conffile if they were packaged in their
+    // place.
     assert!(
-        places.contains("share/solder/solder.toml") && places.contains("lib/systemd/system/solder.service")
+        places.contains("share/solder/solder.toml")
+            && places.contains("lib/systemd/system/solder.service")
     );
     let units = fs::read_dir(root("systemd")).expect("readable").count();
-    let listed = read("packaging/files").lines().filter(|line| line.starts_with("systemd/")).count();
+    let listed =
+        read("packaging/files").lines().filter(|line| line.starts_with("systemd/")).count();
     assert_eq!(listed, units, "a file of systemd/ is missing");
 }
 
-/// GitHub creates lightweight tags for releases, and its checkout action turns annotated tags into lightweight tags.
+/// GitHub creates lightweight tags for releases, and its checkout action turns annotated tags into
+/// lightweight tags.
 #[test]
 fn only_a_tagged_commit_has_the_plain_version() {
     let build = read("packaging/build");
@@ -87,7 +107,8 @@ fn only_a_tagged_commit_has_the_plain_version() {
     let (body, _) = rest.split_once("\n}\n").expect("the end of the function");
     let version_after = |tagging: &str| {
         let repository = tempfile::tempdir().expect("a temporary directory");
-        fs::write(repository.path().join("Cargo.toml"), "version = \"1.2.3\"\n").expect("a writable file");
+        fs::write(repository.path().join("Cargo.toml"), "version = \"1.2.3\"\n")
+            .expect("a writable file");
         let script = format!(
             "set -e; version() {{{body}\n}}
             git init -q; git config user.name test; git config user.email test@example.com
@@ -105,7 +126,13 @@ fn only_a_tagged_commit_has_the_plain_version() {
     };
     assert_eq!(version_after("git tag v1.2.3"), "1.2.3-1\n");
     assert_eq!(version_after("git tag -a -m release v1.2.3"), "1.2.3-1\n");
-    assert!(version_after("git tag v1.2.3; git commit -q --allow-empty -m second").starts_with("1.2.3+git"));
-    assert!(version_after("git tag v1.2.2; git commit -q --allow-empty -m second").starts_with("1.2.3~git"));
+    assert!(
+        version_after("git tag v1.2.3; git commit -q --allow-empty -m second")
+            .starts_with("1.2.3+git")
+    );
+    assert!(
+        version_after("git tag v1.2.2; git commit -q --allow-empty -m second")
+            .starts_with("1.2.3~git")
+    );
     assert!(version_after("true").starts_with("1.2.3~git"));
 }

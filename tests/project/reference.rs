@@ -2,36 +2,38 @@
 //!
 //! To rewrite the pages: `UPDATE_GOLDENFILES=1 cargo test --test integration project::reference`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-    process::{Command, Output},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::{Command, Output};
 
 use serde_json::json;
 use solder_client::rpc::conditions;
 use solder_server::config::{Handling, KEYS, Key, KeySpec};
 
 use super::docs::{files, read, root};
-use crate::support::{
-    cluster::Cluster,
-    golden,
-    http::{Connection, Request},
-    wait::{TIMEOUT, until_ok},
-};
+use crate::support::cluster::Cluster;
+use crate::support::golden;
+use crate::support::http::{Connection, Request};
+use crate::support::wait::{TIMEOUT, until_ok};
 
 const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test integration project::reference";
 
 fn check_page(name: &str, source: &str, blocks: &[String]) {
     let notice = format!("<!-- Generated from {source}. Do not edit. To update, run: {UPDATE} -->");
     let page = format!("{notice}\n\n{}\n", blocks.join("\n\n"));
-    golden::check(format!("docs/reference/{name}.md"), &page, &format!("To update the page, run: {UPDATE}"));
+    golden::check(
+        format!("docs/reference/{name}.md"),
+        &page,
+        &format!("To update the page, run: {UPDATE}"),
+    );
 }
 
 // Markdown
 
 fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let line = |cells: [String; N]| format!("| {} |", cells.map(|cell| cell.replace('|', "\\|")).join(" | "));
+    let line = |cells: [String; N]| {
+        format!("| {} |", cells.map(|cell| cell.replace('|', "\\|")).join(" | "))
+    };
     let head = [line(header.map(str::to_owned)), format!("{}|", "|---".repeat(N))];
     head.into_iter().chain(rows.into_iter().map(line)).collect::<Vec<_>>().join("\n")
 }
@@ -46,11 +48,13 @@ fn code_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
 
 fn fenced(lines: &[impl AsRef<str>]) -> String {
     let lines: Vec<&str> = lines.iter().map(|line| line.as_ref()).collect();
-    let lines: Vec<&str> = lines.iter().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
+    let lines: Vec<&str> =
+        lines.iter().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
     format!("```text\n{}\n```", lines.join("\n"))
 }
 
-/// Converts text for a terminal to Markdown. Flags and quoted text become code, and other markup is escaped.
+/// Converts text for a terminal to Markdown. Flags and quoted text become code, and other markup is
+/// escaped.
 fn markdown(text: &str) -> String {
     let (mut result, mut rest) = (String::new(), text);
     while let Some(next) = rest.chars().next() {
@@ -87,8 +91,10 @@ fn sentence(text: &str) -> String {
 
 /// The Rust files below `folder`, without their unit tests.
 fn sources(folder: &str) -> BTreeMap<PathBuf, String> {
-    let paths = files(&root().join(folder), ".rs").into_iter().filter(|path| !path.ends_with("tests.rs"));
-    let without_tests = |text: String| text.split("\nmod tests {").next().unwrap_or_default().to_owned();
+    let paths =
+        files(&root().join(folder), ".rs").into_iter().filter(|path| !path.ends_with("tests.rs"));
+    let without_tests =
+        |text: String| text.split("\nmod tests {").next().unwrap_or_default().to_owned();
     paths.map(|path| (path.clone(), without_tests(read(&path)))).collect()
 }
 
@@ -129,7 +135,8 @@ struct Section {
 impl Section {
     /// The names and descriptions of the commands, arguments or flags, except those that clap adds.
     fn entries(&self) -> Vec<(String, String)> {
-        /// clap indents a description by at least this much if it is not on the same line as the name.
+        /// clap indents a description by at least this much if it is not on the same line as the
+        /// name.
         const DESCRIPTION_INDENT: &str = "          ";
         let mut entries: Vec<(String, String)> = Vec::new();
         for line in &self.lines {
@@ -143,7 +150,8 @@ impl Section {
                 }
             }
         }
-        entries.retain(|(name, _)| !["help", "-h, --help", "-V, --version"].contains(&name.as_str()));
+        entries
+            .retain(|(name, _)| !["help", "-h, --help", "-V, --version"].contains(&name.as_str()));
         entries
     }
 
@@ -185,7 +193,9 @@ impl Help {
             }
             is_in_section &= line.is_empty() || line.starts_with(' ');
             match help.sections.last_mut().filter(|_| is_in_section) {
-                Some(section) => section.lines.extend((!line.trim().is_empty()).then(|| line.to_owned())),
+                Some(section) => {
+                    section.lines.extend((!line.trim().is_empty()).then(|| line.to_owned()))
+                }
                 None => help.notes.push(line.to_owned()),
             }
         }
@@ -197,11 +207,14 @@ impl Help {
 fn paragraphs(lines: &[String]) -> Vec<String> {
     let runs = lines.split(|line| line.trim().is_empty());
     let runs = runs.flat_map(|run| run.chunk_by(|a, b| a.starts_with(' ') == b.starts_with(' ')));
-    runs.map(|run| if run[0].starts_with(' ') { fenced(run) } else { sentence(&markdown(&run.join(" "))) })
-        .collect()
+    runs.map(|run| {
+        if run[0].starts_with(' ') { fenced(run) } else { sentence(&markdown(&run.join(" "))) }
+    })
+    .collect()
 }
 
-/// Converts the help of a flag or command to Markdown, with clap's `[default: 5s]` and the like as sentences.
+/// Converts the help of a flag or command to Markdown, with clap's `[default: 5s]` and the like as
+/// sentences.
 fn describe(text: &str) -> String {
     const NOTES: [(&str, &str); 5] = [
         ("[default: ", "Default"),
@@ -210,8 +223,11 @@ fn describe(text: &str) -> String {
         ("[alias: ", "Alias"),
         ("[aliases: ", "Aliases"),
     ];
-    let notes = NOTES.iter().filter_map(|(start, label)| Some((text.rfind(start)?, start.len(), label)));
-    let Some((position, skip, label)) = notes.max() else { return sentence(&markdown(text.trim())) };
+    let notes =
+        NOTES.iter().filter_map(|(start, label)| Some((text.rfind(start)?, start.len(), label)));
+    let Some((position, skip, label)) = notes.max() else {
+        return sentence(&markdown(text.trim()));
+    };
     let (value, after) = text[position + skip..].rsplit_once(']').expect("a closing bracket");
     let value = value.trim_end_matches('=');
     let value = if value.contains(' ') { markdown(value) } else { code(value) };
@@ -227,12 +243,16 @@ fn command_table(parent: &str, entries: &[(String, String)]) -> String {
     let rows = entries.iter().map(|(name, text)| {
         let path = format!("{parent} {name}");
         let (summary, _) = split_aliases(text);
-        [format!("[`{}`](#solder-{})", path.trim(), path.trim().replace(' ', "-")), describe(summary)]
+        [
+            format!("[`{}`](#solder-{})", path.trim(), path.trim().replace(' ', "-")),
+            describe(summary),
+        ]
     });
     table(["Command", "Description"], rows)
 }
 
-/// Splits a line of a command list, such as `Delete a user [aliases: remove, rm]`, into the summary and the aliases.
+/// Splits a line of a command list, such as `Delete a user [aliases: remove, rm]`, into the summary
+/// and the aliases.
 fn split_aliases(text: &str) -> (&str, Vec<&str>) {
     let Some((summary, note)) = text.split_once(" [alias") else { return (text, Vec::new()) };
     let (_, aliases) = note.trim_end_matches(']').split_once(": ").expect("a list of aliases");
@@ -248,24 +268,28 @@ impl CommandPage {
     fn add_all(&mut self, parent: &str, entries: &[(String, String)]) {
         for (name, text) in entries {
             let path = |name: &str| format!("{parent} {name}").trim().to_owned();
-            let aliases = split_aliases(text).1.into_iter().map(|alias| format!("solder {}", path(alias)));
+            let aliases =
+                split_aliases(text).1.into_iter().map(|alias| format!("solder {}", path(alias)));
             self.add(&path(name), &aliases.collect::<Vec<_>>());
         }
     }
 
     fn add(&mut self, path: &str, aliases: &[String]) {
         let help = Help::of(path);
-        self.blocks.push(format!("{} `solder {path}`", if path.contains(' ') { "###" } else { "##" }));
+        self.blocks
+            .push(format!("{} `solder {path}`", if path.contains(' ') { "###" } else { "##" }));
         self.blocks.extend(paragraphs(&help.description));
         self.blocks.push(fenced(&help.usage));
         if !aliases.is_empty() {
             let label = if aliases.len() == 1 { "Alias" } else { "Aliases" };
             self.blocks.push(format!("{label}: {}", code_list(aliases)));
         }
-        let is_settings = |section: &&Section| settings().any(|(_, spec)| spec.group == section.title);
+        let is_settings =
+            |section: &&Section| settings().any(|(_, spec)| spec.group == section.title);
         let (groups, sections): (Vec<_>, Vec<_>) = help.sections.iter().partition(is_settings);
         if !groups.is_empty() {
-            self.blocks.push("This command accepts every [setting](settings.md) as a flag.".to_owned());
+            self.blocks
+                .push("This command accepts every [setting](settings.md) as a flag.".to_owned());
         }
         self.blocks.extend(paragraphs(&help.notes));
         let mut subcommands = Vec::new();
@@ -294,7 +318,8 @@ impl CommandPage {
 #[test]
 fn the_command_reference_is_current() {
     let help = Help::of("");
-    let (flags, groups): (Vec<_>, Vec<_>) = help.sections.iter().partition(|section| section.has_flags());
+    let (flags, groups): (Vec<_>, Vec<_>) =
+        help.sections.iter().partition(|section| section.has_flags());
     let mut page = CommandPage {
         blocks: vec![
             "# Command reference".to_owned(),
@@ -314,11 +339,13 @@ fn the_command_reference_is_current() {
     ]);
     page.add_all("", &groups.iter().flat_map(|group| group.entries()).collect::<Vec<_>>());
 
-    // clap writes one man page for each command, including a command that the grouped help has left out.
+    // clap writes one man page for each command, including a command that the grouped help has left
+    // out.
     let manuals = tempfile::tempdir().expect("a directory");
     let status = Command::new(env!("CARGO_BIN_EXE_solder")).arg("man").arg(manuals.path()).status();
     assert!(status.expect("solder runs").success());
-    let headings = page.blocks.iter().filter(|block| block.starts_with('#') && block.contains("`solder "));
+    let headings =
+        page.blocks.iter().filter(|block| block.starts_with('#') && block.contains("`solder "));
     assert_eq!(headings.count() + 1, files(manuals.path(), ".1").len(), "the page lacks a command");
 
     check_page("commands", "the help texts in src/cli", &page.blocks);
@@ -371,7 +398,8 @@ fn the_settings_reference_is_current() {
          flag without a value is a Boolean: `--no-mdns` turns it on, and `--no-mdns=false` turns it off."
             .to_owned(),
     ];
-    for (group, rows) in grouped(settings().map(|(key, spec)| (spec.group, setting_row(key, spec)))) {
+    for (group, rows) in grouped(settings().map(|(key, spec)| (spec.group, setting_row(key, spec))))
+    {
         blocks.extend([format!("## {group}"), table(["Setting", "Default", "Description"], rows)]);
     }
     let (mut ignored, mut rejected) = (Vec::new(), Vec::new());
@@ -384,7 +412,8 @@ fn the_settings_reference_is_current() {
         }
     }
     let reason = |text: &str| sentence(&markdown(&(text[..1].to_uppercase() + &text[1..])));
-    let ignored = grouped(ignored).into_iter().map(|(text, flags)| [code_list(flags), reason(text)]);
+    let ignored =
+        grouped(ignored).into_iter().map(|(text, flags)| [code_list(flags), reason(text)]);
     let rejected = grouped(rejected).into_iter().map(|((text, harmless), flags)| {
         let harmless = harmless.iter().map(|value| if value.is_empty() { "\"\"" } else { *value });
         [code_list(flags), code_list(harmless), reason(text)]
@@ -403,7 +432,8 @@ fn the_settings_reference_is_current() {
 
 // Condition codes
 
-/// The first sentence of a code's entry in the troubleshooting guide, with its links adjusted for docs/reference/.
+/// The first sentence of a code's entry in the troubleshooting guide, with its links adjusted for
+/// docs/reference/.
 fn meaning(guide: &str, code: &str) -> String {
     let (_, entry) = (guide.split_once(&format!("### `{code}`\n\n")))
         .unwrap_or_else(|| panic!("docs/operate/troubleshooting.md has no entry for {code}"));
@@ -434,12 +464,17 @@ fn the_condition_reference_is_current() {
             .to_owned(),
         table(["Code", "Severity", "Meaning"], rows),
     ];
-    check_page("conditions", "src/client/rpc/conditions.rs and docs/operate/troubleshooting.md", &blocks);
+    check_page(
+        "conditions",
+        "src/client/rpc/conditions.rs and docs/operate/troubleshooting.md",
+        &blocks,
+    );
 }
 
 // Metrics
 
-/// The sections of the page: a prefix of metric names, a title and an introduction. The first match counts.
+/// The sections of the page: a prefix of metric names, a title and an introduction. The first match
+/// counts.
 const METRIC_GROUPS: [(&str, &str, &str); 5] = [
     (
         "solder_device_",
@@ -458,12 +493,16 @@ const METRIC_GROUPS: [(&str, &str, &str); 5] = [
         "These metrics have etcd's names and meanings, so dashboards for etcd work. A board without peers omits the \
          metrics about peers. `etcd_server_learner_promote_failures` appears after the first failure.",
     ),
-    ("grpc_server_", "Requests", "These metrics count the calls of etcd's API, over both gRPC and HTTP."),
+    (
+        "grpc_server_",
+        "Requests",
+        "These metrics count the calls of etcd's API, over both gRPC and HTTP.",
+    ),
     ("process_", "Process", "These are Prometheus's standard process metrics."),
 ];
 
-/// The labels of each metric that has any. The server formats them at run time, so `labels_match_a_running_cluster`
-/// verifies this table.
+/// The labels of each metric that has any. The server formats them at run time, so
+/// `labels_match_a_running_cluster` verifies this table.
 const LABELS: [(&str, &[&str]); 21] = [
     ("etcd_cluster_version", &["cluster_version"]),
     ("etcd_network_active_peers", &["Local", "Remote"]),
@@ -494,20 +533,22 @@ struct Metric {
     help: String,
 }
 
-/// Parses a row of `metrics!`, such as `gauge "name" = value, "Help.";`. A plural method writes labels.
+/// Parses a row of `metrics!`, such as `gauge "name" = value, "Help.";`. A plural method writes
+/// labels.
 fn parse_metric(line: &str) -> Option<(String, Metric)> {
     let (method, rest) = line.trim().split_once(" \"")?;
     let (name, rest) = rest.split_once("\" = ")?;
     let (_, help) = rest.strip_suffix("\";")?.rsplit_once(", \"")?;
     let kinds = ["counter", "gauge", "histogram"];
     let kind = kinds.into_iter().find(|kind| method.trim_end_matches('s').ends_with(kind))?;
-    let labels = LABELS.iter().find(|(other, _)| *other == name).map_or(&[][..], |(_, labels)| labels);
+    let labels =
+        LABELS.iter().find(|(other, _)| *other == name).map_or(&[][..], |(_, labels)| labels);
     assert_eq!(method.ends_with('s'), !labels.is_empty(), "correct the entry for {name} in LABELS");
     Some((name.to_owned(), Metric { kind, labels, help: help.to_owned() }))
 }
 
-/// Reads the metrics from the source, because no server exports all of them at once. Fails if the source names or
-/// writes a metric anywhere but in a row of `metrics!`.
+/// Reads the metrics from the source, because no server exports all of them at once. Fails if the
+/// source names or writes a metric anywhere but in a row of `metrics!`.
 fn metrics() -> BTreeMap<String, Metric> {
     const METHODS: [&str; 6] = ["gauge", "gauges", "counter", "counters", "histogram", "describe"];
     let mut metrics = BTreeMap::new();
@@ -518,13 +559,18 @@ fn metrics() -> BTreeMap<String, Metric> {
                 assert!(metrics.insert(name, metric).is_none(), "duplicate metric: {line}");
                 continue;
             }
-            let has_name = METRIC_GROUPS.iter().any(|(prefix, ..)| line.contains(&format!("\"{prefix}")));
+            let has_name =
+                METRIC_GROUPS.iter().any(|(prefix, ..)| line.contains(&format!("\"{prefix}")));
             // A helper of `metrics!` may pass on the name that it was given.
             let writes = METHODS.iter().any(|method| line.contains(&format!("{method}(")))
                 && !line.contains("(name, ")
                 && !line.contains("fn ");
             let is_stray = has_name || (has_writer && writes);
-            assert!(!is_stray, "{}: write this as a one-line row of metrics!: {line}", path.display());
+            assert!(
+                !is_stray,
+                "{}: write this as a one-line row of metrics!: {line}",
+                path.display()
+            );
         }
     }
     metrics
@@ -553,7 +599,8 @@ fn the_metrics_reference_is_current() {
     check_page("metrics", "the rows of metrics! in src/server", &blocks);
 }
 
-/// Compares a response of `/metrics` with the reference, and returns the metrics that have samples with labels.
+/// Compares a response of `/metrics` with the reference, and returns the metrics that have samples
+/// with labels.
 fn check_scrape(text: &str, metrics: &BTreeMap<String, Metric>) -> BTreeSet<String> {
     let (mut name, mut labelled) = ("", BTreeSet::new());
     for line in text.lines() {
@@ -599,7 +646,10 @@ fn labels_match_a_running_cluster() {
         until_ok(TIMEOUT, || {
             for &member in members {
                 missing = &missing
-                    - &check_scrape(send(cluster, member, &Request::get("/metrics")).text(), &metrics);
+                    - &check_scrape(
+                        send(cluster, member, &Request::get("/metrics")).text(),
+                        &metrics,
+                    );
             }
             if missing.iter().all(|name| remaining.contains(&name.as_str())) {
                 Ok(())

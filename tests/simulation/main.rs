@@ -18,18 +18,14 @@ pub mod seeds;
 pub mod sim_disk;
 mod simulator;
 
-use std::{
-    env,
-    ops::Range,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
-    },
-    thread,
-    time::{Duration, Instant},
-};
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+use std::{env, thread};
 
-use simulator::{Failure, Report, knobs::Knobs};
+use simulator::knobs::Knobs;
+use simulator::{Failure, Report};
 use solder_base::types::{Bug, Bugs};
 
 /// The seeds that run if the environment names no others.
@@ -38,10 +34,11 @@ const SEEDS: Range<u64> = 0..400;
 /// Runs with this many seeds, as in CI, also check that every kind of fault has happened often.
 const SEEDS_FOR_COVERAGE: u64 = 2500;
 
-/// Each bug must be found within this number of seeds, in worlds that are hard on it (`Knobs::against`). The first seeds that
-/// found the bugs: 1 for AppliedTwice, ReadByEarlierRound and ReadFromPausedLeader, 2 BatchesShareBlock and MarksIgnored, 9
-/// TruncatedSuffixKept, 31 PersistedByIndexAlone, and 0 for all others. Of a hundred seeds, four find PersistedByIndexAlone; all
-/// other bugs are found by more.
+/// Each bug must be found within this number of seeds, in worlds that are hard on it
+/// (`Knobs::against`). The first seeds that found the bugs: 1 for AppliedTwice, ReadByEarlierRound
+/// and ReadFromPausedLeader, 2 BatchesShareBlock and MarksIgnored, 9 TruncatedSuffixKept, 31
+/// PersistedByIndexAlone, and 0 for all others. Of a hundred seeds, four find
+/// PersistedByIndexAlone; all other bugs are found by more.
 const SEEDS_FOR_A_BUG: u64 = 100;
 
 #[test]
@@ -105,7 +102,8 @@ fn run_all(seeds: Range<u64>, run: Run) -> (Report, Vec<Failure>) {
                     let mut told = told.lock().expect("no panic while held");
                     if told.elapsed() > Duration::from_secs(30) {
                         *told = Instant::now();
-                        let failed: Vec<u64> = results.1.iter().map(|one: &Failure| one.seed).collect();
+                        let failed: Vec<u64> =
+                            results.1.iter().map(|one: &Failure| one.seed).collect();
                         eprintln!("at seed {seed} of {seeds:?}, failed: {failed:?}");
                     }
                 }
@@ -115,7 +113,8 @@ fn run_all(seeds: Range<u64>, run: Run) -> (Report, Vec<Failure>) {
     results.into_inner().expect("no panic while held")
 }
 
-/// Checks that the runs have included enough of everything. Otherwise, their success would mean nothing.
+/// Checks that the runs have included enough of everything. Otherwise, their success would mean
+/// nothing.
 fn assert_tried(total: &Report) {
     let Report {
         acknowledged,
@@ -177,15 +176,16 @@ fn a_seed_always_gives_the_same_run() {
 fn writes_go_on_while_a_majority_has_room() {
     for seed in seeds::asked_for(0..6) {
         let knobs = Knobs::of_full_cards([3, 5][seed as usize % 2]);
-        let report =
-            simulator::run_with(seed, knobs, Bugs::default()).unwrap_or_else(|failure| panic!("{failure:?}"));
+        let report = simulator::run_with(seed, knobs, Bugs::default())
+            .unwrap_or_else(|failure| panic!("{failure:?}"));
         let Report { silence, fed_full, cards_full, .. } = report;
         assert!(silence < 5_000_000 && fed_full == 0, "seed {seed}: {report:?}");
         assert!(cards_full > 0, "seed {seed}");
     }
 }
 
-/// Checks that the simulation can find bugs: each one that is put into the code on purpose must be found.
+/// Checks that the simulation can find bugs: each one that is put into the code on purpose must be
+/// found.
 #[test]
 fn bugs_are_found() {
     // BUG=ReadByEarlierRound limits the test to this bug.
@@ -207,20 +207,26 @@ fn bugs_are_found() {
     assert!(missed.is_empty(), "not found in {SEEDS_FOR_A_BUG} seeds: {missed:?}");
 }
 
-/// Checks that ordinary seeds find a bug that needs a copy of the storage, a rollback and a heartbeat within a few round trips.
-/// `THOROUGH=1` or `SEEDS=0..1000` gives it enough seeds. `SEEDS=0..20000` prints a better estimate of the rate.
+/// Checks that ordinary seeds find a bug that needs a copy of the storage, a rollback and a
+/// heartbeat within a few round trips. `THOROUGH=1` or `SEEDS=0..1000` gives it enough seeds.
+/// `SEEDS=0..20000` prints a better estimate of the rate.
 #[test]
 #[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
 fn ordinary_worlds_find_a_rare_bug() {
     let seeds = seeds::asked_for(0..1000);
-    let (_, failures) =
-        run_all(seeds.clone(), |seed| simulator::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched)));
-    let found = failures.iter().filter(|failure| simulator::run(failure.seed).is_ok()).count() as u64;
+    let (_, failures) = run_all(seeds.clone(), |seed| {
+        simulator::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched))
+    });
+    let found =
+        failures.iter().filter(|failure| simulator::run(failure.seed).is_ok()).count() as u64;
     eprintln!(
         "{found} of the seeds {seeds:?} find the bug: {:?}",
         failures.iter().map(|one| one.seed).collect::<Vec<_>>()
     );
-    assert!(found >= (seeds.end - seeds.start).div_ceil(2000), "fewer than one seed in 2000 finds the bug");
+    assert!(
+        found >= (seeds.end - seeds.start).div_ceil(2000),
+        "fewer than one seed in 2000 finds the bug"
+    );
 }
 
 fn is_found(bug: Bug) -> bool {

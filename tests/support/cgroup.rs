@@ -1,20 +1,17 @@
 //! A control group that limits the memory of a server, as a small board would. It needs root.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    sync::atomic::{AtomicU16, Ordering},
-    thread,
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+use std::{fs, thread};
 
 /// Removed when it is dropped: the server has to end before.
 pub struct Cgroup {
     folder: PathBuf,
 }
 
-/// The files of one version of control groups. Only the second one counts buffers of sockets against the limit, so the first one is asked how
-/// much they have taken.
+/// The files of one version of control groups. Only the second one counts buffers of sockets
+/// against the limit, so the first one is asked how much they have taken.
 struct Kind {
     root: &'static str,
     /// A file of the root, by which it is recognized.
@@ -67,7 +64,8 @@ impl Kind {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         // Where both versions are in use, the root of the second one is an ordinary folder.
         fs::metadata(Path::new(self.root).join(self.marker)).ok()?;
-        let folder = Path::new(self.root).join(format!("solder-test-{}-{number}", std::process::id()));
+        let folder =
+            Path::new(self.root).join(format!("solder-test-{}-{number}", std::process::id()));
         fs::create_dir(&folder).ok()?;
         let group = Cgroup { folder };
         let write = |file: &str, value: u64| fs::write(group.folder.join(file), value.to_string());

@@ -1,14 +1,15 @@
 //! etcd's calls, over a connection that is kept open.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{
-    http::{Answer, Connection, PATIENCE, Request},
-    net, wait,
-};
+use super::http::{Answer, Connection, PATIENCE, Request};
+use super::{net, wait};
 
 /// A client. It connects when it has something to send, and connects again after a failure.
 pub struct Client {
@@ -86,8 +87,8 @@ impl Client {
         }
         let code = value["code"].as_i64().unwrap_or(-1);
         let message = value["message"].as_str().unwrap_or_default().to_owned();
-        // Code 4 is "deadline exceeded" and 14 is "unavailable": the result is unknown. With every other code, the server refused
-        // the call before it was proposed, or when it was applied.
+        // Code 4 is "deadline exceeded" and 14 is "unavailable": the result is unknown. With every
+        // other code, the server refused the call before it was proposed, or when it was applied.
         match code {
             4 | 14 => Err(Trouble::Unknown(format!("{path}: {} {message}", answer.status))),
             _ => Err(Trouble::Refused { status: answer.status, code, message }),
@@ -99,15 +100,18 @@ impl Client {
             Some(connection) => connection,
             None => {
                 let open = || Connection::open_within(self.address, self.patience);
-                let opened =
-                    self.namespace.as_ref().map_or_else(open, |namespace| net::inside(namespace, open));
+                let opened = self
+                    .namespace
+                    .as_ref()
+                    .map_or_else(open, |namespace| net::inside(namespace, open));
                 opened.map_err(|error| Trouble::Unsent(format!("{path}: {error}")))?
             }
         };
         let answer = connection
             .call(&Request::post(path, body))
             .map_err(|error| Trouble::Unknown(format!("{path}: {error}")))?;
-        let closes = answer.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
+        let closes =
+            answer.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
         self.connection = (!closes).then_some(connection);
         Ok(answer)
     }
@@ -129,7 +133,8 @@ impl Client {
         self.range(&json!({"key": b64(key)}))
     }
 
-    /// Reads all keys that begin with `prefix`, in pages that are small enough for any server to send whole.
+    /// Reads all keys that begin with `prefix`, in pages that are small enough for any server to
+    /// send whole.
     pub fn prefix(&mut self, prefix: &[u8]) -> Result<Rows, Trouble> {
         let end = b64(&prefix_end(prefix));
         let mut all = self.range(&json!({"key": b64(prefix), "range_end": end, "limit": PAGE}))?;
@@ -157,8 +162,14 @@ impl Client {
         })
     }
 
-    /// Puts the value if the key's mod revision is `expect` (0 means that the key does not exist). Otherwise it reads the key.
-    pub fn compare_and_put(&mut self, key: &[u8], expect: i64, value: &[u8]) -> Result<Cas, Trouble> {
+    /// Puts the value if the key's mod revision is `expect` (0 means that the key does not exist).
+    /// Otherwise it reads the key.
+    pub fn compare_and_put(
+        &mut self,
+        key: &[u8],
+        expect: i64,
+        value: &[u8],
+    ) -> Result<Cas, Trouble> {
         let key = b64(key);
         let answer = self.call(
             "/v3/kv/txn",
@@ -196,7 +207,9 @@ pub fn b64(bytes: &[u8]) -> String {
 pub fn unb64(value: &Value) -> Result<Vec<u8>, Trouble> {
     match value {
         Value::Null => Ok(Vec::new()),
-        Value::String(text) => STANDARD.decode(text).map_err(|error| odd(format!("{error}: {text:?}"))),
+        Value::String(text) => {
+            STANDARD.decode(text).map_err(|error| odd(format!("{error}: {text:?}")))
+        }
         other => Err(odd(format!("not bytes: {other}"))),
     }
 }

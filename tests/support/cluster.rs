@@ -1,26 +1,23 @@
-//! A cluster of real processes. Its members share the loopback interface, or each has a network namespace of its own.
+//! A cluster of real processes. Its members share the loopback interface, or each has a network
+//! namespace of its own.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    net::SocketAddr,
-    os::unix::fs::symlink,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{
-    certificates::certify,
-    client::{Client, Trouble, number},
-    http::{Connection, Request},
-    net::Net,
-    server::{Server, binary, free_address},
-    wait::{TIMEOUT, until, until_ok},
-};
+use super::certificates::certify;
+use super::client::{Client, Trouble, number};
+use super::http::{Connection, Request};
+use super::net::Net;
+use super::server::{Server, binary, free_address};
+use super::wait::{TIMEOUT, until, until_ok};
 
 /// A member that can answer a status request does so within this time.
 pub const STATUS_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -53,7 +50,11 @@ impl Member for usize {
 
 impl Member for &str {
     fn position(self, cluster: &Cluster) -> usize {
-        cluster.names.iter().position(|name| name == self).unwrap_or_else(|| panic!("no member {self}"))
+        cluster
+            .names
+            .iter()
+            .position(|name| name == self)
+            .unwrap_or_else(|| panic!("no member {self}"))
     }
 }
 
@@ -113,7 +114,8 @@ impl Cluster {
         cluster
     }
 
-    /// Members `n1`, `n2` and so on in network namespaces, which are not started yet. `None` if the test must be skipped.
+    /// Members `n1`, `n2` and so on in network namespaces, which are not started yet. `None` if the
+    /// test must be skipped.
     pub fn in_namespaces(size: usize) -> Option<Cluster> {
         let mut cluster = Cluster::empty(binary(), Some(Net::lay(size)?));
         for position in 0..size {
@@ -122,13 +124,17 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags at all. Requests go to a board's
-    /// own loopback address, so they work while it is unplugged. The network has `extra` more machines for [`Cluster::machine`].
+    /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags
+    /// at all. Requests go to a board's own loopback address, so they work while it is unplugged.
+    /// The network has `extra` more machines for [`Cluster::machine`].
     pub fn of_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
         let mut cluster = Cluster::empty(binary(), Some(Net::lay(hosts.len() + extra)?));
         cluster.names = (0..hosts.len()).map(name).collect();
-        cluster.boards =
-            hosts.iter().enumerate().map(|(position, host)| cluster.machine(position, host)).collect();
+        cluster.boards = hosts
+            .iter()
+            .enumerate()
+            .map(|(position, host)| cluster.machine(position, host))
+            .collect();
         Some(cluster)
     }
 
@@ -138,20 +144,24 @@ impl Cluster {
         net.name_hosts(position, "");
         let home = self.scratch.path().join(position.to_string());
         fs::create_dir(&home).expect("a directory");
-        let mut server = Server::bare(&home, net.runner_of_board(position, host), net.namespace(position));
+        let mut server =
+            Server::bare(&home, net.runner_of_board(position, host), net.namespace(position));
         // This machine's avahi is in another network, so the boards must not use it.
         server.set_environment("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
         server
     }
 
-    /// Adds a stopped server with addresses of its own, and returns its position. The other members are not told.
+    /// Adds a stopped server with addresses of its own, and returns its position. The other members
+    /// are not told.
     pub fn add_board(&mut self, name: &str) -> usize {
         let (position, home) = (self.boards.len(), self.scratch.path().join(name));
         fs::create_dir(&home).expect("a directory");
         let (peer, client, runner) = match &self.net {
-            Some(net) => {
-                (net.address(position, PEER_PORT), net.address(position, CLIENT_PORT), net.runner(position))
-            }
+            Some(net) => (
+                net.address(position, PEER_PORT),
+                net.address(position, CLIENT_PORT),
+                net.runner(position),
+            ),
             None => (free_address(), free_address(), Vec::new()),
         };
         self.names.push(name.to_owned());
@@ -160,7 +170,8 @@ impl Cluster {
         position
     }
 
-    /// Makes the members use TLS between each other, with certificates of a new CA. Call it before [`Cluster::configure`].
+    /// Makes the members use TLS between each other, with certificates of a new CA. Call it before
+    /// [`Cluster::configure`].
     pub fn use_tls(&mut self) {
         self.peers.iter_mut().for_each(|url| *url = url.replace("http:", "https:"));
         let dir = self.scratch.path().join(format!("authority{}", fastrand::u64(..)));
@@ -172,8 +183,8 @@ impl Cluster {
         self.flags.extend(certify(&dir, hosts));
     }
 
-    /// Starts all boards as one new cluster. Returns when every member knows the leader and the names of all members,
-    /// and has applied the writes that the cluster makes at startup.
+    /// Starts all boards as one new cluster. Returns when every member knows the leader and the
+    /// names of all members, and has applied the writes that the cluster makes at startup.
     pub fn bootstrap(mut self) -> Cluster {
         self.configure_all();
         self.launch_all();
@@ -189,20 +200,25 @@ impl Cluster {
         self
     }
 
-    /// The leader stores the cluster version after all members have published theirs. It is the last write at startup.
+    /// The leader stores the cluster version after all members have published theirs. It is the
+    /// last write at startup.
     fn has_cluster_version(&self, member: usize) -> bool {
         let connection = Connection::open(self.address(member));
-        let answer = connection.and_then(|mut connection| connection.call(&Request::get("/version")));
+        let answer =
+            connection.and_then(|mut connection| connection.call(&Request::get("/version")));
         answer.is_ok_and(|answer| answer.status == 200 && !answer.text().contains("not_decided"))
     }
 
     /// The value of `--initial-cluster` for these members.
     pub fn initial_cluster(&self, members: &[impl Member]) -> String {
-        let entry = |member| format!("{}={}", self.names[Member::position(member, self)], self.peer(member));
+        let entry = |member| {
+            format!("{}={}", self.names[Member::position(member, self)], self.peer(member))
+        };
         members.iter().map(entry).collect::<Vec<_>>().join(",")
     }
 
-    /// Sets the flags of a member's next start: its name and addresses, this member list, and `more`.
+    /// Sets the flags of a member's next start: its name and addresses, this member list, and
+    /// `more`.
     pub fn configure(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
         let flags = [
             format!("--name={}", self.names[member.position(self)]),
@@ -222,8 +238,10 @@ impl Cluster {
     }
 
     fn set_flags(&mut self, member: impl Member, flags: &[&str]) {
-        let own = [vec![format!("--listen-peer-urls={}", self.peer(member))], self.flags.clone()].concat();
-        let flags: Vec<&str> = own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
+        let own = [vec![format!("--listen-peer-urls={}", self.peer(member))], self.flags.clone()]
+            .concat();
+        let flags: Vec<&str> =
+            own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
         self.server_mut(member).set_args(&flags);
     }
 
@@ -307,13 +325,15 @@ impl Cluster {
         self.server_mut(member).set_environment(name, value);
     }
 
-    /// Adds `member` to the member list through the member `at`, and returns its id. A new cluster rejects that in its first seconds.
+    /// Adds `member` to the member list through the member `at`, and returns its id. A new cluster
+    /// rejects that in its first seconds.
     pub fn add(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
         let request = json!({"peerURLs": [self.peer(member)], "isLearner": is_learner});
         id(&self.call(at, "/v3/cluster/member/add", &request)["member"]["ID"])
     }
 
-    /// Adds and starts a learner, optionally with its data on this disk. Returns its position and its id.
+    /// Adds and starts a learner, optionally with its data on this disk. Returns its position and
+    /// its id.
     pub fn launch_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
         let learner = self.add_board(&format!("m{}", self.size()));
         let id = self.add(0, learner, true);
@@ -437,7 +457,8 @@ impl Cluster {
 
     /// Waits until the member answers a linearizable read. It has a leader then, and is up to date.
     ///
-    /// A board that joins by URL can answer reads before the cluster has stored its client URLs, so this waits for them too.
+    /// A board that joins by URL can answer reads before the cluster has stored its client URLs, so
+    /// this waits for them too.
     pub fn wait_until_serving(&mut self, member: impl Member) {
         until_ok(TIMEOUT, || {
             let exit = self.server_mut(member).ended();
@@ -449,9 +470,9 @@ impl Cluster {
             let own = members.find(|listed| listed["ID"] == list["header"]["member_id"]);
             match own.and_then(|own| own["clientURLs"].get(0)) {
                 Some(_) => Ok(()),
-                None => {
-                    Err(Trouble::Unknown(format!("the member has not published its client URLs: {list}")))
-                }
+                None => Err(Trouble::Unknown(format!(
+                    "the member has not published its client URLs: {list}"
+                ))),
             }
         });
     }
@@ -487,11 +508,13 @@ impl Cluster {
         self.status_in_time(member).id
     }
 
-    /// The ids of all members by name, from a linearizable read. A member that has never served has an empty name.
+    /// The ids of all members by name, from a linearizable read. A member that has never served has
+    /// an empty name.
     pub fn member_ids(&self, at: impl Member) -> BTreeMap<String, u64> {
         let answer = self.call(at, "/v3/cluster/member/list", &json!({"linearizable": true}));
-        let entry =
-            |member: &Value| (member["name"].as_str().unwrap_or_default().to_owned(), id(&member["ID"]));
+        let entry = |member: &Value| {
+            (member["name"].as_str().unwrap_or_default().to_owned(), id(&member["ID"]))
+        };
         answer["members"].as_array().expect("a member list").iter().map(entry).collect()
     }
 
@@ -499,18 +522,21 @@ impl Cluster {
     pub fn leader(&self) -> usize {
         let agreed = || {
             let running = self.all().into_iter().filter(|member| self.boards[*member].runs());
-            let statuses: Vec<_> =
-                running.map(|member| Some((member, self.status(member)?))).collect::<Option<_>>()?;
+            let statuses: Vec<_> = running
+                .map(|member| Some((member, self.status(member)?)))
+                .collect::<Option<_>>()?;
             let (leader, own) = statuses.iter().find(|(_, status)| status.id == status.leader)?;
             statuses.iter().all(|(_, status)| status.leader == own.id).then_some(*leader)
         };
         until_ok(TIMEOUT, || agreed().ok_or("the members do not agree on a leader"))
     }
 
-    /// The member among these that calls itself the leader. If several do, the one with the newest term.
+    /// The member among these that calls itself the leader. If several do, the one with the newest
+    /// term.
     pub fn leader_among(&self, members: &[usize]) -> usize {
         until_ok(TIMEOUT, || {
-            let statuses = members.iter().filter_map(|member| Some((*member, self.status(member)?)));
+            let statuses =
+                members.iter().filter_map(|member| Some((*member, self.status(member)?)));
             let newest = statuses
                 .filter(|(_, status)| status.id == status.leader)
                 .max_by_key(|(_, status)| status.term);
@@ -546,24 +572,29 @@ impl Cluster {
         let answer = self.call(leader, "/v3/maintenance/alarm", &json!({}));
         let alarms = answer["alarms"].as_array().map_or(&[][..], Vec::as_slice);
         for alarm in alarms {
-            let request =
-                json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
+            let request = json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
             self.call(leader, "/v3/maintenance/alarm", &request);
         }
         alarms.len()
     }
 
-    /// Waits until all members have reached `revision`, and checks that their data at that revision is equal.
+    /// Waits until all members have reached `revision`, and checks that their data at that revision
+    /// is equal.
     pub fn assert_equal_at(&self, revision: i64) {
         let hash = |member: usize| {
-            let has_reached = || self.status(member).is_some_and(|status| status.revision >= revision);
+            let has_reached =
+                || self.status(member).is_some_and(|status| status.revision >= revision);
             until(&format!("{} reaches revision {revision}", self.names[member]), has_reached);
             let request = json!({"revision": revision.to_string()});
-            let answer = self.client(member).call("/v3/maintenance/hashkv", &request).expect("a hash");
+            let answer =
+                self.client(member).call("/v3/maintenance/hashkv", &request).expect("a hash");
             json!([answer["hash"], answer["compact_revision"]])
         };
         let hashes: Vec<Value> = self.all().into_iter().map(hash).collect();
-        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "members differ at {revision}: {hashes:?}");
+        assert!(
+            hashes.iter().all(|hash| *hash == hashes[0]),
+            "members differ at {revision}: {hashes:?}"
+        );
     }
 }
 

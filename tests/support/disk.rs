@@ -1,11 +1,10 @@
-//! A small disk that a test can fill: a file system of its own in memory, on machines that allow a test to mount one.
+//! A small disk that a test can fill: a file system of its own in memory, on machines that allow a
+//! test to mount one.
 
-use std::{
-    fs::{self, File},
-    io::Write,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -23,8 +22,10 @@ impl SmallDisk {
         skip::require_root("to mount a file system").then_some(())?;
         let place = TempDir::new().expect("a temporary directory");
         let size = format!("size={bytes}");
-        let mount =
-            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(place.path()).output();
+        let mount = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
+            .arg(place.path())
+            .output();
         if mount.is_ok_and(|output| output.status.success()) {
             return Some(SmallDisk { place, _image: None });
         }
@@ -32,17 +33,20 @@ impl SmallDisk {
         None
     }
 
-    /// Mounts a disk with btrfs, which writes changed blocks to a new place, so that a change needs free space, too.
+    /// Mounts a disk with btrfs, which writes changed blocks to a new place, so that a change needs
+    /// free space, too.
     ///
-    /// The size is close to the minimum for separate data and metadata space. With `--mixed`, a smaller disk would work, but
-    /// filling it would also use up the metadata space, and then any sync can fail.
+    /// The size is close to the minimum for separate data and metadata space. With `--mixed`, a
+    /// smaller disk would work, but filling it would also use up the metadata space, and then any
+    /// sync can fail.
     pub fn copying_on_write() -> Option<SmallDisk> {
         (skip::require_root("to mount a file system") && skip::require_programs(&["mkfs.btrfs"]))
             .then_some(())?;
         let (place, image) = (TempDir::new().ok()?, TempDir::new().ok()?);
         let path = image.path().join("btrfs");
         File::create(&path).and_then(|file| file.set_len(128 << 20)).expect("a sparse file");
-        let runs = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
+        let runs =
+            |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
         if runs(Command::new("mkfs.btrfs").arg(&path))
             && runs(Command::new("mount").args(["-o", "loop"]).arg(&path).arg(place.path()))
         {
@@ -54,7 +58,11 @@ impl SmallDisk {
 
     pub fn make_read_only(&self) {
         let mount = Command::new("mount").args(["-o", "remount,ro"]).arg(self.path()).status();
-        assert!(mount.is_ok_and(|status| status.success()), "{} stays writable", self.path().display());
+        assert!(
+            mount.is_ok_and(|status| status.success()),
+            "{} stays writable",
+            self.path().display()
+        );
     }
 
     pub fn path(&self) -> &Path {
@@ -66,11 +74,13 @@ impl SmallDisk {
         let status = rustix::fs::statvfs(self.path()).expect("it is mounted");
         let free = status.f_bavail * status.f_frsize;
         let mut left = free.saturating_sub(spare_bytes);
-        let mut ballast = File::options().create(true).append(true).open(self.ballast()).expect("a file");
+        let mut ballast =
+            File::options().create(true).append(true).open(self.ballast()).expect("a file");
         let block = vec![0xb5; 64 * 1024];
         while left > 0 {
             let piece = left.min(block.len() as u64) as usize;
-            // Other processes write at the same time, so an error here means that the disk is as full as it should be.
+            // Other processes write at the same time, so an error here means that the disk is as
+            // full as it should be.
             if ballast.write_all(&block[..piece]).is_err() {
                 return;
             }

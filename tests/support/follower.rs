@@ -1,21 +1,16 @@
-//! A watch over a prefix that continues after its server has ended: it connects again and resumes at its next revision.
+//! A watch over a prefix that continues after its server has ended: it connects again and resumes
+//! at its next revision.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{
-    client::{b64, number, prefix_end, row},
-    http::{Connection, Request, Stream},
-};
+use super::client::{b64, number, prefix_end, row};
+use super::http::{Connection, Request, Stream};
 
 /// One change, as the watch reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,19 +41,25 @@ impl Follower {
         Follower::among(&[address], prefix, start)
     }
 
-    /// The same with several servers: when a connection ends or is silent, the watch continues at the next server.
+    /// The same with several servers: when a connection ends or is silent, the watch continues at
+    /// the next server.
     pub fn among(addresses: &[SocketAddr], prefix: &[u8], start: i64) -> Follower {
         let addresses = addresses.to_vec();
         let told = Arc::new(Mutex::new(Told { last: start - 1, ..Told::default() }));
         let stop = Arc::new(AtomicBool::new(false));
-        let mut watch =
-            Watch { addresses, prefix: prefix.to_vec(), next: start, told: told.clone(), stop: stop.clone() };
+        let mut watch = Watch {
+            addresses,
+            prefix: prefix.to_vec(),
+            next: start,
+            told: told.clone(),
+            stop: stop.clone(),
+        };
         thread::spawn(move || watch.run());
         Follower { told, stop }
     }
 
-    /// Waits until the watch has reported `revision` or a later one. Gives all changes since the last call, in the order in which
-    /// they came.
+    /// Waits until the watch has reported `revision` or a later one. Gives all changes since the
+    /// last call, in the order in which they came.
     pub fn reach(&mut self, revision: i64) -> Vec<Change> {
         super::wait::until_ok(Duration::from_secs(180), || {
             let mut told = self.told.lock().expect("no thread panics with the lock");
@@ -115,13 +116,15 @@ impl Watch {
             "key": b64(&self.prefix), "range_end": b64(&prefix_end(&self.prefix)),
             "start_revision": self.next.to_string(),
         }});
-        // After this time without a message, the thread checks whether it should stop, and connects again.
+        // After this time without a message, the thread checks whether it should stop, and connects
+        // again.
         let patience = Duration::from_secs(if self.addresses.len() == 1 { 3 } else { 1 });
         let Ok(connection) = Connection::open_within(self.addresses[0], patience) else {
             return Ok(());
         };
         let body = create.to_string();
-        let Ok(mut stream) = Stream::open(connection, &Request::post("/v3/watch", body.as_bytes())) else {
+        let Ok(mut stream) = Stream::open(connection, &Request::post("/v3/watch", body.as_bytes()))
+        else {
             return Ok(());
         };
         self.told.lock().expect("no thread panics with the lock").lives += 1;
@@ -143,8 +146,8 @@ impl Watch {
         if result["canceled"] == Value::Bool(true) {
             return Err(Wrong(format!("canceled: {message}")));
         }
-        let header =
-            number(&result["header"]["revision"]).map_err(|trouble| Wrong(format!("{trouble:?}")))?;
+        let header = number(&result["header"]["revision"])
+            .map_err(|trouble| Wrong(format!("{trouble:?}")))?;
         let events = result["events"].as_array().into_iter().flatten();
         let changes: Vec<Change> = events.map(change).collect::<Result<_, _>>()?;
         let Some(last) = changes.last().map(|change| change.revision) else { return Ok(()) };

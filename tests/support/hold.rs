@@ -1,12 +1,12 @@
-//! Holds a server at a point that it names (`solder_base::types::hold`), so that a test can look at it there or kill it.
+//! Holds a server at a point that it names (`solder_base::types::hold`), so that a test can look at
+//! it there or kill it.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use super::{server::Server, wait::until_ok};
+use super::server::Server;
+use super::wait::until_ok;
 
 /// Far more than it takes, on any machine.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -18,7 +18,8 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// From its next start on the server can be held at this point. `dir`: for files of the hold's own.
+    /// From its next start on the server can be held at this point. `dir`: for files of the hold's
+    /// own.
     pub fn new(server: &mut Server, point: &str, dir: &Path) -> Hold {
         let hold = Hold { file: dir.join("hold"), reached: dir.join("hold.reached") };
         server.set_environment("SOLDER_TEST_HOLD_AT", &format!("{point}={}", hold.file.display()));

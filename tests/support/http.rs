@@ -2,14 +2,13 @@
 //!
 //! It panics if a response of Solder contradicts the OpenAPI description: see `openapi_check`.
 
-use std::{
-    collections::VecDeque,
-    io::{self, BufRead, BufReader, Read, Write},
-    net::{Shutdown, SocketAddr, TcpStream},
-    time::Duration,
-};
+use std::collections::VecDeque;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::time::Duration;
 
-use rustix::net::{self, AddressFamily, SocketType, sockopt::set_socket_recv_buffer_size};
+use rustix::net::sockopt::set_socket_recv_buffer_size;
+use rustix::net::{self, AddressFamily, SocketType};
 use serde_json::Value;
 
 use super::openapi_check::{self, ExpectedBody, Operation};
@@ -20,7 +19,8 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 /// A connection that is kept open for the next request.
 pub struct Connection {
     reader: BufReader<TcpStream>,
-    /// False once the test has sent or read raw bytes, because responses can then no longer be matched to requests.
+    /// False once the test has sent or read raw bytes, because responses can then no longer be
+    /// matched to requests.
     is_checked: bool,
     /// The requests that have no response yet. `None` stands for a request that is not described.
     pending: VecDeque<Option<Operation>>,
@@ -62,18 +62,23 @@ impl Connection {
         Connection::open_within(address, PATIENCE)
     }
 
-    /// Opens a connection. `patience` limits the time to connect and the time to wait for each answer.
+    /// Opens a connection. `patience` limits the time to connect and the time to wait for each
+    /// answer.
     pub fn open_within(address: SocketAddr, patience: Duration) -> io::Result<Connection> {
         let mut connection = Connection::over(TcpStream::connect_timeout(&address, patience)?)?;
         connection.set_patience(patience)?;
         Ok(connection)
     }
 
-    /// Opens a connection with a very small receive buffer, so that the server can soon send nothing more if the client does not
-    /// read.
+    /// Opens a connection with a very small receive buffer, so that the server can soon send
+    /// nothing more if the client does not read.
     pub fn open_narrow(address: SocketAddr) -> io::Result<Connection> {
-        let socket =
-            net::socket_with(AddressFamily::INET, SocketType::STREAM, net::SocketFlags::CLOEXEC, None)?;
+        let socket = net::socket_with(
+            AddressFamily::INET,
+            SocketType::STREAM,
+            net::SocketFlags::CLOEXEC,
+            None,
+        )?;
         set_socket_recv_buffer_size(&socket, 2048)?;
         net::connect(&socket, &address)?;
         Connection::over(TcpStream::from(socket))
@@ -114,8 +119,10 @@ impl Connection {
 
     fn check_head(&mut self, status: u16, headers: &[(String, String)]) {
         let operation = self.pending.pop_front().flatten();
-        let operation = operation.filter(|_| self.is_checked && !openapi_check::is_from_etcd(headers));
-        self.expected = operation.and_then(|operation| or_panic(operation.check_head(status, headers)));
+        let operation =
+            operation.filter(|_| self.is_checked && !openapi_check::is_from_etcd(headers));
+        self.expected =
+            operation.and_then(|operation| or_panic(operation.check_head(status, headers)));
     }
 
     /// Checks a whole body, or one line of a stream.
@@ -134,11 +141,13 @@ impl Connection {
         let address = self.socket().peer_addr()?;
         self.expect_response(request.method, request.path);
         let mut bytes =
-            format!("{} {} HTTP/1.1\r\nHost: {address}\r\n", request.method, request.path).into_bytes();
+            format!("{} {} HTTP/1.1\r\nHost: {address}\r\n", request.method, request.path)
+                .into_bytes();
         for (name, value) in request.headers {
             write!(bytes, "{name}: {value}\r\n")?;
         }
-        let named = request.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+        let named =
+            request.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type"));
         if request.body.is_some() && !named {
             bytes.extend_from_slice(b"Content-Type: application/json\r\n");
         }
@@ -181,7 +190,8 @@ impl Connection {
     pub fn read_head(&mut self) -> io::Result<(u16, Vec<(String, String)>)> {
         loop {
             let first = self.line()?;
-            let status = first.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
+            let status =
+                first.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
             let status = status.ok_or_else(|| broken(format!("not a status line: {first:?}")))?;
             let mut headers = Vec::new();
             loop {
@@ -189,8 +199,9 @@ impl Connection {
                 if line.is_empty() {
                     break;
                 }
-                let (name, value) =
-                    line.split_once(':').ok_or_else(|| broken(format!("not a header: {line:?}")))?;
+                let (name, value) = line
+                    .split_once(':')
+                    .ok_or_else(|| broken(format!("not a header: {line:?}")))?;
                 headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
             }
             if status != 100 {
@@ -204,8 +215,8 @@ impl Connection {
     pub fn read_chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
         let line = self.line()?;
         let size = line.split(';').next().unwrap_or_default().trim();
-        let size =
-            usize::from_str_radix(size, 16).map_err(|_| broken(format!("not a chunk size: {line:?}")))?;
+        let size = usize::from_str_radix(size, 16)
+            .map_err(|_| broken(format!("not a chunk size: {line:?}")))?;
         let mut chunk = vec![0; size];
         self.reader.read_exact(&mut chunk)?;
         let end = self.line()?;
@@ -229,7 +240,8 @@ impl Connection {
     }
 }
 
-/// For tests of the protocol itself, which expect the server to be there. These methods panic on any I/O error.
+/// For tests of the protocol itself, which expect the server to be there. These methods panic on
+/// any I/O error.
 impl Connection {
     /// Sends a request with exactly these headers, besides `Host` and `Content-Length`.
     pub fn request(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) {
@@ -274,7 +286,11 @@ impl Connection {
             line.extend(self.chunk().expect("the stream goes on"));
             chunks += 1;
         }
-        assert_eq!(line.iter().position(|&byte| byte == b'\n'), Some(line.len() - 1), "one line a message");
+        assert_eq!(
+            line.iter().position(|&byte| byte == b'\n'),
+            Some(line.len() - 1),
+            "one line a message"
+        );
         self.check_body(&line);
         (serde_json::from_slice(&line).unwrap(), chunks)
     }
@@ -282,12 +298,17 @@ impl Connection {
     /// A message of a stream: one chunk with one line.
     pub fn message(&mut self) -> Value {
         let chunk = self.chunk().expect("the stream goes on");
-        assert_eq!(chunk.iter().position(|&byte| byte == b'\n'), Some(chunk.len() - 1), "one line a chunk");
+        assert_eq!(
+            chunk.iter().position(|&byte| byte == b'\n'),
+            Some(chunk.len() - 1),
+            "one line a chunk"
+        );
         self.check_body(&chunk);
         serde_json::from_slice(&chunk).unwrap()
     }
 
-    /// Tells whether the connection has ended without the end of a chunked answer, or another chunk.
+    /// Tells whether the connection has ended without the end of a chunked answer, or another
+    /// chunk.
     pub fn is_over(&mut self) -> bool {
         matches!(self.reader.fill_buf(), Ok([]))
     }
@@ -327,8 +348,8 @@ impl Connection {
     /// Reads an answer with a Content-Length, head and body.
     pub fn answer(&mut self) -> String {
         let head = self.read_to("\r\n\r\n");
-        let length =
-            raw_header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
+        let length = raw_header(&head, "Content-Length")
+            .map_or(0, |length| length.parse().expect("a number"));
         head + &String::from_utf8_lossy(&self.read(length))
     }
 
@@ -376,17 +397,23 @@ impl Answer {
 }
 
 fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
-    headers.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    headers
+        .iter()
+        .find(|(other, _)| other.eq_ignore_ascii_case(name))
+        .map(|(_, value)| value.as_str())
 }
 
 fn framing(headers: &[(String, String)]) -> io::Result<Framing> {
-    if header(headers, "transfer-encoding").is_some_and(|coding| coding.eq_ignore_ascii_case("chunked")) {
+    if header(headers, "transfer-encoding")
+        .is_some_and(|coding| coding.eq_ignore_ascii_case("chunked"))
+    {
         return Ok(Framing::Chunked);
     }
     match header(headers, "content-length") {
         None => Ok(Framing::UntilClosed),
         Some(length) => {
-            let bytes = length.parse().map_err(|_| broken(format!("Content-Length: {length:?}")))?;
+            let bytes =
+                length.parse().map_err(|_| broken(format!("Content-Length: {length:?}")))?;
             Ok(Framing::Length(bytes))
         }
     }
@@ -402,7 +429,8 @@ fn broken(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// An answer that consists of messages and may never end. It may also be one that ends, such as an error.
+/// An answer that consists of messages and may never end. It may also be one that ends, such as an
+/// error.
 pub struct Stream {
     connection: Connection,
     status: u16,
@@ -415,13 +443,21 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Sends the request and waits for the head of the answer. etcd sends the head only with the first message.
+    /// Sends the request and waits for the head of the answer. etcd sends the head only with the
+    /// first message.
     pub fn open(mut connection: Connection, request: &Request<'_>) -> io::Result<Stream> {
         connection.write_request(request)?;
         let (status, headers) = connection.read_head()?;
         let chunked = matches!(framing(&headers)?, Framing::Chunked);
-        let mut stream =
-            Stream { connection, status, chunked, rest: Vec::new(), ended: false, chunks: 0, messages: 0 };
+        let mut stream = Stream {
+            connection,
+            status,
+            chunked,
+            rest: Vec::new(),
+            ended: false,
+            chunks: 0,
+            messages: 0,
+        };
         if let Framing::Length(bytes) = framing(&headers)? {
             stream.rest.resize(bytes, 0);
             stream.connection.reader.read_exact(&mut stream.rest)?;

@@ -1,4 +1,5 @@
-//! What the tests of the running binary share: a server in a process of its own, and clients that connect to it over sockets.
+//! What the tests of the running binary share: a server in a process of its own, and clients that
+//! connect to it over sockets.
 //!
 //! ```text
 //!   test --> Server    spawn, wait until it serves, kill -9, SIGTERM, start again on the same directory
@@ -8,8 +9,9 @@
 //!              \--> http::Stream        an answer that does not end, chunk by chunk
 //! ```
 //!
-//! Except for `sim_disk` and `openapi`, nothing in this module depends on Solder's implementation. `SOLDER_UNDER_TEST=/usr/bin/etcd` runs the same tests against etcd;
-//! a failure there is a fault of the test.
+//! Except for `sim_disk` and `openapi`, nothing in this module depends on Solder's implementation.
+//! `SOLDER_UNDER_TEST=/usr/bin/etcd` runs the same tests against etcd; a failure there is a fault
+//! of the test.
 
 pub mod certificates;
 pub mod cgroup;

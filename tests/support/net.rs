@@ -1,35 +1,34 @@
-//! A private network: a network namespace for each member, and a hub for the clients, joined by a bridge.
+//! A private network: a network namespace for each member, and a hub for the clients, joined by a
+//! bridge.
 //!
 //! ```text
 //!   hub 10.77.0.254 --bridge--+-- wire1 ==veth== eth0 10.77.0.1  member 1
 //!                             +-- wire2 ==veth== eth0 10.77.0.2  member 2
 //! ```
 //!
-//! The addresses are the same in every test, because nothing outside sees this network. The hardware addresses of the others are
-//! set in each member's neighbour table, not looked up with ARP. To cut the way from one member to another, the sender's table
-//! gets an address that no card has: whatever it sends there is lost silently, while the opposite direction still works. When a
+//! The addresses are the same in every test, because nothing outside sees this network. The
+//! hardware addresses of the others are set in each member's neighbour table, not looked up with
+//! ARP. To cut the way from one member to another, the sender's table gets an address that no card
+//! has: whatever it sends there is lost silently, while the opposite direction still works. When a
 //! wire is unplugged, the member's card reports it, as a real one does.
 //!
-//! A board (`runner_of_board`) has more of its own: a host name, a `/sys` that shows only its own network card, and names of
-//! hosts.
+//! A board (`runner_of_board`) has more of its own: a host name, a `/sys` that shows only its own
+//! network card, and names of hosts.
 //!
-//! Everything is removed together with `Net`. What a killed test has left behind is removed by the next test.
+//! Everything is removed together with `Net`. What a killed test has left behind is removed by the
+//! next test.
 
-use std::{
-    fs::{self, File},
-    io::Write,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    os::fd::AsFd,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
-    thread,
-};
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::thread;
 
-use rustix::{
-    process::{Pid, Signal, kill_process},
-    thread::{LinkNameSpaceType, move_into_link_name_space},
-};
+use rustix::process::{Pid, Signal, kill_process};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::skip;
 
@@ -38,10 +37,12 @@ const HUB: &str = "hub";
 const NOBODY: &str = "02:00:00:00:ff:ff";
 const PREFIX: &str = "solder";
 
-/// `ip netns exec` mounts the files of this folder, which has a subfolder for each namespace, over those in `/etc`.
+/// `ip netns exec` mounts the files of this folder, which has a subfolder for each namespace, over
+/// those in `/etc`.
 const ETC: &str = "/etc/netns";
 
-/// A shell command that sets the host name, which only a namespace of its own sees, and then runs the rest of its arguments.
+/// A shell command that sets the host name, which only a namespace of its own sees, and then runs
+/// the rest of its arguments.
 const NAMED: &str = "echo \"$1\" > /proc/sys/kernel/hostname && shift && exec \"$@\"";
 
 /// Members are counted from 0, as everywhere in these tests.
@@ -51,13 +52,16 @@ pub struct Net {
 }
 
 impl Net {
-    /// Returns whether the test can create networks, and skips it if not. Call it in the test's own thread, which has the test's name.
+    /// Returns whether the test can create networks, and skips it if not. Call it in the test's own
+    /// thread, which has the test's name.
     pub fn is_available() -> bool {
-        skip::require_root("for network namespaces") && skip::require_programs(&["ip", "nsenter", "unshare"])
+        skip::require_root("for network namespaces")
+            && skip::require_programs(&["ip", "nsenter", "unshare"])
     }
 
-    /// Creates the network, and moves this thread to the hub, together with all threads and processes that it starts later. If
-    /// that is not possible on this machine, it says so and gives `None`.
+    /// Creates the network, and moves this thread to the hub, together with all threads and
+    /// processes that it starts later. If that is not possible on this machine, it says so and
+    /// gives `None`.
     pub fn lay(members: usize) -> Option<Net> {
         static LAID: AtomicU32 = AtomicU32::new(0);
         if !Net::is_available() {
@@ -90,7 +94,9 @@ impl Net {
         let (space, wire) = (self.space_of(member), wire(member));
         ip(&format!("netns add {space}"))?;
         let mac = mac(member);
-        self.hub(&format!("link add name {wire} type veth peer name eth0 address {mac} netns {space}"))?;
+        self.hub(&format!(
+            "link add name {wire} type veth peer name eth0 address {mac} netns {space}"
+        ))?;
         self.hub(&format!("link set {wire} master switch up"))?;
         self.at(member, "link set lo up")?;
         self.at(member, &format!("address add {}/24 dev eth0", self.addresses[member]))?;
@@ -108,7 +114,8 @@ impl Net {
         (self.addresses[member], port).into()
     }
 
-    /// Gives the member another address, as a router may do. The member's old address and its routes are gone.
+    /// Gives the member another address, as a router may do. The member's old address and its
+    /// routes are gone.
     pub fn renumber(&mut self, member: usize, address: Ipv4Addr) {
         let [a, b, c, _] = address.octets();
         // The address may exist already.
@@ -120,7 +127,8 @@ impl Net {
             .for_each(|member| self.introduce(member).expect("there are such neighbours"));
     }
 
-    /// Moves the member to an IPv6 network without IPv4 addresses and without a router. False if the kernel has no IPv6.
+    /// Moves the member to an IPv6 network without IPv4 addresses and without a router. False if
+    /// the kernel has no IPv6.
     pub fn renumber_to_v6(&mut self, member: usize) -> bool {
         let last = u16::try_from(member + 1).expect("few members");
         let address = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, last);
@@ -143,11 +151,15 @@ impl Net {
         }
     }
 
-    /// Joins two members by a wire of their own, with a card of this name and these addresses at its ends.
+    /// Joins two members by a wire of their own, with a card of this name and these addresses at
+    /// its ends.
     pub fn join_by_wire(&self, members: [usize; 2], card: &str, addresses: [Ipv4Addr; 2]) {
         let far = self.space_of(members[1]);
-        self.at(members[0], &format!("link add name {card} type veth peer name {card} netns {far}"))
-            .expect("root may");
+        self.at(
+            members[0],
+            &format!("link add name {card} type veth peer name {card} netns {far}"),
+        )
+        .expect("root may");
         for (member, address) in members.into_iter().zip(addresses) {
             self.at(member, &format!("address add {address}/24 dev {card}")).expect("it was made");
             self.at(member, &format!("link set {card} up")).expect("it was made");
@@ -158,28 +170,42 @@ impl Net {
     pub fn route_by_default(&self, member: usize) {
         let IpAddr::V4(address) = self.addresses[member] else { panic!("there is no such way") };
         let [a, b, c, _] = address.octets();
-        self.at(member, &format!("route replace default via {a}.{b}.{c}.254")).expect("the hub is there");
+        self.at(member, &format!("route replace default via {a}.{b}.{c}.254"))
+            .expect("the hub is there");
     }
 
-    /// The words to put before a command to run it as on a separate board with this host name. It shares only the files with this
-    /// machine.
+    /// The words to put before a command to run it as on a separate board with this host name. It
+    /// shares only the files with this machine.
     pub fn runner_of_board(&self, member: usize, host: &str) -> Vec<String> {
-        let words =
-            ["ip", "netns", "exec", &self.space_of(member), "unshare", "-u", "sh", "-c", NAMED, "sh", host];
+        let words = [
+            "ip",
+            "netns",
+            "exec",
+            &self.space_of(member),
+            "unshare",
+            "-u",
+            "sh",
+            "-c",
+            NAMED,
+            "sh",
+            host,
+        ];
         words.map(str::to_owned).into()
     }
 
-    /// Sets the names that the member's resolver knows, as lines such as `10.0.0.1 name`. The first call takes effect with the
-    /// member's next process, and later calls at once.
+    /// Sets the names that the member's resolver knows, as lines such as `10.0.0.1 name`. The first
+    /// call takes effect with the member's next process, and later calls at once.
     pub fn name_hosts(&self, member: usize, hosts: &str) {
         let folder = self.etc(member);
         fs::create_dir_all(&folder).expect("root may");
-        // The file must be written in place, not replaced, because this very file is mounted over `/etc/hosts`.
+        // The file must be written in place, not replaced, because this very file is mounted over
+        // `/etc/hosts`.
         fs::write(folder.join("hosts"), format!("127.0.0.1 localhost\n{hosts}")).expect("root may");
         fs::write(folder.join("resolv.conf"), "").expect("root may");
     }
 
-    /// From the member's next process on, each look-up of a name waits for a name server that is gone, before the files are read.
+    /// From the member's next process on, each look-up of a name waits for a name server that is
+    /// gone, before the files are read.
     pub fn lose_name_server(&self, member: usize) {
         let folder = self.etc(member);
         fs::write(folder.join("nsswitch.conf"), "hosts: dns files\n").expect("root may");
@@ -187,7 +213,8 @@ impl Net {
         fs::write(folder.join("resolv.conf"), "nameserver 10.250.0.1\n").expect("root may");
     }
 
-    /// Adds a second network card with a hardware address that other boards may have, too. Nothing is connected to it.
+    /// Adds a second network card with a hardware address that other boards may have, too. Nothing
+    /// is connected to it.
     pub fn add_card(&self, member: usize, mac: &str) {
         let cards = format!("link add name card0 address {mac} type veth peer name card1");
         self.at(member, &cards).expect("root may");
@@ -290,14 +317,17 @@ impl Net {
 
 impl Drop for Net {
     fn drop(&mut self) {
-        remove_all(|space| space.strip_prefix(&self.name).is_some_and(|rest| rest.starts_with('-')));
+        remove_all(|space| {
+            space.strip_prefix(&self.name).is_some_and(|rest| rest.starts_with('-'))
+        });
     }
 }
 
 /// Removes the networks of killed tests, together with their members, which still run.
 fn remove_orphans() {
     remove_all(|space| {
-        let pid = space.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix('-')?.split('-').next());
+        let pid =
+            space.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix('-')?.split('-').next());
         let is_orphan = pid.is_some_and(|pid| !Path::new("/proc").join(pid).exists());
         if is_orphan {
             kill_all(space);
@@ -308,7 +338,8 @@ fn remove_orphans() {
 
 fn kill_all(space: &str) {
     let pids = Command::new("ip").args(["netns", "pids", space]).output();
-    let pids = pids.map_or_else(|_| String::new(), |output| String::from_utf8_lossy(&output.stdout).into());
+    let pids = pids
+        .map_or_else(|_| String::new(), |output| String::from_utf8_lossy(&output.stdout).into());
     for pid in pids.split_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)) {
         // The process may have ended meanwhile.
         let _ = kill_process(pid, Signal::KILL);
@@ -326,16 +357,20 @@ fn remove_all(which: impl Fn(&str) -> bool) {
     }
 }
 
-/// Runs a function in a network namespace, in a thread of its own. A socket stays in the namespace in which it was created.
+/// Runs a function in a network namespace, in a thread of its own. A socket stays in the namespace
+/// in which it was created.
 pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T {
     let work = move || {
         enter(namespace);
         work()
     };
-    thread::scope(|scope| scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    thread::scope(|scope| {
+        scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
-/// Moves this thread to the namespace, together with all threads and processes that it starts later.
+/// Moves this thread to the namespace, together with all threads and processes that it starts
+/// later.
 fn enter(namespace: &Path) {
     let namespace = File::open(namespace).expect("it was made");
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
@@ -361,7 +396,8 @@ fn ip(line: &str) -> Result<(), String> {
 /// Runs `ip` with many lines of input.
 fn feed(arguments: &[&str], lines: &str) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("ip: {error}");
-    let mut child = Command::new("ip").args(arguments).stdin(Stdio::piped()).spawn().map_err(failed)?;
+    let mut child =
+        Command::new("ip").args(arguments).stdin(Stdio::piped()).spawn().map_err(failed)?;
     child.stdin.take().expect("it is piped").write_all(lines.as_bytes()).map_err(failed)?;
     let status = child.wait().map_err(failed)?;
     if status.success() { Ok(()) } else { Err(format!("ip -batch: {status}")) }

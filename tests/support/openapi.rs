@@ -1,15 +1,14 @@
 //! Generates the OpenAPI description of the HTTP API, which is published as `docs/openapi.json`.
 //!
-//! The `/v3/` calls come from the server's call table and the declarations of their messages. The other routes are
-//! described by hand in `openapi_rest`. `openapi_check` compares the responses that tests receive with the result.
+//! The `/v3/` calls come from the server's call table and the declarations of their messages. The
+//! other routes are described by hand in `openapi_rest`. `openapi_check` compares the responses
+//! that tests receive with the result.
 
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value, json};
-use solder_client::rpc::{
-    self, Kind,
-    schema::{ObjectSchema, Schema},
-};
+use solder_client::rpc::schema::{ObjectSchema, Schema};
+use solder_client::rpc::{self, Kind};
 use solder_server::api::{self, CallInfo};
 
 use super::openapi_rest;
@@ -28,12 +27,16 @@ token, a user's login or a client certificate.
 Later versions may add fields to responses. A response with `x-stream: lines` has one JSON document on each line, and \
 its schema describes one line. A path parameter with `x-multi-segment` may contain unescaped slashes.";
 
-/// The error statuses of handlers. The flag is true if a `/v3/` path can also return the status with a line of text,
-/// which happens if the request is rejected before it reaches the call.
+/// The error statuses of handlers. The flag is true if a `/v3/` path can also return the status
+/// with a line of text, which happens if the request is rejected before it reaches the call.
 const ERRORS: [(u16, bool, &str); 10] = [
     (400, true, "The request is invalid, or cannot be executed in the current state."),
     (401, true, "The credential is missing, wrong or revoked."),
-    (403, true, "The client lacks the permission, or the `Host` or `Origin` header is not allowed."),
+    (
+        403,
+        true,
+        "The client lacks the permission, or the `Host` or `Origin` header is not allowed.",
+    ),
     (404, true, "The requested item does not exist, or this address does not serve the path."),
     (
         429,
@@ -154,7 +157,12 @@ fn call_operation(call: &CallInfo, schemas: &mut Value) -> Value {
         panic!("{}: the request is no message", call.target.path)
     };
     let text = first_paragraph(request.doc);
-    assert!(!text.is_empty(), "{} needs a doc comment, which describes {}", request.name, call.target.path);
+    assert!(
+        !text.is_empty(),
+        "{} needs a doc comment, which describes {}",
+        request.name,
+        call.target.path
+    );
     let (summary, details) = text.split_once(". ").unwrap_or((text.trim_end_matches('.'), ""));
     let behaviour = match call.target.kind {
         Kind::Read => "This call is safe to retry.",
@@ -202,8 +210,12 @@ fn json_schema(of: Schema, schemas: &mut Value) -> Value {
         Schema::Scalar("bool") => json!({"type": "boolean"}),
         Schema::Scalar("string") => json!({"type": "string"}),
         Schema::Scalar("bytes") => base64(),
-        Schema::Scalar(format @ ("int64" | "uint64")) => json!({"type": "string", "format": format}),
-        Schema::Scalar(format @ ("int32" | "uint32")) => json!({"type": "integer", "format": format}),
+        Schema::Scalar(format @ ("int64" | "uint64")) => {
+            json!({"type": "string", "format": format})
+        }
+        Schema::Scalar(format @ ("int32" | "uint32")) => {
+            json!({"type": "integer", "format": format})
+        }
         // A value without a name is written as its number.
         Schema::Enum(names) => {
             json!({"anyOf": [{"type": "string", "enum": names}, {"type": "integer", "format": "int32"}]})
@@ -217,7 +229,9 @@ fn json_schema(of: Schema, schemas: &mut Value) -> Value {
             }
             schema(message.name)
         }
-        Schema::Scalar(_) | Schema::Inline(_) | Schema::Opaque => panic!("no JSON schema for {of:?}"),
+        Schema::Scalar(_) | Schema::Inline(_) | Schema::Opaque => {
+            panic!("no JSON schema for {of:?}")
+        }
     }
 }
 
@@ -227,14 +241,17 @@ fn message_schema(message: ObjectSchema, schemas: &mut Value) -> Value {
         if let Schema::Inline(oneof) = (field.schema)() {
             let names: Vec<String> =
                 oneof.fields.iter().map(|variant| format!("`{}`", variant.name)).collect();
-            let text = format!("{} Set at most one of {}.", first_paragraph(oneof.doc), names.join(", "));
+            let text =
+                format!("{} Set at most one of {}.", first_paragraph(oneof.doc), names.join(", "));
             for variant in oneof.fields {
                 let variant_schema = json_schema((variant.schema)(), schemas);
-                properties.insert(variant.name.into(), described(variant_schema, text.trim_start()));
+                properties
+                    .insert(variant.name.into(), described(variant_schema, text.trim_start()));
             }
         } else {
             let field_schema = json_schema((field.schema)(), schemas);
-            properties.insert(field.name.into(), described(field_schema, &first_paragraph(field.doc)));
+            properties
+                .insert(field.name.into(), described(field_schema, &first_paragraph(field.doc)));
         }
     }
     let mut object = json!({"type": "object", "properties": properties});
@@ -273,7 +290,9 @@ fn shared_responses() -> Value {
     for (status, may_be_text, description) in ERRORS {
         responses[format!("Text{status}")] = text_response(description);
         let stream_error = json!({"anyOf": [schema("StreamError"), schema("Error")]});
-        for (format, body) in [(ErrorFormat::Json, schema("Error")), (ErrorFormat::Stream, stream_error)] {
+        for (format, body) in
+            [(ErrorFormat::Json, schema("Error")), (ErrorFormat::Stream, stream_error)]
+        {
             let mut error = response(description, JSON, body);
             if may_be_text {
                 error["content"][TEXT] = json!({"schema": {"type": "string"}});
@@ -299,7 +318,8 @@ pub(super) fn error_responses(format: ErrorFormat) -> Value {
 /// These errors and those of the HTTP server, as text.
 pub(super) fn text_errors(statuses: &[u16]) -> Value {
     let all = statuses.iter().copied().chain(PROTOCOL_ERRORS.map(|(status, _)| status));
-    all.map(|status| (status.to_string(), reference("responses", &format!("Text{status}")))).collect()
+    all.map(|status| (status.to_string(), reference("responses", &format!("Text{status}"))))
+        .collect()
 }
 
 pub(super) const JSON: &str = "application/json";
@@ -340,18 +360,30 @@ pub fn text() -> String {
 /// Formats JSON with short values on one line, and with introductory fields first.
 fn pretty(value: &Value, depth: usize) -> String {
     const LINE_CHARS_MAX: usize = 100;
-    const FIRST: [&str; 8] =
-        ["openapi", "info", "servers", "security", "paths", "operationId", "summary", "description"];
+    const FIRST: [&str; 8] = [
+        "openapi",
+        "info",
+        "servers",
+        "security",
+        "paths",
+        "operationId",
+        "summary",
+        "description",
+    ];
     let compact = value.to_string();
     let (open, close, items): (_, _, Vec<String>) = match value {
         _ if compact.len() <= LINE_CHARS_MAX => return compact,
-        Value::Array(items) => ('[', ']', items.iter().map(|item| pretty(item, depth + 1)).collect()),
+        Value::Array(items) => {
+            ('[', ']', items.iter().map(|item| pretty(item, depth + 1)).collect())
+        }
         Value::Object(fields) => {
             let mut fields: Vec<_> = fields.iter().collect();
-            fields
-                .sort_by_key(|(name, _)| FIRST.iter().position(|first| first == name).unwrap_or(FIRST.len()));
-            let field =
-                |(name, value): (&String, _)| format!("{}: {}", json!(name), pretty(value, depth + 1));
+            fields.sort_by_key(|(name, _)| {
+                FIRST.iter().position(|first| first == name).unwrap_or(FIRST.len())
+            });
+            let field = |(name, value): (&String, _)| {
+                format!("{}: {}", json!(name), pretty(value, depth + 1))
+            };
             ('{', '}', fields.into_iter().map(field).collect())
         }
         _ => return compact,

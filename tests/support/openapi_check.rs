@@ -1,20 +1,21 @@
-//! Checks responses against the OpenAPI description. `http::Connection` does this for every response that it parses.
+//! Checks responses against the OpenAPI description. `http::Connection` does this for every
+//! response that it parses.
 //!
-//! The check is stricter than the published schemas in one respect: it rejects fields that are not described. The
-//! description itself allows them, so that generated clients keep working when a later version adds a field.
+//! The check is stricter than the published schemas in one respect: it rejects fields that are not
+//! described. The description itself allows them, so that generated clients keep working when a
+//! later version adds a field.
 
-use std::{
-    collections::BTreeMap,
-    env,
-    sync::{LazyLock, Mutex},
-};
+use std::collections::BTreeMap;
+use std::env;
+use std::sync::{LazyLock, Mutex};
 
 use serde_json::Value;
 
 use super::openapi::DOCUMENT;
 
-/// Load tests receive thousands of large responses, and parsing them twice would distort their timing. Above this size,
-/// only the first few bodies of each operation are parsed. The status and headers are always checked.
+/// Load tests receive thousands of large responses, and parsing them twice would distort their
+/// timing. Above this size, only the first few bodies of each operation are parsed. The status and
+/// headers are always checked.
 const LARGE_BYTES: usize = 16 << 10;
 const LARGE_BODIES_MAX: usize = 8;
 
@@ -37,14 +38,16 @@ pub struct ExpectedBody {
     is_json: bool,
 }
 
-/// Returns whether the servers under test are this version of Solder. `SOLDER_UNDER_TEST` may name etcd or an older
-/// version.
+/// Returns whether the servers under test are this version of Solder. `SOLDER_UNDER_TEST` may name
+/// etcd or an older version.
 pub fn is_enabled() -> bool {
-    static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| env::var_os("SOLDER_UNDER_TEST").is_none());
+    static IS_ENABLED: LazyLock<bool> =
+        LazyLock::new(|| env::var_os("SOLDER_UNDER_TEST").is_none());
     *IS_ENABLED
 }
 
-/// Recognizes the responses of a real etcd. Go's HTTP server always sends `Date`, and Solder never does.
+/// Recognizes the responses of a real etcd. Go's HTTP server always sends `Date`, and Solder never
+/// does.
 pub fn is_from_etcd(headers: &[(String, String)]) -> bool {
     header(headers, "date").is_some()
 }
@@ -55,11 +58,16 @@ impl Operation {
         let path = target.split('?').next()?;
         let paths = DOCUMENT["paths"].as_object()?;
         let item = paths.get(path).or_else(|| {
-            paths.iter().find(|(template, item)| matches_template(template, item, path)).map(|(_, item)| item)
+            paths
+                .iter()
+                .find(|(template, item)| matches_template(template, item, path))
+                .map(|(_, item)| item)
         })?;
         // Methods are case-sensitive.
-        let method =
-            method.bytes().all(|byte| byte.is_ascii_uppercase()).then(|| method.to_ascii_lowercase())?;
+        let method = method
+            .bytes()
+            .all(|byte| byte.is_ascii_uppercase())
+            .then(|| method.to_ascii_lowercase())?;
         Some(Operation { description: item.get(&method)?, is_head: method == "head" })
     }
 
@@ -69,9 +77,11 @@ impl Operation {
         status: u16,
         headers: &[(String, String)],
     ) -> Result<Option<ExpectedBody>, String> {
-        let operation_id = self.description["operationId"].as_str().expect("each operation has an ID");
+        let operation_id =
+            self.description["operationId"].as_str().expect("each operation has an ID");
         let fail = |problem: String| Err(format!("{operation_id}: status {status} {problem}"));
-        let Some(response) = self.description["responses"].get(status.to_string()).map(resolve) else {
+        let Some(response) = self.description["responses"].get(status.to_string()).map(resolve)
+        else {
             return fail("is not described".to_owned());
         };
         for (name, described) in response["headers"].as_object().into_iter().flatten() {
@@ -80,9 +90,14 @@ impl Operation {
             }
         }
         let Some(content_type) = header(headers, "content-type") else {
-            let may_be_empty = response.get("content").is_none() || response["x-optional-body"] == true;
+            let may_be_empty =
+                response.get("content").is_none() || response["x-optional-body"] == true;
             let is_empty = header(headers, "content-length").is_none_or(|length| length == "0");
-            return if may_be_empty && is_empty { Ok(None) } else { fail("lacks a content type".to_owned()) };
+            return if may_be_empty && is_empty {
+                Ok(None)
+            } else {
+                fail("lacks a content type".to_owned())
+            };
         };
         let content_type = content_type.split(';').next().unwrap_or_default().trim();
         let Some(media) = response["content"].get(content_type) else {
@@ -97,7 +112,10 @@ impl Operation {
 }
 
 fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
-    headers.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    headers
+        .iter()
+        .find(|(other, _)| other.eq_ignore_ascii_case(name))
+        .map(|(_, value)| value.as_str())
 }
 
 fn matches_template(template: &str, item: &Value, path: &str) -> bool {
@@ -115,13 +133,15 @@ fn matches_template(template: &str, item: &Value, path: &str) -> bool {
 impl ExpectedBody {
     /// Checks a whole body, or whole lines of a stream.
     pub fn check(self, body: &[u8]) -> Result<(), String> {
-        let schema =
-            if self.is_json { self.media.get("schema") } else { self.media["schema"].get("contentSchema") };
+        let schema = if self.is_json {
+            self.media.get("schema")
+        } else {
+            self.media["schema"].get("contentSchema")
+        };
         let Some(schema) = schema.filter(|_| self.is_sampled(body)) else { return Ok(()) };
         let check = |document: &[u8]| match serde_json::from_slice(document) {
-            Ok(value) => {
-                validate(schema, &value).map_err(|problem| format!("{}: body{problem}", self.operation_id))
-            }
+            Ok(value) => validate(schema, &value)
+                .map_err(|problem| format!("{}: body{problem}", self.operation_id)),
             // The response to a deeply nested transaction is valid, but serde_json cannot parse it.
             Err(error) if error.to_string().starts_with("recursion limit") => Ok(()),
             Err(error) => Err(format!("{}: the body is not JSON: {error}", self.operation_id)),
@@ -151,7 +171,8 @@ fn resolve(value: &'static Value) -> &'static Value {
     found.unwrap_or_else(|| panic!("{reference} does not exist"))
 }
 
-/// Implements the JSON Schema keywords that the description uses. An error starts with the path of the wrong value.
+/// Implements the JSON Schema keywords that the description uses. An error starts with the path of
+/// the wrong value.
 fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
     let schema = resolve(schema);
     if let Some(choices) = schema["anyOf"].as_array() {
@@ -169,7 +190,8 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
             });
         }
         ("string", Value::String(text)) => {
-            has_format(format, text) && schema["enum"].as_array().is_none_or(|names| names.contains(value))
+            has_format(format, text)
+                && schema["enum"].as_array().is_none_or(|names| names.contains(value))
         }
         ("integer", Value::Number(number)) => has_format(format, &number.to_string()),
         ("boolean", Value::Bool(_)) | ("null", Value::Null) => true,
@@ -184,7 +206,8 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
 
 fn validate_object(schema: &'static Value, value: &Value) -> Result<(), String> {
     let fields = value.as_object().expect("an object");
-    let mut required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut required =
+        schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
     if let Some(name) = required.find(|name| !fields.contains_key(*name)) {
         return Err(format!(".{name} is missing"));
     }
@@ -192,7 +215,8 @@ fn validate_object(schema: &'static Value, value: &Value) -> Result<(), String> 
         return Err(" has too many fields".to_owned());
     }
     fields.iter().try_for_each(|(name, field)| {
-        let described = schema["properties"].get(name).or_else(|| schema.get("additionalProperties"));
+        let described =
+            schema["properties"].get(name).or_else(|| schema.get("additionalProperties"));
         let described = described.ok_or_else(|| format!(".{name} is not described"))?;
         validate(described, field).map_err(|problem| format!(".{name}{problem}"))
     })

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::openapi::{
-    ErrorFormat, JSON, TEXT, base64, described, error_responses, response, schema, text_errors, text_response,
+    ErrorFormat, JSON, TEXT, base64, described, error_responses, response, schema, text_errors,
+    text_response,
 };
 
 const BINARY: &str = "application/octet-stream";
@@ -22,7 +23,8 @@ pub(super) fn paths() -> Value {
         if let Some(get) = item.get("get") {
             item["head"] = head_of(get);
         }
-        // Some clients cannot send PUT. `/kv/` rejects POST, because `curl -d` sends it by accident.
+        // Some clients cannot send PUT. `/kv/` rejects POST, because `curl -d` sends it by
+        // accident.
         if let Some(put) = item.get("put").filter(|_| !path.starts_with("/kv/")) {
             item["post"] = variant_of(put, "Post", "The same as PUT.");
         }
@@ -32,7 +34,13 @@ pub(super) fn paths() -> Value {
 }
 
 /// `id` is the tag and the name, such as `Keys_Get`. `responses` are added to `errors`.
-fn operation(id: &str, summary: &str, parameters: Value, mut errors: Value, responses: Value) -> Value {
+fn operation(
+    id: &str,
+    summary: &str,
+    parameters: Value,
+    mut errors: Value,
+    responses: Value,
+) -> Value {
     for (status, response) in responses.as_object().expect("an object") {
         errors[status] = response.clone();
     }
@@ -46,7 +54,8 @@ fn text_operation(id: &str, summary: &str, parameters: Value, responses: Value) 
 
 fn variant_of(operation: &Value, suffix: &str, description: &str) -> Value {
     let mut variant = described(operation.clone(), description);
-    variant["operationId"] = format!("{}_{suffix}", operation["operationId"].as_str().expect("an ID")).into();
+    variant["operationId"] =
+        format!("{}_{suffix}", operation["operationId"].as_str().expect("an ID")).into();
     variant
 }
 
@@ -123,8 +132,14 @@ fn get_key() -> Value {
         flag("prefix", "Selects all keys that start with `key`."),
         flag("watch", "Streams changes as server-sent events."),
         parameter("query", "rev", integer(""), "With `watch`: the first revision to report."),
-        header("Last-Event-ID", "With `watch`: resumes after this revision. It takes precedence over `rev`."),
-        header("If-None-Match", "For a single value: returns 304 if the key has one of these entity tags."),
+        header(
+            "Last-Event-ID",
+            "With `watch`: resumes after this revision. It takes precedence over `rev`."
+        ),
+        header(
+            "If-None-Match",
+            "For a single value: returns 304 if the key has one of these entity tags."
+        ),
     ]);
     let events = "The events `put` and `delete` have a `KeyLine` as their data. The last event of a revision has the \
         revision as its ID. The event `compacted` ends the stream, and its data has the oldest available revision in `rev`.";
@@ -183,7 +198,12 @@ fn delete_key() -> Value {
     let mut deleted = response("Deleted. The response has a body only with `prefix`.", JSON, count);
     deleted["x-optional-body"] = true.into();
     let responses = json!({"200": deleted, "412": precondition_failed()});
-    text_operation("Keys_Delete", "Deletes a key or a prefix", with_preconditions(prefix), responses)
+    text_operation(
+        "Keys_Delete",
+        "Deletes a key or a prefix",
+        with_preconditions(prefix),
+        responses,
+    )
 }
 
 fn add_devices(paths: &mut Value) {
@@ -191,8 +211,7 @@ fn add_devices(paths: &mut Value) {
         let success = json!({"200": response("Success.", JSON, body)});
         operation(id, summary, parameters, error_responses(ErrorFormat::Json), success)
     };
-    let commands =
-        "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min` or `input pull-up`.";
+    let commands = "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min` or `input pull-up`.";
     let parameters = json!([
         query("command", "The command, for clients that cannot send a body."),
         query("for", "Switches the output off again after this time, such as `10min`."),
@@ -202,11 +221,15 @@ fn add_devices(paths: &mut Value) {
             one_of(&["now", "back"], ""),
             "With `back`, an offline board executes the command when it is online again."
         ),
-        query("as", "The name to record as the cause. It is ignored if the client has a credential."),
+        query(
+            "as",
+            "The name to record as the cause. It is ignored if the client has a credential."
+        ),
     ]);
     let summary = "Sends a command and waits until the device has executed it";
     let mut put = device_operation("Devices_Command", summary, parameters, schema("CommandResult"));
-    put["requestBody"] = json!({"description": commands, "content": {TEXT: {"schema": string("")}}});
+    put["requestBody"] =
+        json!({"description": commands, "content": {TEXT: {"schema": string("")}}});
     let cancelled = object(&["device"], json!({"device": string("`BOARD/NAME`.")}));
     paths["/devices"] = json!({
         "get": device_operation("Devices_List", "Lists all devices and boards", json!([]), schema("DeviceList")),
@@ -228,8 +251,9 @@ fn add_services(paths: &mut Value) {
 
     let definition = service_definition();
     let fields = definition["properties"].as_object().expect("an object");
-    let parameters =
-        fields.iter().map(|(name, field)| query(name, field["description"].as_str().expect("a text")));
+    let parameters = fields
+        .iter()
+        .map(|(name, field)| query(name, field["description"].as_str().expect("a text")));
     let mut register = text_operation(
         "Services_Register",
         "Registers a service on this board",
@@ -244,11 +268,12 @@ fn add_services(paths: &mut Value) {
         },
     });
     let temporary = json!([flag("temporary", "Removes the service only if it is temporary.")]);
-    let mut fail = text_operation("Services_Fail", "Reports that a service is unhealthy", json!([]), done());
-    fail["requestBody"] = json!({"description": "The reason.", "content": {TEXT: {"schema": string("")}}});
+    let mut fail =
+        text_operation("Services_Fail", "Reports that a service is unhealthy", json!([]), done());
+    fail["requestBody"] =
+        json!({"description": "The reason.", "content": {TEXT: {"schema": string("")}}});
 
-    paths["/services"] =
-        json!({"get": text_operation("Services_List", "Lists all services", json!([]), found(services))});
+    paths["/services"] = json!({"get": text_operation("Services_List", "Lists all services", json!([]), found(services))});
     paths["/services/{name}"] = json!({
         "parameters": name,
         "get": text_operation("Services_Get", "Lists the instances of a service", json!([]), found(instances)),
@@ -273,9 +298,12 @@ fn add_self(paths: &mut Value) {
         json!({"get": text_operation(id, summary, json!([wait]), json!({"200": found}))})
     };
     let formats = "JSON. With `Accept: text/plain`, one `PATH=VALUE` line for each value.";
-    paths["/self"] = get("Self_Get", "Returns this board's details and settings", formats, schema("Board"));
-    let formats = "A string is returned as plain text. Other values have the same formats as `/self`.";
-    paths["/self/{field}"] = get("Self_GetField", "Returns one part of `/self`", formats, json!({}));
+    paths["/self"] =
+        get("Self_Get", "Returns this board's details and settings", formats, schema("Board"));
+    let formats =
+        "A string is returned as plain text. Other values have the same formats as `/self`.";
+    paths["/self/{field}"] =
+        get("Self_GetField", "Returns one part of `/self`", formats, json!({}));
     paths["/self/{field}"]["parameters"] = json!([multi_segment(
         "field",
         "A path in the response of `/self`, such as `board` or `settings/interval`."
@@ -300,8 +328,10 @@ fn add_monitoring(paths: &mut Value) {
     let metrics = json!({"200": text_response("The metrics in the Prometheus text format.")});
     paths["/metrics"] = get("Metrics", "Returns the metrics", json!([]), metrics);
 
-    let health =
-        object(&["health", "reason"], json!({"health": one_of(&["true"], ""), "reason": string("")}));
+    let health = object(
+        &["health", "reason"],
+        json!({"health": one_of(&["true"], ""), "reason": string("")}),
+    );
     let health = json!({"type": "string", "contentMediaType": JSON, "contentSchema": health});
     let parameters = json!([
         parameter(
@@ -332,8 +362,10 @@ fn add_monitoring(paths: &mut Value) {
         let parameters = json!([verbose, exclude("Checks to skip.")]);
         paths[format!("/{probe}")] = get(probe, summary, parameters, responses.clone());
         for check in checks {
-            let (id, summary) = (format!("{probe}_{check}"), format!("Runs one check of `/{probe}`"));
-            paths[format!("/{probe}/{check}")] = get(&id, &summary, json!([verbose]), responses.clone());
+            let (id, summary) =
+                (format!("{probe}_{check}"), format!("Runs one check of `/{probe}`"));
+            paths[format!("/{probe}/{check}")] =
+                get(&id, &summary, json!([verbose]), responses.clone());
         }
     }
 }
@@ -403,7 +435,10 @@ fn device() -> Value {
 }
 
 fn notes() -> Value {
-    list(string(""), "Warnings about wires and access tokens that refer to a missing board or device.")
+    list(
+        string(""),
+        "Warnings about wires and access tokens that refer to a missing board or device.",
+    )
 }
 
 fn device_list() -> Value {
@@ -484,5 +519,8 @@ fn board() -> Value {
         "settings": map(string(""), "The keys under `settings/BOARD/`, with defaults from `settings/all/`."),
         "revision": integer("The value for `wait` in the next request."),
     });
-    object(&["board", "member", "addresses", "hasLeader", "services", "settings", "revision"], properties)
+    object(
+        &["board", "member", "addresses", "hasLeader", "services", "settings", "revision"],
+        properties,
+    )
 }

@@ -1,6 +1,7 @@
 //! The environment variables that set the length and the seed of a random test with real servers.
 
-use std::{env, str::FromStr};
+use std::env;
+use std::str::FromStr;
 
 /// Returns the number in an environment variable, or `None` if the variable is not set.
 pub fn env_number<T: FromStr>(name: &str) -> Option<T> {

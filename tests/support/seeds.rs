@@ -1,7 +1,8 @@
 //! The seeds of a random test: `SEED=n` for one, `SEEDS=a..b` for several, or else the test's own.
 //! Unless `THOROUGH` is set, a test runs only the first third of its own seeds.
 
-use std::{env, ops::Range};
+use std::env;
+use std::ops::Range;
 
 pub fn asked_for(usual: Range<u64>) -> Range<u64> {
     let number = |text: &str| text.trim().parse::<u64>().expect("SEED is a number, SEEDS is a..b");

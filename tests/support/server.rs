@@ -1,37 +1,34 @@
 //! Starts and stops the binary under test.
 
-use std::{
-    fs::{self, File},
-    net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    sync::atomic::{AtomicU16, Ordering},
-    thread,
-    time::Duration,
-};
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread;
+use std::time::Duration;
 
-use rustix::{
-    net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt::set_socket_reuseaddr},
-    process::{Pid, Signal, kill_process},
-};
+use rustix::net::sockopt::set_socket_reuseaddr;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{
-    client::Client,
-    http::{Connection, Request},
-    runner, skip,
-    wait::{TIMEOUT, until_ok},
-};
+use super::client::Client;
+use super::http::{Connection, Request};
+use super::wait::{TIMEOUT, until_ok};
+use super::{runner, skip};
 
 /// A start takes well under a second; a slow machine, an emulator and a long log may need more.
 const START_MAX: Duration = Duration::from_secs(180);
 
-/// Servers divide their long waits by this factor: see `solder_base::types::scaled`. `tests/cluster/real_time.rs` tests the real durations.
+/// Servers divide their long waits by this factor: see `solder_base::types::scaled`.
+/// `tests/cluster/real_time.rs` tests the real durations.
 pub const SPEEDUP: u32 = 3;
 const SPEEDUP_VARIABLE: &str = "SOLDER_TEST_SPEEDUP";
 
-/// How long one of those waits takes. Only the binary that Cargo builds for the tests can shorten it.
+/// How long one of those waits takes. Only the binary that Cargo builds for the tests can shorten
+/// it.
 pub fn scaled(wait: Duration) -> Duration {
     if std::env::var_os("SOLDER_UNDER_TEST").is_some() { wait } else { wait / SPEEDUP }
 }
@@ -45,7 +42,8 @@ pub struct Server {
     environment: Vec<(String, String)>,
     /// The words before the command, if it runs in another network namespace or on another board.
     runner: Vec<String>,
-    /// Set if `args` are all the arguments, apart from the data directory. Clients then connect from inside this network namespace.
+    /// Set if `args` are all the arguments, apart from the data directory. Clients then connect
+    /// from inside this network namespace.
     namespace: Option<PathBuf>,
     /// Removed together with the server.
     _scratch: Option<TempDir>,
@@ -102,8 +100,14 @@ impl Server {
         Server::elsewhere(home, free_address(), Vec::new(), args)
     }
 
-    /// The same, but it serves at `address`, and `runner` is the command that runs it where this address exists.
-    pub fn elsewhere(home: &Path, address: SocketAddr, runner: Vec<String>, args: &[&str]) -> Server {
+    /// The same, but it serves at `address`, and `runner` is the command that runs it where this
+    /// address exists.
+    pub fn elsewhere(
+        home: &Path,
+        address: SocketAddr,
+        runner: Vec<String>,
+        args: &[&str],
+    ) -> Server {
         Server {
             binary: binary(),
             child: None,
@@ -117,7 +121,8 @@ impl Server {
         }
     }
 
-    /// A server in this network namespace. It gets only the arguments of `set_args`, which begin with the command, and a data directory.
+    /// A server in this network namespace. It gets only the arguments of `set_args`, which begin
+    /// with the command, and a data directory.
     pub fn bare(home: &Path, runner: Vec<String>, namespace: PathBuf) -> Server {
         let mut server = Server::elsewhere(home, (Ipv4Addr::LOCALHOST, 2379).into(), runner, &[]);
         server.namespace = Some(namespace);
@@ -140,7 +145,8 @@ impl Server {
         self.try_start().unwrap_or_else(|why| panic!("{why}\n{}", self.log_tail()));
     }
 
-    /// Starts the server, and waits until it serves or has ended. The error holds the end of its log.
+    /// Starts the server, and waits until it serves or has ended. The error holds the end of its
+    /// log.
     pub fn try_start(&mut self) -> Result<(), String> {
         self.launch();
         self.wait()
@@ -161,8 +167,11 @@ impl Server {
 
     /// etcd's binary always runs without an emulator, because it is built for this machine.
     fn command(&self) -> Command {
-        let command =
-            if is_etcds(&self.binary) { Command::new(&self.binary) } else { runner::command(&self.binary) };
+        let command = if is_etcds(&self.binary) {
+            Command::new(&self.binary)
+        } else {
+            runner::command(&self.binary)
+        };
         let Some((first, rest)) = self.runner.split_first() else { return command };
         let mut elsewhere = Command::new(first);
         elsewhere.args(rest).arg(command.get_program()).args(command.get_args());
@@ -200,10 +209,12 @@ impl Server {
 
     /// True if the server answers that it can read and write. Alarms are excluded from this check.
     pub fn serves(&self) -> bool {
-        // A server that does not listen refuses at once; one on a busy machine takes seconds to answer.
+        // A server that does not listen refuses at once; one on a busy machine takes seconds to
+        // answer.
         let ask = || -> std::io::Result<bool> {
             let mut connection = Connection::open_within(self.address, Duration::from_secs(15))?;
-            let answer = connection.call(&Request::get("/health?exclude=NOSPACE&exclude=CORRUPT"))?;
+            let answer =
+                connection.call(&Request::get("/health?exclude=NOSPACE&exclude=CORRUPT"))?;
             Ok(answer.status == 200)
         };
         ask().unwrap_or(false)
@@ -212,13 +223,18 @@ impl Server {
     /// Starts the process, and does not wait until it serves.
     pub fn launch(&mut self) {
         assert!(self.child.is_none(), "it runs already");
-        let log = File::options().create(true).append(true).open(self.log()).expect("the log can be written");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.log())
+            .expect("the log can be written");
         let errors = log.try_clone().expect("a second handle");
         let mut command = self.command();
         command.envs(self.environment.iter().cloned());
         command.args(self.flags()).stdin(Stdio::null()).stdout(log).stderr(errors);
-        self.child =
-            Some(command.spawn().unwrap_or_else(|error| panic!("{}: {error}", self.binary.display())));
+        self.child = Some(
+            command.spawn().unwrap_or_else(|error| panic!("{}: {error}", self.binary.display())),
+        );
     }
 
     /// Sets an environment variable from the next start on.
@@ -239,7 +255,8 @@ impl Server {
         Some(status)
     }
 
-    /// Kills the process with SIGKILL. Unlike a power cut, this loses nothing that the kernel has not written to the disk yet.
+    /// Kills the process with SIGKILL. Unlike a power cut, this loses nothing that the kernel has
+    /// not written to the disk yet.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("it is our child");
@@ -274,10 +291,14 @@ impl Server {
         Client::new(self.address).in_namespace(self.namespace.clone())
     }
 
-    /// The conditions with this code that the server knows of locally. Repeats the request until it succeeds.
+    /// The conditions with this code that the server knows of locally. Repeats the request until it
+    /// succeeds.
     #[track_caller]
     pub fn conditions(&self, code: &str) -> Vec<Value> {
-        assert!(solder::rpc::conditions::ALL.iter().any(|(name, _)| *name == code), "unknown code {code}");
+        assert!(
+            solder::rpc::conditions::ALL.iter().any(|(name, _)| *name == code),
+            "unknown code {code}"
+        );
         let path = "/v3/maintenance/conditions";
         let response = self.client().until(TIMEOUT, |client| client.call(path, &json!({})));
         let all = response["conditions"].as_array().into_iter().flatten();
@@ -287,7 +308,9 @@ impl Server {
     /// Waits for a condition with this code, and returns it.
     #[track_caller]
     pub fn wait_for_condition(&self, code: &str) -> Value {
-        until_ok(TIMEOUT, || self.conditions(code).pop().ok_or_else(|| format!("no condition {code}")))
+        until_ok(TIMEOUT, || {
+            self.conditions(code).pop().ok_or_else(|| format!("no condition {code}"))
+        })
     }
 
     pub fn home(&self) -> &Path {
@@ -327,12 +350,13 @@ impl Server {
         number(format!("/proc/{}/io", self.id()).as_ref(), "write_bytes:")
     }
 
-    /// The exact number of bytes written to the WAL. `written_bytes` depends on the page cache, because the kernel adds
-    /// a whole folio of up to 2 MB for one block.
+    /// The exact number of bytes written to the WAL. `written_bytes` depends on the page cache,
+    /// because the kernel adds a whole folio of up to 2 MB for one block.
     pub fn wal_bytes(&self) -> u64 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.id())).expect("it runs");
         let mut threads = threads.map(|thread| thread.expect("a thread").path());
-        let wal = threads.find(|thread| fs::read(thread.join("comm")).is_ok_and(|name| name == b"wal\n"));
+        let wal =
+            threads.find(|thread| fs::read(thread.join("comm")).is_ok_and(|name| name == b"wal\n"));
         number(&wal.expect("a WAL thread").join("io"), "wchar:")
     }
 
@@ -385,17 +409,20 @@ impl Drop for Server {
     }
 }
 
-/// Finds a free port below the range that the kernel gives to clients, so that no client takes it between two starts.
+/// Finds a free port below the range that the kernel gives to clients, so that no client takes it
+/// between two starts.
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = (std::process::id() % 1000) as u16 * 20;
     for _ in 0..2000 {
         let port = 10_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        // Not a listener: a process that another test is starting holds copies of all descriptors for a moment. With SO_REUSEADDR,
-        // a copy of a socket that does not listen is not in the way.
-        let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-            .expect("a socket");
+        // Not a listener: a process that another test is starting holds copies of all descriptors
+        // for a moment. With SO_REUSEADDR, a copy of a socket that does not listen is not in the
+        // way.
+        let socket =
+            socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+                .expect("a socket");
         set_socket_reuseaddr(&socket, true).expect("a socket option");
         if bind(&socket, &address).is_ok() {
             return address;

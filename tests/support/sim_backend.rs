@@ -1,19 +1,19 @@
-//! An in-memory database for tests. It keeps what was committed and loses everything else. Tests can make it report a
-//! full disk or an I/O error.
+//! An in-memory database for tests. It keeps what was committed and loses everything else. Tests
+//! can make it report a full disk or an I/O error.
 //!
-//! A handle is cheap to clone, and all clones are one database. To simulate a crash, drop the store and open another
-//! one with a handle: commits are atomic, so exactly the committed data is left.
+//! A handle is cheap to clone, and all clones are one database. To simulate a crash, drop the store
+//! and open another one with a handle: commits are atomic, so exactly the committed data is left.
 //!
 //! `solder-core` compiles this file as `store::sim_backend` when its `testing` feature is on.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    ops::Bound,
-    sync::{Arc, RwLock, RwLockReadGuard},
-};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Bound;
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 
-use super::{Backend, CopyCheck, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody, Usage};
+use super::{
+    Backend, CopyCheck, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody, Usage,
+};
 
 const PAGE_BYTES: u32 = 4096;
 
@@ -93,7 +93,11 @@ impl Backend for SimBackend {
     }
 
     fn make_copy(&self) -> Result<(), StoreError> {
-        self.inner.read().expect("no panic while it is held").fault.map_or(Ok(()), |fault| Err(fault.error()))
+        self.inner
+            .read()
+            .expect("no panic while it is held")
+            .fault
+            .map_or(Ok(()), |fault| Err(fault.error()))
     }
 
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
@@ -188,7 +192,9 @@ macro_rules! snapshot {
             fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
                 let bounds = (Bound::Included(key), Bound::Unbounded);
                 Ok(Box::new(
-                    self.tables()[table as usize].range::<[u8], _>(bounds).map(|found| Ok(row(found))),
+                    self.tables()[table as usize]
+                        .range::<[u8], _>(bounds)
+                        .map(|found| Ok(row(found))),
                 ))
             }
         }

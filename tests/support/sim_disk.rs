@@ -8,12 +8,10 @@
 //!
 //! A handle is cheap to clone: the test keeps one while the log owns the other.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    ops::Range,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use solder_core::wal::{BLOCK, Disk, Slot};
 
@@ -73,7 +71,8 @@ impl SimDisk {
     /// A disk that holds these files, durably.
     pub fn of(files: impl IntoIterator<Item = (Slot, Vec<u8>)>) -> SimDisk {
         let twin = SimDisk::new();
-        twin.state().files = files.into_iter().map(|(slot, bytes)| (slot, File::durable(bytes))).collect();
+        twin.state().files =
+            files.into_iter().map(|(slot, bytes)| (slot, File::durable(bytes))).collect();
         twin
     }
 
@@ -88,8 +87,8 @@ impl SimDisk {
         state.rng.get_or_insert_with(|| fastrand::Rng::with_seed(0));
     }
 
-    /// Behaves like a full disk with copy-on-write: while this is set, writes fail for lack of space, and may have changed
-    /// something.
+    /// Behaves like a full disk with copy-on-write: while this is set, writes fail for lack of
+    /// space, and may have changed something.
     pub fn fill_for_writes(&self, is_full: bool) {
         self.state().writes_need_room = is_full;
     }
@@ -106,8 +105,8 @@ impl SimDisk {
         *file = File::durable(std::mem::take(&mut file.durable));
     }
 
-    /// The power fails and returns. Faults end, and each unsynced block now holds the old data, the new data, sectors of both, or
-    /// garbage.
+    /// The power fails and returns. Faults end, and each unsynced block now holds the old data, the
+    /// new data, sectors of both, or garbage.
     pub fn crash(&self, rng: &mut fastrand::Rng) {
         let mut state = self.state();
         state.faults = Faults { capacity_bytes: state.faults.capacity_bytes, ..Faults::default() };
@@ -182,7 +181,8 @@ fn garble(block: &mut [u8], rng: &mut fastrand::Rng) {
 }
 
 impl State {
-    /// Begins a changing operation. Returns an error if the power is off, and false if it fails in the middle.
+    /// Begins a changing operation. Returns an error if the power is off, and false if it fails in
+    /// the middle.
     fn powered(&mut self) -> io::Result<bool> {
         match &mut self.faults.power_for_verbs {
             None => Ok(true),
@@ -227,9 +227,10 @@ impl Disk for SimDisk {
         }
         state.counts.allocations += 1;
         if powered || state.chance().bool() {
-            state
-                .files
-                .insert(slot, File::durable(vec![0; usize::try_from(bytes).expect("a small segment")]));
+            state.files.insert(
+                slot,
+                File::durable(vec![0; usize::try_from(bytes).expect("a small segment")]),
+            );
         }
         if powered { Ok(()) } else { Err(off()) }
     }
@@ -240,7 +241,8 @@ impl Disk for SimDisk {
             return Err(io::Error::other("input/output error"));
         }
         let live = &state.file(slot)?.live;
-        let range = usize::try_from(offset).ok().and_then(|offset| live.get(offset..)?.get(..buffer.len()));
+        let range =
+            usize::try_from(offset).ok().and_then(|offset| live.get(offset..)?.get(..buffer.len()));
         buffer.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -261,7 +263,8 @@ impl Disk for SimDisk {
         state.counts.bytes_written += written.len() as u64;
         let at = usize::try_from(offset).expect("a small segment");
         let file = state.file(slot)?;
-        let range = file.live.get_mut(at..at + written.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let range =
+            file.live.get_mut(at..at + written.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         range.copy_from_slice(written);
         file.dirty.extend(at / BLOCK as usize..(at + written.len()) / BLOCK as usize);
         if state.writes_need_room {

@@ -1,27 +1,30 @@
 //! Reports tests that cannot run on this machine.
 //!
-//! Rust's test runner cannot skip a test that has started, so it counts such a test as passed. These functions print a `SKIPPED:` line
-//! past the runner's output capture, and a total when the program exits. `.ci/run` moves those tests from "passed" to "skipped".
+//! Rust's test runner cannot skip a test that has started, so it counts such a test as passed.
+//! These functions print a `SKIPPED:` line past the runner's output capture, and a total when the
+//! program exits. `.ci/run` moves those tests from "passed" to "skipped".
 
-use std::{
-    collections::BTreeSet,
-    env,
-    ffi::c_int,
-    io::{self, Write},
-    sync::{Mutex, PoisonError},
-    thread,
-};
+use std::collections::BTreeSet;
+use std::ffi::c_int;
+use std::io::{self, Write};
+use std::sync::{Mutex, PoisonError};
+use std::{env, thread};
 
 static SKIPPED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// Skips for lack of something that CI provides: root, a program or a setting. With `CI=true`, the test fails instead.
+/// Skips for lack of something that CI provides: root, a program or a setting. With `CI=true`, the
+/// test fails instead.
 #[track_caller]
 pub fn missing(prerequisite: &str) {
-    assert!(env::var_os("CI").is_none_or(|ci| ci != "true"), "CI=true, but this test needs {prerequisite}");
+    assert!(
+        env::var_os("CI").is_none_or(|ci| ci != "true"),
+        "CI=true, but this test needs {prerequisite}"
+    );
     report(&format!("needs {prerequisite}"));
 }
 
-/// Skips because of something that cannot be installed, such as a feature of the kernel. This is allowed in CI too.
+/// Skips because of something that cannot be installed, such as a feature of the kernel. This is
+/// allowed in CI too.
 pub fn unsupported(reason: &str) {
     report(reason);
 }
@@ -40,7 +43,8 @@ pub fn require_root(purpose: &str) -> bool {
 #[track_caller]
 pub fn require_programs(programs: &[&str]) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();
-    let is_installed = |program: &str| env::split_paths(&path).any(|folder| folder.join(program).is_file());
+    let is_installed =
+        |program: &str| env::split_paths(&path).any(|folder| folder.join(program).is_file());
     let absent = programs.iter().find(|program| !is_installed(program));
     if let Some(program) = absent {
         missing(&format!("the program {program}"));
@@ -66,7 +70,8 @@ fn report(reason: &str) {
 
 #[allow(unsafe_code)]
 fn print_total_at_exit() {
-    // SAFETY: this is the declaration of the C standard, and any function without arguments may be registered.
+    // SAFETY: this is the declaration of the C standard, and any function without arguments may be
+    // registered.
     unsafe extern "C" {
         safe fn atexit(callback: extern "C" fn()) -> c_int;
     }

@@ -16,7 +16,8 @@ impl Store {
         }
     }
 
-    /// Reserves disk space for the pending data. Unlike `reserve_space_for`, it ignores unused pages.
+    /// Reserves disk space for the pending data. Unlike `reserve_space_for`, it ignores unused
+    /// pages.
     pub fn reserve_space(&self) -> Result<(), StoreError> {
         self.backend.reserve_space()
     }

@@ -1,10 +1,8 @@
 //! Polls until a condition holds.
 
-use std::{
-    fmt::Debug,
-    thread,
-    time::{Duration, Instant},
-};
+use std::fmt::Debug;
+use std::thread;
+use std::time::{Duration, Instant};
 
 /// Much longer than any step takes on a busy machine. A test that waits this long has failed.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,6 +37,10 @@ pub async fn until_async(what: &str, mut holds: impl FnMut() -> bool) {
 #[track_caller]
 fn pause(start: Instant, timeout: Duration, error: &dyn Debug) -> Duration {
     let elapsed = start.elapsed();
-    assert!(elapsed < timeout, "timed out after {timeout:?}: {}", format!("{error:?}").replace("\\n", "\n"));
+    assert!(
+        elapsed < timeout,
+        "timed out after {timeout:?}: {}",
+        format!("{error:?}").replace("\\n", "\n")
+    );
     (elapsed / 10).clamp(Duration::from_millis(2), Duration::from_millis(200))
 }

@@ -1,16 +1,16 @@
-//! A headless Chromium, driven by the DevTools protocol over two pipes: one JSON message, then a zero byte.
+//! A headless Chromium, driven by the DevTools protocol over two pipes: one JSON message, then a
+//! zero byte.
 
-use std::{
-    io::{BufRead as _, BufReader, Write as _},
-    path::{Path, PathBuf},
-    process::{Child, ChildStdin, ChildStdout, Command, Stdio},
-    sync::{Mutex, MutexGuard, PoisonError, TryLockError},
-    time::Duration,
-};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{skip, wait::until_ok};
+use crate::support::skip;
+use crate::support::wait::until_ok;
 
 /// Much longer than any step takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,7 +39,8 @@ pub(crate) struct Browser {
 
 fn find() -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
-    let mut places = std::env::split_paths(&folders).flat_map(|folder| NAMES.map(|name| folder.join(name)));
+    let mut places =
+        std::env::split_paths(&folders).flat_map(|folder| NAMES.map(|name| folder.join(name)));
     places.find(|place| place.is_file())
 }
 
@@ -47,7 +48,8 @@ impl Chromium {
     fn start(program: &Path) -> Chromium {
         let profile = tempfile::tempdir().expect("a directory").keep();
         let mut command = Command::new("sh");
-        // Chromium reads from descriptor 3 and writes to 4. The shell removes the profile afterwards.
+        // Chromium reads from descriptor 3 and writes to 4. The shell removes the profile
+        // afterwards.
         command.args(["-c", "\"$@\" 3<&0 4>&1; rm -rf \"$0\""]).arg(&profile).arg(program).args([
             "--headless=new",
             "--remote-debugging-pipe",
@@ -95,12 +97,16 @@ impl Browser {
         };
         let mut chromium = lock_unused_browser();
         chromium.get_or_insert_with(|| Chromium::start(&program));
-        let mut browser = Browser { chromium, context: Value::Null, session: None, errors: Vec::new() };
-        browser.context = browser.call("Target.createBrowserContext", json!({}))["browserContextId"].take();
+        let mut browser =
+            Browser { chromium, context: Value::Null, session: None, errors: Vec::new() };
+        browser.context =
+            browser.call("Target.createBrowserContext", json!({}))["browserContextId"].take();
         let page = json!({"url": "about:blank", "browserContextId": browser.context});
         let target = browser.call("Target.createTarget", page);
-        let attached =
-            browser.call("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
+        let attached = browser.call(
+            "Target.attachToTarget",
+            json!({"targetId": target["targetId"], "flatten": true}),
+        );
         browser.session = attached["sessionId"].as_str().map(str::to_owned);
         for domain in ["Page.enable", "Runtime.enable", "Log.enable", "Accessibility.enable"] {
             browser.call(domain, json!({}));
@@ -161,17 +167,18 @@ impl Browser {
 
     /// Sets the window's width and the system's colour scheme.
     pub(crate) fn set_screen(&mut self, width: u32, is_dark: bool) {
-        let size = json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": width < 600});
+        let size =
+            json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", size);
-        let colours =
-            json!({"name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" }});
+        let colours = json!({"name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" }});
         self.call("Emulation.setEmulatedMedia", json!({"features": [colours]}));
     }
 
     /// Presses a key as a keyboard does it.
     pub(crate) fn press(&mut self, key: &str, code: u32, text: &str) {
         for kind in ["keyDown", "keyUp"] {
-            let mut event = json!({"type": kind, "key": key, "code": key, "windowsVirtualKeyCode": code});
+            let mut event =
+                json!({"type": kind, "key": key, "code": key, "windowsVirtualKeyCode": code});
             if kind == "keyDown" && !text.is_empty() {
                 event["text"] = json!(text);
             }
@@ -181,10 +188,19 @@ impl Browser {
 
     /// What a screen reader can use, as role and name.
     pub(crate) fn controls(&mut self) -> Vec<(String, String)> {
-        const ROLES: [&str; 8] =
-            ["button", "switch", "link", "textbox", "searchbox", "slider", "dialog", "DisclosureTriangle"];
+        const ROLES: [&str; 8] = [
+            "button",
+            "switch",
+            "link",
+            "textbox",
+            "searchbox",
+            "slider",
+            "dialog",
+            "DisclosureTriangle",
+        ];
         let tree = self.call("Accessibility.getFullAXTree", json!({}));
-        let nodes = tree["nodes"].as_array().expect("nodes").iter().filter(|node| node["ignored"] != true);
+        let nodes =
+            tree["nodes"].as_array().expect("nodes").iter().filter(|node| node["ignored"] != true);
         let text = |value: &Value| value["value"].as_str().unwrap_or_default().trim().to_owned();
         let controls = nodes.map(|node| (text(&node["role"]), text(&node["name"])));
         controls.filter(|(role, _)| ROLES.contains(&&**role)).collect()

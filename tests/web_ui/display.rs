@@ -3,10 +3,11 @@
 use serde_json::json;
 
 use super::{Browser, LAMP, MARKUP, Server, board, call, hall, put, report, row, url};
-use crate::support::{cluster::Cluster, server::free_address, wait::until};
+use crate::support::cluster::Cluster;
+use crate::support::server::free_address;
+use crate::support::wait::until;
 
-const ADD_BOARD: &str =
-    "[...document.querySelectorAll('main button')].some(button => button.innerText === 'Add a board')";
+const ADD_BOARD: &str = "[...document.querySelectorAll('main button')].some(button => button.innerText === 'Add a board')";
 
 #[test]
 fn a_long_sensor_name_leaves_the_value_visible_on_a_phone() {
@@ -19,11 +20,13 @@ fn a_long_sensor_name_leaves_the_value_visible_on_a_phone() {
     let server = board(&["--name=kitchen", &format!("--config-file={}", config.display())]);
     browser.set_screen(320, false);
     browser.open(&url(&server, ""));
-    for name in
-        ["Wohnzimmerfussbodenheizungsvorlauftemperatur", "Temperature behind the old freezer in the cellar"]
-    {
+    for name in [
+        "Wohnzimmerfussbodenheizungsvorlauftemperatur",
+        "Temperature behind the old freezer in the cellar",
+    ] {
         put(&server, "devices/kitchen/temp/label", name);
-        browser.until(&format!("{}?.querySelector('.number')?.innerText.startsWith('21')", row(name)));
+        browser
+            .until(&format!("{}?.querySelector('.number')?.innerText.startsWith('21')", row(name)));
         let is_visible = "(() => {
             const [row, name, value] = ['.sensor', '.sensor .name', '.sensor .number small']
                 .map(selector => document.querySelector(selector).getBoundingClientRect());
@@ -38,13 +41,16 @@ fn a_room_with_only_favourites_has_no_empty_heading() {
     let Some(mut browser) = Browser::start() else { return };
     let server = board(&["--name=kitchen"]);
     put(&server, "devices/kitchen/GPIO17/label", r#"{"room":"Garden","favourite":true}"#);
-    let rooms = "[...document.querySelectorAll('.room h3')].map(heading => heading.innerText).join()";
+    let rooms =
+        "[...document.querySelectorAll('.room h3')].map(heading => heading.innerText).join()";
     browser.set_screen(390, false);
     browser.open(&url(&server, ""));
-    browser.until(&format!("document.querySelector('main > .tiles .tile') && {rooms} === 'Kitchen'"));
+    browser
+        .until(&format!("document.querySelector('main > .tiles .tile') && {rooms} === 'Kitchen'"));
     // A wide screen shows the tile in its room.
     browser.set_screen(1280, false);
-    browser.until(&format!("document.querySelector('.room .tile') && {rooms} === 'Garden,Kitchen'"));
+    browser
+        .until(&format!("document.querySelector('.room .tile') && {rooms} === 'Garden,Kitchen'"));
 }
 
 #[test]
@@ -65,7 +71,8 @@ fn a_room_counts_only_the_devices_that_it_lists() {
 fn an_invalid_command_names_the_valid_commands() {
     let server = board(&["--name=kitchen"]);
     let response = call(&server, "PUT", "/devices/kitchen/GPIO17?command=onn", "");
-    let expected = "is not a valid level. Use on, off or a percentage such as 40%, or toggle or pulse";
+    let expected =
+        "is not a valid level. Use on, off or a percentage such as 40%, or toggle or pulse";
     assert!(response.status == 400 && response.text().contains(expected), "{}", response.text());
 }
 
@@ -81,7 +88,8 @@ fn a_key_of_500_characters_leaves_space_for_its_value() {
     browser.value("document.querySelector('.tree .key').click()");
     browser.until("document.querySelector('dialog textarea')?.value === 'hello'");
     assert_eq!(browser.value("document.querySelector('dialog h2').offsetHeight < 100"), true);
-    let save = "document.querySelector('dialog .main').getBoundingClientRect().bottom < innerHeight";
+    let save =
+        "document.querySelector('dialog .main').getBoundingClientRect().bottom < innerHeight";
     assert_eq!(browser.value(save), true, "Save is visible without scrolling");
     browser.value("document.querySelector('dialog summary').click()");
     assert_eq!(browser.value("document.querySelector('dialog .copy code').innerText"), json!(key));
@@ -103,7 +111,10 @@ fn right_to_left_names_keep_their_direction() {
     };
     browser.open(&url(&server, ""));
     assert_rtl(&mut browser, &[".row .name", ".room h3", "#status a bdi"]);
-    assert_eq!(browser.value("getComputedStyle(document.querySelector('.row .subtitle')).direction"), "ltr");
+    assert_eq!(
+        browser.value("getComputedStyle(document.querySelector('.row .subtitle')).direction"),
+        "ltr"
+    );
     browser.value("document.querySelector('.row .caption').click()");
     assert_rtl(&mut browser, &["dialog h2", "dialog header bdi"]);
     browser.value("document.querySelector('dialog').close(); location.hash = 'keys'");
@@ -129,7 +140,8 @@ fn adding_a_board_is_not_offered_without_a_quorum() {
     // The condition has a title and a severity, and a tap copies a command from its advice.
     browser.value("location.hash = 'boards'");
     let condition = "document.querySelector('.condition[data-code=no-quorum]')";
-    browser.until(&format!("/^No quorum\\s*Error$/.test({condition}?.querySelector('h3').innerText)"));
+    browser
+        .until(&format!("/^No quorum\\s*Error$/.test({condition}?.querySelector('h3').innerText)"));
     assert_eq!(browser.value(&format!("{condition}.innerText.includes('`')")), false);
     browser.value("navigator.clipboard.writeText = async text => { window.copied = text }; 0");
     let command = browser.value(&format!("{condition}.querySelector('.command code').innerText"));
@@ -159,8 +171,15 @@ fn a_board_without_a_quorum_explains_it_briefly() {
     browser.until("/until you start m1 or m2\\./.test(document.body.textContent)");
     let condition = "document.querySelector('.condition[data-code=no-quorum]')";
     browser.until(&format!("{condition}?.querySelector('details')?.open === false"));
-    assert_eq!(browser.value(&format!("{condition}.querySelectorAll('p').length")), 1, "only the fix");
-    assert_eq!(browser.value("document.querySelector('.demo').querySelectorAll('button').length"), 0);
+    assert_eq!(
+        browser.value(&format!("{condition}.querySelectorAll('p').length")),
+        1,
+        "only the fix"
+    );
+    assert_eq!(
+        browser.value("document.querySelector('.demo').querySelectorAll('button').length"),
+        0
+    );
     assert_eq!(browser.value("document.body.innerText.includes('version unknown')"), false);
     assert_eq!(browser.errors, [""; 0]);
 }
@@ -184,7 +203,8 @@ fn a_board_shows_its_address_and_version() {
     let members = call(&server, "POST", "/v3/cluster/member/list", "{}");
     let members: serde_json::Value = serde_json::from_str(members.text()).expect("JSON");
     let peer_url = members["members"][0]["peerURLs"][0].as_str().expect("a URL");
-    let host = peer_url.split_once("//").and_then(|(_, rest)| rest.rsplit_once(':')).expect("a host").0;
+    let host =
+        peer_url.split_once("//").and_then(|(_, rest)| rest.rsplit_once(':')).expect("a host").0;
     browser.open(&url(&server, "boards"));
     let expected = format!("{host} · version {}", env!("CARGO_PKG_VERSION"));
     browser.until(&format!("document.querySelector('.board')?.innerText.includes({expected:?})"));
@@ -215,7 +235,8 @@ fn a_tap_requests_the_wake_lock() {
     assert_eq!(browser.value("locks.length"), 0);
     let tap = |browser: &mut Browser| {
         for kind in ["mousePressed", "mouseReleased"] {
-            let event = json!({"type": kind, "x": 900, "y": 700, "button": "left", "clickCount": 1});
+            let event =
+                json!({"type": kind, "x": 900, "y": 700, "button": "left", "clickCount": 1});
             browser.call("Input.dispatchMouseEvent", event);
         }
         browser.value("locks.length")

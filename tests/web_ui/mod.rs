@@ -7,15 +7,11 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use self::{
-    browser::Browser,
-    support::{
-        certificates::certify,
-        http::{Answer, Connection, Request, Stream},
-        server::{Server, binary},
-        wait::until,
-    },
-};
+use self::browser::Browser;
+use self::support::certificates::certify;
+use self::support::http::{Answer, Connection, Request, Stream};
+use self::support::server::{Server, binary};
+use self::support::wait::until;
 use crate::support::{self, skip};
 
 /// It would add an element and set a variable, if any text were taken for markup.
@@ -38,13 +34,16 @@ fn put(server: &Server, key: &str, value: &str) {
     assert_eq!(call(server, "PUT", &path(key), value).status, 200);
 }
 
-/// What a board says of its devices, each with its line. The page shows no boards that are not members, so this one has the server's id.
+/// What a board says of its devices, each with its line. The page shows no boards that are not
+/// members, so this one has the server's id.
 fn list(server: &Server, board: &str, devices: &[(&str, &str)]) {
     let status = call(server, "POST", "/v3/maintenance/status", "{}").text().to_owned();
     let status: Value = serde_json::from_str(&status).expect("JSON");
-    let id: u64 = status["header"]["member_id"].as_str().and_then(|id| id.parse().ok()).expect("an id");
-    let listed =
-        |(name, line): &(&str, &str)| ((*name).to_owned(), json!({"line": line, "direction": "output"}));
+    let id: u64 =
+        status["header"]["member_id"].as_str().and_then(|id| id.parse().ok()).expect("an id");
+    let listed = |(name, line): &(&str, &str)| {
+        ((*name).to_owned(), json!({"line": line, "direction": "output"}))
+    };
     let devices: serde_json::Map<String, Value> = devices.iter().map(listed).collect();
     let value = json!({"lines": [], "devices": devices, "member": format!("{id:x}")});
     put(server, &format!("devices/{board}"), &value.to_string());
@@ -104,7 +103,8 @@ fn other_sites_stay_out_whatever_cors_allows() {
     let status = |path: &str, name: &str, value: &str| {
         let headers = [(name.to_owned(), value.to_owned())];
         let request = Request { headers: &headers, ..Request::get(path) };
-        let answer = Connection::open(server.address()).and_then(|mut connection| connection.call(&request));
+        let answer =
+            Connection::open(server.address()).and_then(|mut connection| connection.call(&request));
         answer.expect("an answer").status
     };
     assert_eq!(status("/version", "Origin", "http://app.example"), 200);
@@ -116,9 +116,15 @@ fn other_sites_stay_out_whatever_cors_allows() {
 /// A page that shows all sections, once it has them.
 fn open_page(server: &Server) -> Stream {
     let connection = Connection::open(server.address()).expect("it listens");
-    let mut page = Stream::open(connection, &Request::get("/page/events?show=boards,devices,services&keys="))
-        .expect("a stream");
-    while !page.message().expect("an open stream").expect("an open stream").starts_with(b"event: boards") {}
+    let mut page =
+        Stream::open(connection, &Request::get("/page/events?show=boards,devices,services&keys="))
+            .expect("a stream");
+    while !page
+        .message()
+        .expect("an open stream")
+        .expect("an open stream")
+        .starts_with(b"event: boards")
+    {}
     page
 }
 
@@ -149,8 +155,7 @@ fn texts_of_users_stay_text() {
         &format!("services/{}/{}", MARKUP.replace('/', "|"), MARKUP.replace('/', "|")),
         r#"{"healthy":false,"error":"<img src=x onerror=window.hacked=1>","tags":["<img src=x>"]}"#,
     );
-    let info =
-        json!({"state": MARKUP, "direction": "output", "line": MARKUP, "error": MARKUP, "unit": MARKUP});
+    let info = json!({"state": MARKUP, "direction": "output", "line": MARKUP, "error": MARKUP, "unit": MARKUP});
     list(&server, "<img src=x>", &[("<img src=x>", MARKUP)]);
     put(&server, "devices/<img src=x>/<img src=x>/info", &info.to_string());
     for section in SECTIONS {
@@ -180,8 +185,9 @@ fn every_width_and_every_control_has_its_place_and_name() {
         for section in SECTIONS {
             browser.value(&format!("location.hash = '{section}'"));
             browser.until(SHOWN);
-            let wide =
-                browser.value("document.documentElement.scrollWidth - document.documentElement.clientWidth");
+            let wide = browser.value(
+                "document.documentElement.scrollWidth - document.documentElement.clientWidth",
+            );
             assert_eq!(wide, json!(0), "{section} at {width}");
             let controls = browser.controls();
             assert!(controls.len() > 4, "{controls:?}");
@@ -192,10 +198,12 @@ fn every_width_and_every_control_has_its_place_and_name() {
 }
 
 /// Something of each section.
-const SHOWN: &str = "document.querySelector('main .row, main .board, main .list li, main .tree li')";
+const SHOWN: &str =
+    "document.querySelector('main .row, main .board, main .list li, main .tree li')";
 
 /// Controls that a thumb may miss. The area of a switch is larger than what is seen of it.
-const SMALL: &str = "[...document.querySelectorAll('nav a, main a, main button, main input, main summary')]
+const SMALL: &str =
+    "[...document.querySelectorAll('nav a, main a, main button, main input, main summary')]
     .filter((one) => one.offsetWidth)
     .filter((one) => {
         const area = getComputedStyle(one, '::after');
@@ -216,18 +224,23 @@ fn a_phone_has_large_touch_targets_and_fits_text_of_twice_the_size() {
     browser.open(&url(&server, ""));
     for size in [16, 32] {
         browser.call("Page.setFontSizes", json!({"fontSizes": {"standard": size}}));
-        browser.until(&format!("getComputedStyle(document.documentElement).fontSize === '{size}px'"));
+        browser
+            .until(&format!("getComputedStyle(document.documentElement).fontSize === '{size}px'"));
         for place in ["boards", "services", "keys", "keys/612f", "home"] {
             browser.value(&format!("location.hash = '{place}'"));
             browser.until(SHOWN);
-            let wide =
-                browser.value("document.documentElement.scrollWidth - document.documentElement.clientWidth");
+            let wide = browser.value(
+                "document.documentElement.scrollWidth - document.documentElement.clientWidth",
+            );
             assert_eq!(wide, json!(0), "{place} at {size}");
             assert_eq!(browser.value(SMALL), json!([]), "{place} at {size}");
         }
         browser.until(LAMP);
         let lines = format!("{LAMP}.closest('li').querySelector('.name').offsetHeight / {size}");
-        assert!(browser.value(&lines).as_f64().expect("a height") < 2.0, "the name of the lamp is broken");
+        assert!(
+            browser.value(&lines).as_f64().expect("a height") < 2.0,
+            "the name of the lamp is broken"
+        );
     }
     assert_eq!(browser.errors, [""; 0]);
 }
@@ -239,8 +252,7 @@ fn a_key_is_changed_unless_it_has_changed() {
     put(&server, "greeting", "hello");
     browser.open(&url(&server, "keys"));
     let open = "document.querySelector('.tree .key').click()";
-    let save =
-        "[...document.querySelectorAll('dialog button')].find(one => one.textContent === 'Save').click()";
+    let save = "[...document.querySelectorAll('dialog button')].find(one => one.textContent === 'Save').click()";
     browser.until("document.querySelector('.tree .key')");
     browser.value(open);
     browser.until("document.querySelector('dialog textarea')?.value === 'hello'");
@@ -266,11 +278,14 @@ fn a_key_is_changed_unless_it_has_changed() {
 /// Boards as a page sees them, each with a lamp at GPIO17 whose key has at least this size.
 fn many_boards(server: &Server, bytes: usize) {
     for number in 1..=50 {
-        let info =
-            json!({"state": "off", "direction": "output", "line": "GPIO17", "time": " ".repeat(bytes)});
+        let info = json!({"state": "off", "direction": "output", "line": "GPIO17", "time": " ".repeat(bytes)});
         list(server, &format!("Küche-{number}"), &[("lamp", "GPIO17")]);
         put(server, &format!("devices/Küche-{number}/lamp/info"), &info.to_string());
-        put(server, &format!("services/ssh/Küche-{number}"), r#"{"addresses":["10.0.0.7"],"port":22}"#);
+        put(
+            server,
+            &format!("services/ssh/Küche-{number}"),
+            r#"{"addresses":["10.0.0.7"],"port":22}"#,
+        );
     }
 }
 
@@ -291,9 +306,11 @@ fn a_device_is_found_among_those_of_fifty_boards() {
         browser.value("document.activeElement.select()");
         browser.call("Input.insertText", json!({"text": text}));
     };
-    for (text, found) in
-        [("KUCHE-7 lamp", "Küche-7"), ("küche-1 gpio17 -12", "Küche-12"), ("kitchen/gpio17", "Kitchen")]
-    {
+    for (text, found) in [
+        ("KUCHE-7 lamp", "Küche-7"),
+        ("küche-1 gpio17 -12", "Küche-12"),
+        ("kitchen/gpio17", "Kitchen"),
+    ] {
         search(&mut browser, text);
         browser.until(&format!("{FOUND} === '{found}'"));
         browser.until("document.querySelector('main .filter p').innerText === '1 of 52 devices'");
@@ -304,8 +321,9 @@ fn a_device_is_found_among_those_of_fifty_boards() {
     let field = browser.value("document.activeElement.type + ' ' + document.activeElement.value");
     assert_eq!(field, json!("search kitchen/gpio17"));
     search(&mut browser, "nowhere");
-    browser
-        .until("document.querySelector('main .filter p').innerText.includes('No devices match “nowhere”')");
+    browser.until(
+        "document.querySelector('main .filter p').innerText.includes('No devices match “nowhere”')",
+    );
     assert_eq!(browser.value(FOUND), json!(""));
     browser.press("Escape", 27, "");
     browser.until("document.querySelectorAll('.room').length === 51");
@@ -337,7 +355,11 @@ fn no_board_vanishes_while_a_long_list_is_read_again() {
          location.hash = 'home'",
     );
     browser.until("document.querySelectorAll('.room').length === 50");
-    put(&server, "devices/Küche-50/lamp/info", r#"{"state":"on","direction":"output","line":"GPIO17"}"#);
+    put(
+        &server,
+        "devices/Küche-50/lamp/info",
+        r#"{"state":"on","direction":"output","line":"GPIO17"}"#,
+    );
     browser.until("document.querySelector('.row[data-appearance=on]')");
     assert_eq!(browser.value("window.least"), json!(50));
 }
@@ -350,7 +372,9 @@ fn outdated_state_is_marked_while_the_board_is_unreachable() {
     browser.until(&format!("{LAMP}?.ariaChecked === 'false'"));
     server.kill();
     browser.until("document.querySelector('#notice').innerText.includes('kitchen is unreachable')");
-    browser.until(&format!("{LAMP}.disabled && {LAMP}.closest('li').dataset.appearance === 'outdated'"));
+    browser.until(&format!(
+        "{LAMP}.disabled && {LAMP}.closest('li').dataset.appearance === 'outdated'"
+    ));
     // The other sections can be looked at, and this one again.
     browser.value("location.hash = 'boards'");
     browser.until("document.querySelector('main .board') && !document.querySelector('main .row')");
@@ -367,12 +391,17 @@ fn a_phone_scans_the_code_and_switches_a_lamp() {
     let scratch = tempfile::tempdir().expect("a directory");
     let files = certify(scratch.path(), vec!["127.0.0.1".to_owned()]);
     // Browsers have no certificate of their own.
-    let files =
-        files.iter().filter(|flag| !flag.contains("trusted-ca")).map(|flag| flag.replace("--peer-", "--"));
+    let files = files
+        .iter()
+        .filter(|flag| !flag.contains("trusted-ca"))
+        .map(|flag| flag.replace("--peer-", "--"));
     let flags: Vec<String> = ["--name=kitchen".to_owned()].into_iter().chain(files).collect();
     let server = board(&flags.iter().map(String::as_str).collect::<Vec<_>>());
     let endpoint = format!("--endpoints=http://{}", server.address());
-    let made = Command::new(binary()).args([&endpoint, "access", "new", "phone"]).output().expect("it runs");
+    let made = Command::new(binary())
+        .args([&endpoint, "access", "new", "phone"])
+        .output()
+        .expect("it runs");
     let printed = String::from_utf8_lossy(&made.stderr).into_owned();
     let code = printed.split_whitespace().find(|word| word.contains("/#phone.")).expect(&printed);
     let (_, code) = code.split_once('#').expect("a code");
@@ -431,8 +460,7 @@ fn hall(server: &Server, devices: &[&str]) {
 /// `error`: why the lamp, which is to be on, has failed.
 fn report(server: &Server, device: &str, state: &str, error: &str) {
     let wanted = if error.is_empty() { "" } else { "on" };
-    let info =
-        json!({"state": state, "direction": "output", "line": "GPIO17", "error": error, "wanted": wanted});
+    let info = json!({"state": state, "direction": "output", "line": "GPIO17", "error": error, "wanted": wanted});
     put(server, &format!("devices/hall/{device}/info"), &info.to_string());
 }
 
@@ -456,7 +484,8 @@ fn a_command_that_waits_is_there_after_a_reload_and_can_be_cancelled() {
     assert_eq!(call(&server, "DELETE", &path("devices/hall/lamp/info"), "").status, 200);
     browser.until(&format!("{}?.dataset.appearance === 'outdated'", row("Lamp")));
     browser.value(&format!("{switch}.click()"));
-    let waits = format!("{}?.innerText.includes('Switches to off when hall is back online')", row("Lamp"));
+    let waits =
+        format!("{}?.innerText.includes('Switches to off when hall is back online')", row("Lamp"));
     browser.until(&waits);
     assert_eq!(call(&server, "GET", &path("devices/hall/lamp/set"), "").text(), "off");
     browser.call("Page.reload", json!({}));
@@ -518,8 +547,9 @@ fn a_program_that_failed_is_red_although_its_state_is_signed_in() {
     );
     browser.open(&url(&server, "boards"));
     browser.until("/1 task failed.*Task failed: render site.conf.*the check fails.*on hall/s.test(document.body.innerText)");
-    let status =
-        Command::new(binary()).args(["status", "--endpoints", &server.address().to_string()]).output();
+    let status = Command::new(binary())
+        .args(["status", "--endpoints", &server.address().to_string()])
+        .output();
     let status = String::from_utf8_lossy(&status.expect("it runs").stdout).into_owned();
     assert!(status.contains("hall/blinds") && status.contains("no motor"), "{status}");
 }
@@ -534,7 +564,8 @@ fn automations_are_changed_and_paused_on_a_phone() {
     std::fs::write(&degrees, "19").expect("free space");
     std::fs::write(&config, format!("[devices.temp]\nsensor = {degrees:?}\nunit = '°C'\n"))
         .expect("free space");
-    let server = board(&["--name=kitchen", "--trust-clock", &format!("--config-file={}", config.display())]);
+    let server =
+        board(&["--name=kitchen", "--trust-clock", &format!("--config-file={}", config.display())]);
     let (threshold, schedule) =
         ("devices/kitchen/GPIO17/wire/kitchen/temp", "devices/kitchen/GPIO17/schedule");
     put(&server, threshold, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
@@ -550,7 +581,9 @@ fn automations_are_changed_and_paused_on_a_phone() {
         browser.until(&format!("document.body.innerText.includes({text:?})"))
     };
     let save = |browser: &mut Browser, field: usize, value: &str| {
-        browser.value(&format!("document.querySelectorAll('dialog form input')[{field}].value = {value:?}"));
+        browser.value(&format!(
+            "document.querySelectorAll('dialog form input')[{field}].value = {value:?}"
+        ));
         tap(browser, "dialog form .main");
     };
     let stored = |key: &str| call(&server, "GET", &path(key), "").text().to_owned();
@@ -571,7 +604,9 @@ fn automations_are_changed_and_paused_on_a_phone() {
     shows(&mut browser, "Next: off at 22.5 °C");
     assert_eq!(stored(threshold), "below 20 until 22.5 min-off 1ms while kitchen/GPIO27 off");
     tap(&mut browser, "[aria-label^='Pause: On when']");
-    browser.until(&format!("{LAMP}.ariaChecked === 'false' && !document.querySelector('dialog form')"));
+    browser.until(&format!(
+        "{LAMP}.ariaChecked === 'false' && !document.querySelector('dialog form')"
+    ));
 
     tap(&mut browser, "[aria-label='Edit: On from 18:00 to 23:00 (Mon–Fri).']");
     save(&mut browser, 0, "sunset");

@@ -3,10 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{board, call, path, put};
-use crate::support::{
-    http::{Answer, Connection, Request, Stream},
-    server::Server,
-};
+use crate::support::http::{Answer, Connection, Request, Stream};
+use crate::support::server::Server;
 
 /// As a browser sends it: with the cookie that it has, and the token of its page.
 struct Page<'a> {
@@ -67,7 +65,8 @@ fn hex(text: &str) -> String {
 fn changes(page: &Page<'_>) -> Vec<String> {
     let told = page.get("/page/past?device=kitchen/GPIO17");
     let changes = told["changes"].as_array().expect("a list");
-    let text = |change: &Value| format!("{} {}", change[1].as_str().unwrap(), change[2].as_str().unwrap());
+    let text =
+        |change: &Value| format!("{} {}", change[1].as_str().unwrap(), change[2].as_str().unwrap());
     changes.iter().map(text).collect()
 }
 
@@ -79,8 +78,13 @@ fn a_device_keeps_its_history_across_a_restart() {
         assert_eq!(answer.status, 200, "{}", answer.text());
         // Changes of the same moment are one for people.
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        while !changes(&Page::open(&server, "")).last().is_some_and(|last| last.starts_with(level)) {
-            assert!(std::time::Instant::now() < deadline, "{:?}", changes(&Page::open(&server, "")));
+        while !changes(&Page::open(&server, "")).last().is_some_and(|last| last.starts_with(level))
+        {
+            assert!(
+                std::time::Instant::now() < deadline,
+                "{:?}",
+                changes(&Page::open(&server, ""))
+            );
         }
     }
     let before = changes(&Page::open(&server, ""));
@@ -107,7 +111,8 @@ fn people_name_a_device() {
         let state = call(&server, "GET", "/devices/kitchen/GPIO17", "").text().to_owned();
         serde_json::from_str::<Value>(&state).expect("JSON")["label"].clone()
     };
-    let whole = json!({"name": "Ceiling light", "room": "Kitchen", "picture": "lamp", "favourite": true});
+    let whole =
+        json!({"name": "Ceiling light", "room": "Kitchen", "picture": "lamp", "favourite": true});
     assert_eq!(label(&whole.to_string()), whole);
     assert_eq!(label("Ceiling light"), json!({"name": "Ceiling light"}), "as people type it");
     assert_eq!(label("{}"), Value::Null);
@@ -133,7 +138,8 @@ fn deleted_keys_are_found_and_brought_back() {
     // What was compacted is gone for good.
     let revision = deleted.as_i64().expect("a revision") + 1;
     assert_eq!(
-        call(&server, "POST", "/v3/kv/compaction", &format!(r#"{{"revision":"{revision}"}}"#)).status,
+        call(&server, "POST", "/v3/kv/compaction", &format!(r#"{{"revision":"{revision}"}}"#))
+            .status,
         200
     );
     assert_eq!(page.get(&format!("/page/gone?below={}", hex("a/")))["entries"], json!([]));
@@ -174,9 +180,14 @@ fn log_in<'a>(server: &'a Server, credentials: &Value) -> (String, Page<'a>) {
 /// Returns the `Set-Cookie` header of a response, without waiting for its body.
 fn set_cookie_of(page: &Page<'_>, path: &str) -> Option<String> {
     let mut connection = Connection::open(page.server.address()).expect("a connection");
-    connection.write_request(&Request { headers: &page.headers, ..Request::get(path) }).expect("a request");
+    connection
+        .write_request(&Request { headers: &page.headers, ..Request::get(path) })
+        .expect("a request");
     let (_, headers) = connection.read_head().expect("a response");
-    headers.into_iter().find(|(name, _)| name.eq_ignore_ascii_case("set-cookie")).map(|(_, value)| value)
+    headers
+        .into_iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case("set-cookie"))
+        .map(|(_, value)| value)
 }
 
 #[test]
@@ -198,7 +209,8 @@ fn renewing_a_cookie_does_not_extend_its_access_token() {
     enable_users(&server);
     let (_, root) = log_in(&server, &json!({"user": "root", "password": "r"}));
     let token = root.post("/page/v3/cluster/access", &json!({"name": "guest", "TTL": 3600}));
-    let (_, code) = token["page"].as_str().and_then(|url| url.split_once('#')).expect("a login code");
+    let (_, code) =
+        token["page"].as_str().and_then(|url| url.split_once('#')).expect("a login code");
     let (original, guest) = log_in(&server, &json!({"code": code}));
     let remaining_s = || -> u64 {
         let tokens = root.post("/page/v3/cluster/access/list", &json!({}));
@@ -224,7 +236,10 @@ fn a_user_signs_in_by_name_and_password() {
     assert!(wrong.status != 200 && wrong.header("set-cookie").is_none(), "{wrong:?}");
     let right = stranger.ask("POST", "/page/login", &json!({"user": "root", "password": "r"}));
     let cookie = right.header("set-cookie").expect("a cookie").to_owned();
-    assert!(cookie.contains("HttpOnly; SameSite=Strict") && cookie.contains("Path=/page/"), "{cookie}");
+    assert!(
+        cookie.contains("HttpOnly; SameSite=Strict") && cookie.contains("Path=/page/"),
+        "{cookie}"
+    );
     let cookie = cookie.split(';').next().expect("a pair").to_owned();
     let page = Page::open(&server, &cookie);
     assert_eq!(page.get("/page/keys")["entries"], json!([]));
@@ -240,7 +255,9 @@ fn a_backup_is_a_snapshot() {
     let answer = Page::open(&server, "").ask("GET", "/page/backup", &Value::Null);
     assert_eq!(answer.status, 200);
     let disposition = answer.header("content-disposition").expect("a name");
-    assert!(disposition.starts_with("attachment; filename=\"solder-") && disposition.ends_with(".db\""));
+    assert!(
+        disposition.starts_with("attachment; filename=\"solder-") && disposition.ends_with(".db\"")
+    );
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("backup.db");
     std::fs::write(&file, &answer.body).expect("free space");
@@ -260,7 +277,10 @@ fn a_code_has_rows_of_modules() {
     let rows = code["rows"].as_array().expect("rows");
     let is_row = |row: &Value| row.as_str().is_some_and(|row| row.len() == rows.len());
     assert!(rows.len() >= 21 && rows.iter().all(is_row), "{code}");
-    assert!(rows[0].as_str().unwrap().starts_with("11111110"), "a corner that cameras look for: {code}");
+    assert!(
+        rows[0].as_str().unwrap().starts_with("11111110"),
+        "a corner that cameras look for: {code}"
+    );
 }
 
 #[test]

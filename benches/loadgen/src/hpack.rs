@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::{request::push_varint, Result};
+use crate::Result;
+use crate::request::push_varint;
 
 /// The size of both dynamic tables, unless a setting changes it.
 const TABLE_BYTES: usize = 4096;
@@ -20,24 +21,27 @@ const STATIC_TABLE: &str = ":authority|:method=GET|:method=POST|:path=/|:path=/i
     link|location|max-forwards|proxy-authenticate|proxy-authorization|range|referer|refresh|retry-after|\
     server|set-cookie|strict-transport-security|transfer-encoding|user-agent|vary|via|www-authenticate";
 
-/// The length of each byte's Huffman code, from appendix B. The code is canonical, so the lengths define it.
+/// The length of each byte's Huffman code, from appendix B. The code is canonical, so the lengths
+/// define it.
 const CODE_BITS: [u8; 256] = [
-    13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28,
-    28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6, 6, 6, 6,
-    6, 6, 7, 8, 15, 6, 12, 10, 13, 6, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 8, 7,
-    8, 13, 19, 13, 14, 6, 15, 5, 6, 5, 6, 5, 6, 6, 6, 5, 7, 7, 6, 6, 6, 5, 6, 7, 6, 5, 5, 6, 7, 7, 7, 7, 7,
-    15, 11, 14, 13, 28, 20, 22, 20, 20, 22, 22, 22, 23, 22, 23, 23, 23, 23, 23, 24, 23, 24, 24, 22, 23, 24,
-    23, 23, 23, 23, 21, 22, 23, 22, 23, 23, 24, 22, 21, 20, 22, 22, 23, 23, 21, 23, 22, 22, 24, 21, 22, 23,
-    23, 21, 21, 22, 21, 23, 22, 23, 23, 20, 22, 22, 22, 23, 22, 22, 23, 26, 26, 20, 19, 22, 23, 22, 25, 26,
-    26, 26, 27, 27, 26, 24, 25, 19, 21, 26, 27, 27, 26, 27, 24, 21, 21, 26, 26, 28, 27, 27, 27, 20, 24, 20,
-    21, 22, 21, 21, 23, 22, 22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27,
-    27, 27, 26,
+    13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
+    28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
+    5, 6, 6, 6, 6, 6, 6, 6, 7, 8, 15, 6, 12, 10, 13, 6, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7,
+    7, 7, 7, 7, 7, 7, 7, 7, 8, 7, 8, 13, 19, 13, 14, 6, 15, 5, 6, 5, 6, 5, 6, 6, 6, 5, 7, 7, 6, 6,
+    6, 5, 6, 7, 6, 5, 5, 6, 7, 7, 7, 7, 7, 15, 11, 14, 13, 28, 20, 22, 20, 20, 22, 22, 22, 23, 22,
+    23, 23, 23, 23, 23, 24, 23, 24, 24, 22, 23, 24, 23, 23, 23, 23, 21, 22, 23, 22, 23, 23, 24, 22,
+    21, 20, 22, 22, 23, 23, 21, 23, 22, 22, 24, 21, 22, 23, 23, 21, 21, 22, 21, 23, 22, 23, 23, 20,
+    22, 22, 22, 23, 22, 22, 23, 26, 26, 20, 19, 22, 23, 22, 25, 26, 26, 26, 27, 27, 26, 24, 25, 19,
+    21, 26, 27, 27, 26, 27, 24, 21, 21, 26, 26, 28, 27, 27, 27, 20, 24, 20, 21, 22, 21, 21, 23, 22,
+    22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 
-/// Encodes the headers of gRPC requests as grpc-go does: a field is a literal the first time, and an index afterwards.
+/// Encodes the headers of gRPC requests as grpc-go does: a field is a literal the first time, and
+/// an index afterwards.
 pub struct Encoder {
     authority: String,
-    /// The values in the server's dynamic table, newest first. The few fields always fit, so none is evicted.
+    /// The values in the server's dynamic table, newest first. The few fields always fit, so none
+    /// is evicted.
     table: VecDeque<String>,
     is_indexing: bool,
     /// The path for which `block` can be sent again.
@@ -122,7 +126,8 @@ pub struct Decoder {
 
 impl Decoder {
     pub fn new() -> Decoder {
-        let fields = STATIC_TABLE.split('|').map(|field| field.split_once('=').unwrap_or((field, "")));
+        let fields =
+            STATIC_TABLE.split('|').map(|field| field.split_once('=').unwrap_or((field, "")));
         let table = fields.map(|(name, value)| (name.into(), value.into())).collect();
         Decoder { table, dynamic_bytes_max: TABLE_BYTES, huffman: Huffman::new() }
     }
@@ -179,11 +184,7 @@ impl Decoder {
         let is_huffman = block.first().is_some_and(|byte| byte & 0x80 != 0);
         let length = read_integer(block, 0x7f)?;
         let bytes = block.split_off(..length).ok_or("a header is truncated")?;
-        if is_huffman {
-            self.huffman.decode(bytes)
-        } else {
-            Ok(bytes.to_vec())
-        }
+        if is_huffman { self.huffman.decode(bytes) } else { Ok(bytes.to_vec()) }
     }
 }
 
@@ -210,8 +211,9 @@ struct Huffman {
 
 impl Huffman {
     fn new() -> Huffman {
-        let bytes_with =
-            |bits| (0..=255).filter(|byte| usize::from(CODE_BITS[usize::from(*byte)]) == bits).collect();
+        let bytes_with = |bits| {
+            (0..=255).filter(|byte| usize::from(CODE_BITS[usize::from(*byte)]) == bits).collect()
+        };
         Huffman { bytes_by_bits: std::array::from_fn(bytes_with) }
     }
 
@@ -261,14 +263,16 @@ mod tests {
         let (mut encoder, mut decoder) = (Encoder::new("host"), Decoder::new());
         let mut is_indexed = |encoder: &mut Encoder, path| {
             let block = encoder.encode(path);
-            let rest = ":authority=host content-type=application/grpc user-agent=loadgen te=trailers";
+            let rest =
+                ":authority=host content-type=application/grpc user-agent=loadgen te=trailers";
             assert_eq!(
                 decode(&mut decoder, block).unwrap(),
                 format!(":method=POST :scheme=http :path={path} {rest}")
             );
             block.len() == 7
         };
-        let indexed = ["/a", "/a", "/a", "/b", "/a", "/b"].map(|path| is_indexed(&mut encoder, path));
+        let indexed =
+            ["/a", "/a", "/a", "/b", "/a", "/b"].map(|path| is_indexed(&mut encoder, path));
         assert_eq!(indexed, [false, true, true, false, true, true]);
         encoder.limit_table(0);
         assert_eq!(["/b", "/b"].map(|path| is_indexed(&mut encoder, path)), [false, false]);

@@ -1,10 +1,8 @@
 //! JSON over HTTP/1.1, with one request at a time.
 
-use crate::{
-    request::Request,
-    socket::{Outcome, Protocol},
-    Result,
-};
+use crate::Result;
+use crate::request::Request;
+use crate::socket::{Outcome, Protocol};
 
 pub struct Http1 {
     host: String,
@@ -40,7 +38,8 @@ impl Protocol for Http1 {
         let mut headers = [httparse::EMPTY_HEADER; 32];
         let mut head = httparse::Response::new(&mut headers);
         let httparse::Status::Complete(start) = head.parse(input)? else { return Ok(0) };
-        let header = |name| head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
+        let header =
+            |name| head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
         let body = &input[start..];
         let length = match header("content-length") {
             Some(length) => Some(std::str::from_utf8(length.value)?.trim().parse()?),
@@ -50,7 +49,8 @@ impl Protocol for Http1 {
         let Some(body) = length.and_then(|length| body.get(..length)) else { return Ok(0) };
         let status = head.code.unwrap_or(0);
         if status != 200 {
-            // The server may close the connection after an error, so the next request uses a new connection.
+            // The server may close the connection after an error, so the next request uses a new
+            // connection.
             return Err(format!("status {status}: {}", String::from_utf8_lossy(body)).into());
         }
         outcomes.push((self.client.take().ok_or("a response without a request")?, None));

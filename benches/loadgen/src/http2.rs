@@ -6,14 +6,13 @@
 //! response: HEADERS, DATA..., HEADERS with grpc-status    (an error may be only the last frame)
 //! ```
 
-use std::{collections::VecDeque, mem};
+use std::collections::VecDeque;
+use std::mem;
 
-use crate::{
-    hpack::{Decoder, Encoder},
-    request::Request,
-    socket::{Outcome, Protocol},
-    Result,
-};
+use crate::Result;
+use crate::hpack::{Decoder, Encoder};
+use crate::request::Request;
+use crate::socket::{Outcome, Protocol};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -73,7 +72,13 @@ impl ReceiveWindow {
     fn consume(&mut self, bytes: usize, stream: u32, output: &mut Vec<u8>) {
         self.used_bytes += bytes as u32;
         if self.used_bytes >= RECEIVE_WINDOW_BYTES / 2 {
-            write_frame(output, WINDOW_UPDATE, 0, stream, &mem::take(&mut self.used_bytes).to_be_bytes());
+            write_frame(
+                output,
+                WINDOW_UPDATE,
+                0,
+                stream,
+                &mem::take(&mut self.used_bytes).to_be_bytes(),
+            );
         }
     }
 }
@@ -124,7 +129,10 @@ impl Protocol for Http2 {
         Http2 {
             authority: endpoint.to_owned(),
             phase: Phase::Unconnected,
-            settings: Settings { streams_max: usize::MAX, stream_window: DEFAULT_WINDOW_BYTES.into() },
+            settings: Settings {
+                streams_max: usize::MAX,
+                stream_window: DEFAULT_WINDOW_BYTES.into(),
+            },
             queue: VecDeque::new(),
             streams: VecDeque::new(),
             next_id: 1,
@@ -175,7 +183,12 @@ impl Protocol for Http2 {
         if old.phase == Phase::Draining {
             self.queue = mem::take(&mut old.queue);
         }
-        old.streams.iter().map(|stream| &stream.call).chain(&old.queue).map(|call| call.client).collect()
+        old.streams
+            .iter()
+            .map(|stream| &stream.call)
+            .chain(&old.queue)
+            .map(|call| call.client)
+            .collect()
     }
 }
 
@@ -209,8 +222,11 @@ impl Http2 {
             HEADERS | CONTINUATION => self.on_headers(frame, outcomes)?,
             RST_STREAM => {
                 let code = frame.word(0)?;
-                if let Some(stream) = self.position(frame.stream).and_then(|at| self.streams.remove(at)) {
-                    outcomes.push((stream.call.client, Some(format!("stream reset with code {code}"))));
+                if let Some(stream) =
+                    self.position(frame.stream).and_then(|at| self.streams.remove(at))
+                {
+                    outcomes
+                        .push((stream.call.client, Some(format!("stream reset with code {code}"))));
                 }
             }
             SETTINGS if !frame.has(ACK) => self.on_settings(frame)?,
@@ -224,7 +240,9 @@ impl Http2 {
                     self.streams[at].send_window += bytes;
                 }
             }
-            PUSH_PROMISE => return Err("the server sent PUSH_PROMISE, although push is disabled".into()),
+            PUSH_PROMISE => {
+                return Err("the server sent PUSH_PROMISE, although push is disabled".into());
+            }
             _ => {}
         }
         Ok(())
@@ -255,7 +273,9 @@ impl Http2 {
         // Every block can change the dynamic table, so blocks of closed streams are decoded too.
         let (mut status, mut message) = (None::<u32>, String::new());
         self.decoder.decode(&self.block.bytes, |name, value| match name {
-            b"grpc-status" => status = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()),
+            b"grpc-status" => {
+                status = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok())
+            }
             b"grpc-message" => message = String::from_utf8_lossy(value).into_owned(),
             _ => {}
         })?;
@@ -286,8 +306,8 @@ impl Http2 {
                 [0, HEADER_TABLE_SIZE] => self.encoder.limit_table(value),
                 [0, MAX_CONCURRENT_STREAMS] => self.settings.streams_max = value as usize,
                 [0, INITIAL_WINDOW_SIZE] => {
-                    let change =
-                        i64::from(value) - mem::replace(&mut self.settings.stream_window, value.into());
+                    let change = i64::from(value)
+                        - mem::replace(&mut self.settings.stream_window, value.into());
                     self.streams.iter_mut().for_each(|stream| stream.send_window += change);
                 }
                 _ => {}
@@ -304,9 +324,11 @@ impl Http2 {
         let (last_id, code) = (frame.word(0)? & STREAM_ID_MAX, frame.word(4)?);
         // A server that accepts no stream at all would make the client reconnect forever.
         if code != NO_ERROR || last_id == 0 {
-            return Err(
-                format!("GOAWAY with code {code}: {}", String::from_utf8_lossy(&frame.payload[8..])).into()
-            );
+            return Err(format!(
+                "GOAWAY with code {code}: {}",
+                String::from_utf8_lossy(&frame.payload[8..])
+            )
+            .into());
         }
         self.phase = Phase::Draining;
         // The server has ignored the later streams, so it is safe to send their calls again.
@@ -352,7 +374,10 @@ impl<'a> Frame<'a> {
     fn parse(input: &'a [u8]) -> Option<(Frame<'a>, &'a [u8])> {
         let (&[l0, l1, l2, kind, flags, stream @ ..], rest) = input.split_first_chunk::<9>()?;
         let (payload, rest) = rest.split_at_checked(u32::from_be_bytes([0, l0, l1, l2]) as usize)?;
-        Some((Frame { kind, flags, stream: u32::from_be_bytes(stream) & STREAM_ID_MAX, payload }, rest))
+        Some((
+            Frame { kind, flags, stream: u32::from_be_bytes(stream) & STREAM_ID_MAX, payload },
+            rest,
+        ))
     }
 
     fn has(&self, flag: u8) -> bool {
@@ -360,16 +385,20 @@ impl<'a> Frame<'a> {
     }
 
     fn word(&self, at: usize) -> Result<u32> {
-        let bytes = self.payload.get(at..).and_then(<[u8]>::first_chunk).ok_or("a frame is too short")?;
+        let bytes =
+            self.payload.get(at..).and_then(<[u8]>::first_chunk).ok_or("a frame is too short")?;
         Ok(u32::from_be_bytes(*bytes))
     }
 
     /// The payload without padding and priority.
     fn content(&self) -> Result<&'a [u8]> {
         let is_padded = self.kind != CONTINUATION && self.has(PADDED);
-        let padding = self.payload.first().filter(|_| is_padded).map_or(0, |bytes| usize::from(*bytes));
-        let start = usize::from(is_padded) + if self.kind == HEADERS && self.has(PRIORITY) { 5 } else { 0 };
-        let content = self.payload.len().checked_sub(padding).and_then(|end| self.payload.get(start..end));
+        let padding =
+            self.payload.first().filter(|_| is_padded).map_or(0, |bytes| usize::from(*bytes));
+        let start =
+            usize::from(is_padded) + if self.kind == HEADERS && self.has(PRIORITY) { 5 } else { 0 };
+        let content =
+            self.payload.len().checked_sub(padding).and_then(|end| self.payload.get(start..end));
         Ok(content.ok_or("a frame is shorter than its padding")?)
     }
 }
@@ -389,7 +418,13 @@ fn write_preface(output: &mut Vec<u8>) {
     output.extend_from_slice(PREFACE);
     let settings = [setting(ENABLE_PUSH, 0), setting(INITIAL_WINDOW_SIZE, RECEIVE_WINDOW_BYTES)];
     write_frame(output, SETTINGS, 0, 0, &settings.concat());
-    write_frame(output, WINDOW_UPDATE, 0, 0, &(RECEIVE_WINDOW_BYTES - DEFAULT_WINDOW_BYTES).to_be_bytes());
+    write_frame(
+        output,
+        WINDOW_UPDATE,
+        0,
+        0,
+        &(RECEIVE_WINDOW_BYTES - DEFAULT_WINDOW_BYTES).to_be_bytes(),
+    );
 }
 
 #[cfg(test)]
@@ -399,7 +434,8 @@ mod tests {
     const STATUS_200: &[u8] = b"\x88";
     const TRAILERS: u8 = END_HEADERS | END_STREAM;
 
-    /// A client that has queued calls with bodies of these sizes, and has received the server's settings.
+    /// A client that has queued calls with bodies of these sizes, and has received the server's
+    /// settings.
     fn connected(settings: &[u8], bodies: &[usize]) -> Http2 {
         let mut http2 = Http2::new("host");
         let calls = bodies.iter().enumerate();
@@ -413,7 +449,13 @@ mod tests {
         http2
     }
 
-    fn receive(http2: &mut Http2, kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<Outcome> {
+    fn receive(
+        http2: &mut Http2,
+        kind: u8,
+        flags: u8,
+        stream: u32,
+        payload: &[u8],
+    ) -> Vec<Outcome> {
         let (mut input, mut outcomes) = (Vec::new(), Vec::new());
         write_frame(&mut input, kind, flags, stream, payload);
         assert_eq!(http2.receive(&input[..input.len() - 1], &mut outcomes).unwrap(), 0);

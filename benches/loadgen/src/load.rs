@@ -1,19 +1,15 @@
 //! Runs clients that each send a request as soon as the previous request has a response.
 
-use std::{
-    collections::VecDeque,
-    io::Write,
-    time::{Duration, Instant},
-};
+use std::collections::VecDeque;
+use std::io::Write;
+use std::time::{Duration, Instant};
 
 use mio::Events;
 
-use crate::{
-    report::{self, Latencies},
-    request::{Op, Request, Value},
-    socket::{Connection, Outcome, Protocol, Reactor},
-    Plan, Result, TIMEOUT,
-};
+use crate::report::{self, Latencies};
+use crate::request::{Op, Request, Value};
+use crate::socket::{Connection, Outcome, Protocol, Reactor};
+use crate::{Plan, Result, TIMEOUT};
 
 /// Keeps a client from spinning while the server is down.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(5);
@@ -56,7 +52,9 @@ pub fn run<P: Protocol>(plan: &Plan, connections: usize) -> Result<String> {
     let mut load = Load::<P> {
         plan,
         reactor: Reactor::new()?,
-        connections: (0..connections).map(|number| Connection::new(plan.endpoint(number), number)).collect(),
+        connections: (0..connections)
+            .map(|number| Connection::new(plan.endpoint(number), number))
+            .collect(),
         clients: (0..plan.clients).map(|number| Client::new(plan, number)).collect(),
         running: plan.clients,
         paused: VecDeque::new(),
@@ -73,7 +71,8 @@ pub fn run<P: Protocol>(plan: &Plan, connections: usize) -> Result<String> {
 
 impl Client {
     fn new(plan: &Plan, number: usize) -> Client {
-        let mut random = fastrand::Rng::with_seed(plan.seed ^ (number as u64).wrapping_mul(0x9E37_79B9));
+        let mut random =
+            fastrand::Rng::with_seed(plan.seed ^ (number as u64).wrapping_mul(0x9E37_79B9));
         let value = Value::new((0..plan.value_size).map(|_| random.alphanumeric() as u8).collect());
         Client { random, value, op: plan.op, started: Instant::now() }
     }
@@ -83,7 +82,10 @@ impl<P: Protocol> Load<'_, P> {
     fn run(&mut self) -> Result<()> {
         let mut events = Events::with_capacity(1024);
         while self.running > 0 {
-            let pause = self.paused.front().map(|(until, _)| until.saturating_duration_since(Instant::now()));
+            let pause = self
+                .paused
+                .front()
+                .map(|(until, _)| until.saturating_duration_since(Instant::now()));
             self.reactor.wait(&mut events, pause.unwrap_or(TIMEOUT))?;
             if events.is_empty() && pause.is_none() {
                 return Err(format!("no response for {TIMEOUT:?}").into());
@@ -94,7 +96,9 @@ impl<P: Protocol> Load<'_, P> {
                 self.handle_outcomes();
                 self.flush(connection);
             }
-            while let Some(&(_, client)) = self.paused.front().filter(|(until, _)| *until <= Instant::now()) {
+            while let Some(&(_, client)) =
+                self.paused.front().filter(|(until, _)| *until <= Instant::now())
+            {
                 self.paused.pop_front();
                 self.issue(client, Instant::now());
                 self.flush(client % self.connections.len());
@@ -128,20 +132,26 @@ impl<P: Protocol> Load<'_, P> {
     /// Queues the client's next request, unless the run is over.
     fn issue(&mut self, number: usize, now: Instant) {
         let (plan, client) = (self.plan, &mut self.clients[number]);
-        let is_over =
-            if plan.total > 0 { self.issued >= plan.total } else { now - self.started >= plan.duration };
+        let is_over = if plan.total > 0 {
+            self.issued >= plan.total
+        } else {
+            now - self.started >= plan.duration
+        };
         if is_over {
             self.running -= 1;
             return;
         }
-        let key = if plan.op == Op::Fill { self.issued } else { client.random.u64(0..plan.keyspace) };
+        let key =
+            if plan.op == Op::Fill { self.issued } else { client.random.u64(0..plan.keyspace) };
         self.issued += 1;
         let width = plan.key_size.saturating_sub(plan.prefix.len());
         self.key.clear();
         write!(self.key, "{}{key:0width$}", plan.prefix).expect("a Vec accepts every write");
-        client.op = if plan.op == Op::Mixed && client.random.u8(0..10) < 8 { Op::Get } else { plan.op };
+        client.op =
+            if plan.op == Op::Mixed && client.random.u8(0..10) < 8 { Op::Get } else { plan.op };
         client.started = now;
-        let request = Request { op: client.op, key: &self.key, value: &client.value, limit: plan.range };
+        let request =
+            Request { op: client.op, key: &self.key, value: &client.value, limit: plan.range };
         let connection = number % self.connections.len();
         self.connections[connection].protocol.request(number, &request);
     }

@@ -1,10 +1,11 @@
 //! Closed-loop load generator for anything that serves the etcd v3 API.
 //!
-//! Every client keeps one request outstanding, so throughput and latency are measured together. Prints one JSON
-//! object on standard output.
+//! Every client keeps one request outstanding, so throughput and latency are measured together.
+//! Prints one JSON object on standard output.
 //!
-//! The generator shares its cores with the server, so its own cost limits the measured rate. It therefore runs on one
-//! thread, and implements the few parts of HTTP/1.1, HTTP/2 and protobuf that it needs.
+//! The generator shares its cores with the server, so its own cost limits the measured rate. It
+//! therefore runs on one thread, and implements the few parts of HTTP/1.1, HTTP/2 and protobuf that
+//! it needs.
 
 mod hpack;
 mod http1;
@@ -15,7 +16,8 @@ mod request;
 mod socket;
 mod watch;
 
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
+use std::time::Duration;
 
 use request::Op;
 
@@ -29,7 +31,8 @@ struct Plan {
     grpc: bool,
     op: Op,
     clients: usize,
-    /// The number of connections that the gRPC clients share. Each HTTP client has its own connection.
+    /// The number of connections that the gRPC clients share. Each HTTP client has its own
+    /// connection.
     channels: usize,
     duration: Duration,
     /// If not 0, the run ends after this many requests instead of after `duration`.

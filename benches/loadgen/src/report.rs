@@ -34,7 +34,8 @@ impl Latencies {
 
 /// The values are already JSON.
 pub fn object(fields: &[(&str, String)]) -> String {
-    let fields: Vec<_> = fields.iter().map(|(name, value)| format!(r#""{name}":{value}"#)).collect();
+    let fields: Vec<_> =
+        fields.iter().map(|(name, value)| format!(r#""{name}":{value}"#)).collect();
     format!("{{{}}}", fields.join(","))
 }
 

@@ -60,11 +60,15 @@ impl Request<'_> {
             Op::GetStale => ("/v3/kv/range", format!(r#"{{"key":"{key}","serializable":true}}"#)),
             Op::Range => {
                 let (end, limit) = (BASE64_STANDARD.encode(self.range_end()), self.limit);
-                ("/v3/kv/range", format!(r#"{{"key":"{key}","range_end":"{end}","limit":"{limit}"}}"#))
+                (
+                    "/v3/kv/range",
+                    format!(r#"{{"key":"{key}","range_end":"{end}","limit":"{limit}"}}"#),
+                )
             }
             Op::Txn => {
-                let compare =
-                    format!(r#"{{"key":"{key}","target":"VERSION","result":"GREATER","version":"-1"}}"#);
+                let compare = format!(
+                    r#"{{"key":"{key}","target":"VERSION","result":"GREATER","version":"-1"}}"#
+                );
                 (
                     "/v3/kv/txn",
                     format!(r#"{{"compare":[{compare}],"success":[{{"request_put":{}}}]}}"#, put()),
@@ -73,8 +77,9 @@ impl Request<'_> {
         }
     }
 
-    /// Returns the path and the body of the gRPC request. The body is a compression flag, the message's length in
-    /// four bytes, and the message. The field numbers are from etcd's `rpc.proto`.
+    /// Returns the path and the body of the gRPC request. The body is a compression flag, the
+    /// message's length in four bytes, and the message. The field numbers are from etcd's
+    /// `rpc.proto`.
     pub fn grpc(&self) -> (&'static str, Vec<u8>) {
         const RANGE: &str = "/etcdserverpb.KV/Range";
         let mut body = Proto(Vec::with_capacity(64 + 2 * self.key.len() + self.value.bytes.len()));
@@ -84,7 +89,9 @@ impl Request<'_> {
             Op::Put | Op::Mixed | Op::Fill => ("/etcdserverpb.KV/Put", put(body)),
             Op::Get => (RANGE, body.bytes(1, self.key)),
             Op::GetStale => (RANGE, body.bytes(1, self.key).number(7, 1)),
-            Op::Range => (RANGE, body.bytes(1, self.key).bytes(2, &self.range_end()).number(3, self.limit)),
+            Op::Range => {
+                (RANGE, body.bytes(1, self.key).bytes(2, &self.range_end()).number(3, self.limit))
+            }
             Op::Txn => {
                 // The key's version is greater than -1.
                 let compare = Proto::default().number(1, 1).bytes(3, self.key).number(4, u64::MAX);

@@ -2,9 +2,12 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 
-use mio::{event::Event, net::TcpStream, Events, Interest, Poll, Token};
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token};
 
-use crate::{request::Request, Result};
+use crate::Result;
+use crate::request::Request;
 
 /// A client's number, and the error if its request failed.
 pub type Outcome = (usize, Option<String>);
@@ -19,7 +22,8 @@ pub trait Protocol {
     /// Appends everything that may be sent now to `output`.
     fn send(&mut self, output: &mut Vec<u8>);
 
-    /// Handles received bytes, and returns how many it consumed. After an error, the connection is unusable.
+    /// Handles received bytes, and returns how many it consumed. After an error, the connection is
+    /// unusable.
     fn receive(&mut self, input: &[u8], outcomes: &mut Vec<Outcome>) -> Result<usize>;
 
     /// Whether the server is shutting the connection down, and owes no more responses.
@@ -118,8 +122,10 @@ impl<'a, P: Protocol> Connection<'a, P> {
         let Some(socket) = &mut self.socket else { return };
         // The last responses can arrive together with the end of the stream.
         let read = socket.read(event, reactor);
-        let received =
-            self.protocol.receive(&socket.input, outcomes).map(|used| drop(socket.input.drain(..used)));
+        let received = self
+            .protocol
+            .receive(&socket.input, outcomes)
+            .map(|used| drop(socket.input.drain(..used)));
         if received.is_ok() && self.protocol.is_drained() {
             self.close("the server shut the connection down", outcomes);
         } else if let Err(error) = received.and(read) {
@@ -143,11 +149,15 @@ impl<'a, P: Protocol> Connection<'a, P> {
         if output.is_empty() {
             return Ok(());
         }
-        self.socket.insert(Socket { output, ..Socket::connect(self.endpoint, self.token, reactor)? }).flush()
+        self.socket
+            .insert(Socket { output, ..Socket::connect(self.endpoint, self.token, reactor)? })
+            .flush()
     }
 
     fn close(&mut self, reason: &str, outcomes: &mut Vec<Outcome>) {
         self.socket = None;
-        outcomes.extend(self.protocol.reset().into_iter().map(|client| (client, Some(reason.to_owned()))));
+        outcomes.extend(
+            self.protocol.reset().into_iter().map(|client| (client, Some(reason.to_owned()))),
+        );
     }
 }

@@ -1,18 +1,17 @@
-//! One writer and many watchers of one key, over HTTP. Measures the time from the start of a put until each watcher
-//! has the event.
+//! One writer and many watchers of one key, over HTTP. Measures the time from the start of a put
+//! until each watcher has the event.
 
-use std::{thread, time::Instant};
+use std::thread;
+use std::time::Instant;
 
 use base64::prelude::*;
 use mio::Events;
 
-use crate::{
-    http1::{write_post, Http1},
-    report::{self, Latencies},
-    request::{Op, Request, Value},
-    socket::{Connection, Protocol, Reactor, Socket},
-    Plan, Result, TIMEOUT,
-};
+use crate::http1::{Http1, write_post};
+use crate::report::{self, Latencies};
+use crate::request::{Op, Request, Value};
+use crate::socket::{Connection, Protocol, Reactor, Socket};
+use crate::{Plan, Result, TIMEOUT};
 
 /// The most watchers that connect at once, so that the server's listen queue does not overflow.
 const CONNECTING_MAX: usize = 100;
@@ -56,7 +55,10 @@ pub fn run(plan: &Plan) -> Result<String> {
     for number in 0..plan.watch_events {
         let value = Value::new(format!("{number:08}").into_bytes());
         fanout.puts.push(Instant::now());
-        fanout.writer.protocol.request(0, &Request { op: Op::Put, key: &key, value: &value, limit: 0 });
+        fanout
+            .writer
+            .protocol
+            .request(0, &Request { op: Op::Put, key: &key, value: &value, limit: 0 });
         fanout.run_until(|fanout| fanout.responses > number)?;
     }
     let expected = plan.watchers * plan.watch_events;
@@ -101,7 +103,10 @@ impl Fanout<'_> {
             self.reactor.wait(&mut self.events, TIMEOUT)?;
             if self.events.is_empty() {
                 let (created, delivered) = (self.created, self.deliveries.count());
-                return Err(format!("timed out after {created} watchers and {delivered} deliveries").into());
+                return Err(format!(
+                    "timed out after {created} watchers and {delivered} deliveries"
+                )
+                .into());
             }
             for event in &self.events {
                 let Some(watcher) = self.watchers.get_mut(event.token().0) else {
@@ -112,7 +117,8 @@ impl Fanout<'_> {
                 watcher.socket.read(event, &mut self.reactor)?;
                 self.created += usize::from(watcher.take_created()?);
                 while let Some(number) = watcher.take_event()? {
-                    self.deliveries.record(self.puts.get(number).ok_or("an event without a put")?.elapsed());
+                    self.deliveries
+                        .record(self.puts.get(number).ok_or("an event without a put")?.elapsed());
                 }
             }
         }
@@ -133,7 +139,8 @@ impl Watcher {
         Ok(self.is_created)
     }
 
-    /// Returns the number in the next event's value. Events are small, so no HTTP chunk ends inside an event.
+    /// Returns the number in the next event's value. Events are small, so no HTTP chunk ends inside
+    /// an event.
     fn take_event(&mut self) -> Result<Option<usize>> {
         let input = &mut self.socket.input;
         let Some(value) = after(input, b"\"value\":").and_then(|rest| after(rest, b"\"")) else {
@@ -148,5 +155,8 @@ impl Watcher {
 
 /// Returns what follows the first occurrence of `needle`.
 fn after<'a>(bytes: &'a [u8], needle: &[u8]) -> Option<&'a [u8]> {
-    bytes.windows(needle.len()).position(|window| window == needle).map(|at| &bytes[at + needle.len()..])
+    bytes
+        .windows(needle.len())
+        .position(|window| window == needle)
+        .map(|at| &bytes[at + needle.len()..])
 }

@@ -1,4 +1,5 @@
-//! A minimal D-Bus client for the system bus. It supports what avahi and systemd need: calls, replies and signals.
+//! A minimal D-Bus client for the system bus. It supports what avahi and systemd need: calls,
+//! replies and signals.
 //!
 //! ```text
 //!   AUTH EXTERNAL, DATA, BEGIN          the bus asks the kernel for the user of the other end
@@ -16,13 +17,18 @@
 //!
 //! Each number is aligned to its size.
 //!
-//! No crate is used, because `zbus` adds 1.4 MB to the binary, and the smaller crates block a thread or need libdbus.
+//! No crate is used, because `zbus` adds 1.4 MB to the binary, and the smaller crates block a
+//! thread or need libdbus.
 //!
-//! The field codes are 1 path, 2 interface, 3 method or signal name, 4 error name, 5 reply serial, 6 destination and 8
-//! the body's signature. A *signature* lists types as letters: `s` string, `o` object path, `g` signature, `u` u32, `i`
-//! i32, `q` u16, `b` boolean, `y` byte, `a` array of the next type. A *variant* is a signature followed by a value.
+//! The field codes are 1 path, 2 interface, 3 method or signal name, 4 error name, 5 reply serial,
+//! 6 destination and 8 the body's signature. A *signature* lists types as letters: `s` string, `o`
+//! object path, `g` signature, `u` u32, `i` i32, `q` u16, `b` boolean, `y` byte, `a` array of the
+//! next type. A *variant* is a signature followed by a value.
 
-use std::{collections::VecDeque, env, io, os::unix::net::UnixStream, time::Duration};
+use std::collections::VecDeque;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+use std::{env, io};
 
 use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
@@ -39,7 +45,8 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// Avahi's messages have a few hundred bytes, so a longer one is invalid.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// The most signals that are queued while a call waits for its reply. Avahi sends one for each state change.
+/// The most signals that are queued while a call waits for its reply. Avahi sends one for each
+/// state change.
 const SIGNALS_MAX: usize = 64;
 
 const CALL: u8 = 1;
@@ -47,7 +54,8 @@ const REPLY: u8 = 2;
 const ERROR: u8 = 3;
 const SIGNAL: u8 = 4;
 
-/// A message flag that keeps the bus from starting the called service, so a stopped daemon stays stopped.
+/// A message flag that keeps the bus from starting the called service, so a stopped daemon stays
+/// stopped.
 const NO_AUTO_START: u8 = 2;
 
 const HEADER_BYTES: usize = 16;
@@ -116,8 +124,8 @@ impl Bus {
         Bus::authenticate(Async::<UnixStream>::connect(path).await?).await
     }
 
-    /// Logs in, then sends the `Hello` call that the bus requires first. The bus may send `DATA` lines before its `OK`
-    /// line. Any other line is a rejection.
+    /// Logs in, then sends the `Hello` call that the bus requires first. The bus may send `DATA`
+    /// lines before its `OK` line. Any other line is a rejection.
     async fn authenticate(mut socket: Async<UnixStream>) -> io::Result<Bus> {
         socket.write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
         let (mut line, mut byte) = (Vec::new(), [0]);
@@ -161,10 +169,13 @@ impl Bus {
     /// Starts a service unless it is running. Other calls never do that.
     pub async fn start_service(&mut self, name: &str) -> Result<(), Error> {
         // The second argument is for flags, which D-Bus does not use.
-        self.call(bus_method("StartServiceByName"), Body::default().text(name).u32(0)).await.map(drop)
+        self.call(bus_method("StartServiceByName"), Body::default().text(name).u32(0))
+            .await
+            .map(drop)
     }
 
-    /// Calls a method and waits for its reply. Signals that arrive first are queued for `next_signal`.
+    /// Calls a method and waits for its reply. Signals that arrive first are queued for
+    /// `next_signal`.
     pub async fn call(&mut self, method: Method<'_>, body: Body) -> Result<Message, Error> {
         self.serial += 1;
         let (message, serial) = (encode_call(self.serial, method, &body), self.serial);
@@ -174,7 +185,9 @@ impl Bus {
                 let message = self.receive().await?;
                 match message.kind {
                     REPLY | ERROR if message.reply_serial == serial => return Ok(message),
-                    SIGNAL if self.signals.len() == SIGNALS_MAX => return Err(invalid("too many signals")),
+                    SIGNAL if self.signals.len() == SIGNALS_MAX => {
+                        return Err(invalid("too many signals"));
+                    }
                     SIGNAL => self.signals.push_back(message),
                     _ => {}
                 }
@@ -210,7 +223,10 @@ impl Bus {
             }
             let count = self.socket.read(&mut bytes).await?;
             if count == 0 {
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the bus closed the connection"));
+                return Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the bus closed the connection",
+                ));
             }
             self.received.extend_from_slice(&bytes[..count]);
         }
@@ -312,7 +328,8 @@ fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
     ];
     for (code, kind, text) in fields {
         align(&mut message, 8);
-        // The code, then the variant's signature: its length, one type letter and a terminating zero.
+        // The code, then the variant's signature: its length, one type letter and a terminating
+        // zero.
         message.extend_from_slice(&[code, 1, kind, 0]);
         put_text(&mut message, text);
     }
@@ -335,8 +352,10 @@ fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
     if received.len() < HEADER_BYTES {
         return Ok(None);
     }
-    let mut message = Message { kind: received[1], is_big_endian: received[0] == b'B', ..Message::default() };
-    let number = |offset| Reader { bytes: received, offset, is_big_endian: message.is_big_endian }.size();
+    let mut message =
+        Message { kind: received[1], is_big_endian: received[0] == b'B', ..Message::default() };
+    let number =
+        |offset| Reader { bytes: received, offset, is_big_endian: message.is_big_endian }.size();
     let (body, fields) = (number(4)?, number(12)?);
     let body_start = (HEADER_BYTES + fields).next_multiple_of(8);
     if body_start + body > MESSAGE_BYTES_MAX {
@@ -344,7 +363,8 @@ fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
     }
     let Some(frame) = received.get(..body_start + body) else { return Ok(None) };
     let header = &frame[..HEADER_BYTES + fields];
-    let mut reader = Reader { bytes: header, offset: HEADER_BYTES, is_big_endian: message.is_big_endian };
+    let mut reader =
+        Reader { bytes: header, offset: HEADER_BYTES, is_big_endian: message.is_big_endian };
     while reader.offset < reader.bytes.len() {
         reader.align(8);
         let code = reader.u8()?;
@@ -358,7 +378,9 @@ fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
             (_, "u") => drop(reader.u32()?),
             (_, "g") => drop(reader.signature()?),
             (code, kind) => {
-                return Err(invalid(&format!("header field {code} has the unexpected type {kind:?}")));
+                return Err(invalid(&format!(
+                    "header field {code} has the unexpected type {kind:?}"
+                )));
             }
         }
     }
@@ -437,7 +459,8 @@ mod tests {
 
     /// Encodes a signal as the bus sends it, in either byte order.
     fn signal(is_big_endian: bool) -> Vec<u8> {
-        let u32 = |number: u32| if is_big_endian { number.to_be_bytes() } else { number.to_le_bytes() };
+        let u32 =
+            |number: u32| if is_big_endian { number.to_be_bytes() } else { number.to_le_bytes() };
         let mut message = vec![if is_big_endian { b'B' } else { b'l' }, SIGNAL, 1, 1];
         [14, 7, 38].into_iter().for_each(|number| message.extend(u32(number)));
         message.extend([3, 1, b's', 0]);
@@ -459,7 +482,11 @@ mod tests {
         for is_big_endian in [false, true] {
             let bytes = signal(is_big_endian);
             for message_bytes in 0..bytes.len() {
-                assert_eq!(decode(&bytes[..message_bytes]).expect("no error"), None, "{message_bytes} bytes");
+                assert_eq!(
+                    decode(&bytes[..message_bytes]).expect("no error"),
+                    None,
+                    "{message_bytes} bytes"
+                );
             }
             let two = [&bytes[..], &bytes[..]].concat();
             let (message, message_bytes) = decode(&two).expect("a message").expect("all of it");
@@ -476,8 +503,11 @@ mod tests {
     #[test]
     fn calls() {
         let method = Method { service: "a.B", path: "/", interface: "a.C", name: "Go" };
-        let call =
-            encode_call(1, method, &Body::default().i32(-1).u16(2380).text("hall").empty_byte_arrays());
+        let call = encode_call(
+            1,
+            method,
+            &Body::default().i32(-1).u16(2380).text("hall").empty_byte_arrays(),
+        );
         let (message, message_bytes) = decode(&call).expect("a message").expect("all of it");
         assert_eq!((message.kind, message_bytes), (CALL, call.len()));
         assert_eq!([message.path, message.interface, message.name], ["/", "a.C", "Go"]);
@@ -492,8 +522,9 @@ mod tests {
         let call = encode_call(1, method, &Body::default().u16(7).bytes(&[10, 0, 0, 7]));
         let (message, _) = decode(&call).expect("a message").expect("all of it");
         assert_eq!(message.body, b"\x07\0\0\0\x04\0\0\0\x0a\0\0\x07");
-        let property =
-            |body: &[u8]| Message { body: body.to_vec(), ..Message::default() }.body().variant_text();
+        let property = |body: &[u8]| {
+            Message { body: body.to_vec(), ..Message::default() }.body().variant_text()
+        };
         assert_eq!(property(b"\x01s\0\0\x06\0\0\0active\0").ok().as_deref(), Some("active"));
         assert!(property(b"\x01u\0\0\x06\0\0\0").is_err());
     }

@@ -8,8 +8,8 @@
 //!   \r\n
 //! ```
 //!
-//! Line ends must be CR LF. Everything that is not data is bounded, so that a body of one-byte chunks with long
-//! extensions costs its sender more than the board.
+//! Line ends must be CR LF. Everything that is not data is bounded, so that a body of one-byte
+//! chunks with long extensions costs its sender more than the board.
 
 use std::ops::Range;
 
@@ -19,7 +19,8 @@ const SIZE_DIGITS_MAX: u8 = 15;
 /// The most bytes of extensions and trailers in a whole body.
 const IGNORED_BYTES_MAX: u32 = 16 * 1024;
 
-/// What the decoder is reading. A name that ends in `Cr` or `Lf` means that this byte of a line end must come next.
+/// What the decoder is reading. A name that ends in `Cr` or `Lf` means that this byte of a line end
+/// must come next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Reading the chunk size. Holds the number of hex digits so far.
@@ -66,12 +67,14 @@ impl Default for ChunkedDecoder {
 }
 
 impl ChunkedDecoder {
-    /// Decodes until the end of the first run of data, the end of the body, or the end of the input.
+    /// Decodes until the end of the first run of data, the end of the body, or the end of the
+    /// input.
     pub fn decode(&mut self, input: &[u8]) -> Result<Decoded, BadChunk> {
         let mut at = 0;
         while self.state != State::Ended {
             if self.state == State::Data {
-                let end = at + usize::try_from(self.remaining).unwrap_or(usize::MAX).min(input.len() - at);
+                let end = at
+                    + usize::try_from(self.remaining).unwrap_or(usize::MAX).min(input.len() - at);
                 if end > at {
                     self.consume_data((end - at) as u64);
                     return Ok(Decoded { consumed: end, data: at..end, ended: false });
@@ -84,15 +87,18 @@ impl ChunkedDecoder {
         Ok(Decoded { consumed: at, data: at..at, ended: self.state == State::Ended })
     }
 
-    /// The number of data bytes that come next. The caller may read them directly and report it with
-    /// [`ChunkedDecoder::consume_data`].
+    /// The number of data bytes that come next. The caller may read them directly and report it
+    /// with [`ChunkedDecoder::consume_data`].
     pub fn pending_data(&self) -> u64 {
         if self.state == State::Data { self.remaining } else { 0 }
     }
 
     /// Tells the decoder that the caller has read this many data bytes directly.
     pub fn consume_data(&mut self, bytes: u64) {
-        assert!(self.state == State::Data && bytes <= self.remaining, "took {bytes} bytes of data: {self:?}");
+        assert!(
+            self.state == State::Data && bytes <= self.remaining,
+            "took {bytes} bytes of data: {self:?}"
+        );
         self.remaining -= bytes;
         if self.remaining == 0 {
             self.state = State::DataCr;
@@ -122,7 +128,10 @@ impl ChunkedDecoder {
         let digit = match byte {
             b';' if digits > 0 => return Ok(State::Extension),
             b'\r' if digits > 0 => return Ok(State::SizeLf),
-            _ => char::from(byte).to_digit(16).filter(|_| digits < SIZE_DIGITS_MAX).ok_or(BadChunk)?,
+            _ => char::from(byte)
+                .to_digit(16)
+                .filter(|_| digits < SIZE_DIGITS_MAX)
+                .ok_or(BadChunk)?,
         };
         // `remaining` is 0 before the first digit, because the previous chunk was read completely.
         self.remaining = self.remaining * 16 + u64::from(digit);

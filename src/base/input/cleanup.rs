@@ -1,9 +1,10 @@
-//! Cleans up pasted text: removes the quotation marks and invisible characters that editors, chat programs and shells
-//! add around a value.
+//! Cleans up pasted text: removes the quotation marks and invisible characters that editors, chat
+//! programs and shells add around a value.
 
 use std::borrow::Cow;
 
-/// Typographic quotation marks: the opening mark, the marks that may close it, and the ASCII mark that they stand for.
+/// Typographic quotation marks: the opening mark, the marks that may close it, and the ASCII mark
+/// that they stand for.
 const TYPOGRAPHIC_QUOTES: [(char, &[char], char); 7] = [
     ('“', &['”', '“'], '"'),
     ('„', &['“', '”'], '"'),
@@ -19,8 +20,9 @@ fn is_quote(char: char) -> bool {
     "\"'`´“”„‟«»‘’‚‛‹›′″＂＇".contains(char)
 }
 
-/// Returns whether this is whitespace or an invisible character, such as a byte-order mark, zero-width space or
-/// direction mark. The joiners U+200C and U+200D do not count, because words and emoji contain them.
+/// Returns whether this is whitespace or an invisible character, such as a byte-order mark,
+/// zero-width space or direction mark. The joiners U+200C and U+200D do not count, because words
+/// and emoji contain them.
 fn is_blank(char: char) -> bool {
     let is_invisible =
         matches!(char, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}')
@@ -28,11 +30,13 @@ fn is_blank(char: char) -> bool {
     char.is_whitespace() || is_invisible
 }
 
-/// Returns the name of a flag whose dashes an editor has replaced: `prefix` for `—prefix` and `–-prefix`.
+/// Returns the name of a flag whose dashes an editor has replaced: `prefix` for `—prefix` and
+/// `–-prefix`.
 pub fn typographic_flag(word: &str) -> Option<&str> {
     let flag = word.trim_start_matches(|char| "-‐‑‒–—―−﹣－".contains(char));
     let dashes = &word[..word.len() - flag.len()];
-    (!dashes.is_ascii() && flag.starts_with(|first: char| first.is_ascii_alphabetic())).then_some(flag)
+    (!dashes.is_ascii() && flag.starts_with(|first: char| first.is_ascii_alphabetic()))
+        .then_some(flag)
 }
 
 /// Strips surrounding whitespace, and quotation marks if there is one at each end.
@@ -42,19 +46,23 @@ pub fn unquote(text: &str) -> &str {
     inner.map_or(text, unquote)
 }
 
-/// Cleans up a URL that was pasted from mail, a chat program or a terminal. Removes line breaks, whitespace, quotation
-/// marks, angle brackets and a final full stop, and decodes escapes such as `%23` for `#`.
+/// Cleans up a URL that was pasted from mail, a chat program or a terminal. Removes line breaks,
+/// whitespace, quotation marks, angle brackets and a final full stop, and decodes escapes such as
+/// `%23` for `#`.
 pub fn clean_url(text: &str) -> String {
     let is_noise =
         |char: char| is_blank(char) || is_quote(char) || char.is_control() || "<>\\".contains(char);
     let mut cleaned: String = text.chars().filter(|char| !is_noise(*char)).collect();
-    for (code, char) in [("%23", "#"), ("%2f", "/"), ("%3a", ":"), ("%2c", ","), ("%5b", "["), ("%5d", "]")] {
+    for (code, char) in
+        [("%23", "#"), ("%2f", "/"), ("%3a", ":"), ("%2c", ","), ("%5b", "["), ("%5d", "]")]
+    {
         cleaned = cleaned.replace(code, char).replace(&code.to_ascii_uppercase(), char);
     }
     cleaned.trim_matches(['.', ',', ';', '(', ')']).to_owned()
 }
 
-/// Splits a list at commas. Strips whitespace and quotation marks from each item, and skips empty items.
+/// Splits a list at commas. Strips whitespace and quotation marks from each item, and skips empty
+/// items.
 pub fn split_commas(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(|item| item.trim_matches(|char| is_blank(char) || is_quote(char)))
@@ -66,8 +74,9 @@ pub fn split_words(list: &str) -> impl Iterator<Item = &str> {
     list.split(|char| ",;".contains(char) || is_blank(char)).flat_map(split_commas)
 }
 
-/// Replaces typographic quotation marks: `put k “a b”` becomes `put k "a b"`. Only marks around a word are replaced,
-/// and none inside `"..."` or `'...'`. Special whitespace between words becomes a plain space.
+/// Replaces typographic quotation marks: `put k “a b”` becomes `put k "a b"`. Only marks around a
+/// word are replaced, and none inside `"..."` or `'...'`. Special whitespace between words becomes
+/// a plain space.
 pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
     if line.is_ascii() {
         return Cow::Borrowed(line);
@@ -87,10 +96,12 @@ pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
     Cow::Owned(cleaned)
 }
 
-/// If `rest` starts with quoted text, returns that text with ASCII quotation marks, and the remainder.
+/// If `rest` starts with quoted text, returns that text with ASCII quotation marks, and the
+/// remainder.
 ///
-/// Text in ASCII quotes is returned unchanged. It ends at the next such mark, and a backslash escapes only within
-/// `"..."`. Text in typographic quotes ends at the first closing mark that also ends a word.
+/// Text in ASCII quotes is returned unchanged. It ends at the next such mark, and a backslash
+/// escapes only within `"..."`. Text in typographic quotes ends at the first closing mark that also
+/// ends a word.
 fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let first = rest.chars().next()?;
     let inner = &rest[first.len_utf8()..];
@@ -100,8 +111,9 @@ fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
         return Some((Cow::Borrowed(quoted), after));
     }
     let (_, closing, mark) = TYPOGRAPHIC_QUOTES.iter().find(|(opening, ..)| *opening == first)?;
-    let ends_word =
-        |after: &str| after.is_empty() || after.starts_with(|char| is_blank(char) || "),]#".contains(char));
+    let ends_word = |after: &str| {
+        after.is_empty() || after.starts_with(|char| is_blank(char) || "),]#".contains(char))
+    };
     // Some editors replace only one of the two marks.
     let is_closing = |char: char| closing.contains(&char) || char == *mark;
     let mut ends = inner.char_indices().filter(|(_, char)| is_closing(*char));

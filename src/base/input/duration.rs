@@ -1,4 +1,5 @@
-//! Parses and formats durations such as `10`, `500ms`, `1m30s`, `10 min` and `1 day`. Go's syntax is a subset.
+//! Parses and formats durations such as `10`, `500ms`, `1m30s`, `10 min` and `1 day`. Go's syntax
+//! is a subset.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ pub const MILLISECOND: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const HOUR: Duration = Duration::from_secs(3600);
 
-/// The names of each unit, and its length in nanoseconds. There are no months and years, because their length varies.
-/// Letter case is ignored, so `M` is a minute.
+/// The names of each unit, and its length in nanoseconds. There are no months and years, because
+/// their length varies. Letter case is ignored, so `M` is a minute.
 const UNITS: [(&[&str], u64); 8] = [
     (&["ns", "nsec"], 1),
     (&["us", "µs", "μs", "usec"], 1_000),
@@ -24,8 +25,8 @@ const UNITS: [(&[&str], u64); 8] = [
 
 const HINT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
 
-/// Parses a duration. `unit` applies to a number without a unit. The error quotes the value and gives an example. As in
-/// Go, the longest duration is 292 years.
+/// Parses a duration. `unit` applies to a number without a unit. The error quotes the value and
+/// gives an example. As in Go, the longest duration is 292 years.
 pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
     let text = unquote(input);
     let invalid = |problem: &str| format!("{text:?} {problem}: {HINT}");
@@ -37,12 +38,14 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
     }
     let lower = text.to_lowercase();
     let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
-    // Each round of the loop adds one number with its unit. A number may lack a unit only if it stands alone.
+    // Each round of the loop adds one number with its unit. A number may lack a unit only if it
+    // stands alone.
     let mut nanos = 0_u128;
     loop {
         let (number, after) = split_at_first(rest, |char| !char.is_ascii_digit() && char != '.');
         let (name, after) = split_at_first(after.trim_start(), |char| !char.is_alphabetic());
-        let is_plain_number = name.is_empty() && after.is_empty() && rest == lower.trim_start_matches('+');
+        let is_plain_number =
+            name.is_empty() && after.is_empty() && rest == lower.trim_start_matches('+');
         let scale = match UNITS.iter().find(|(names, _)| names.contains(&name)) {
             Some((_, scale)) => u128::from(*scale),
             None if is_plain_number => unit.as_nanos(),
@@ -77,7 +80,11 @@ pub(super) fn scale_decimal(number: &str, scale: u128) -> Option<u128> {
     // Beyond 15 digits a fraction is less than a nanosecond or a byte of any unit.
     let digits = &fraction[..fraction.len().min(15)];
     let part: u128 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
-    Some(integer.saturating_mul(scale).saturating_add(part * scale / 10_u128.pow(digits.len() as u32)))
+    Some(
+        integer
+            .saturating_mul(scale)
+            .saturating_add(part * scale / 10_u128.pow(digits.len() as u32)),
+    )
 }
 
 /// Rounds up to whole seconds, for leases and invitations.
@@ -90,9 +97,10 @@ pub fn ceil_seconds(value: Duration) -> i64 {
 pub fn write_duration(value: Duration) -> String {
     let mut nanos = value.as_nanos();
     let mut text = String::new();
-    for (unit, scale) in [("h", 3_600_000_000_000_u128), ("m", 60_000_000_000), ("s", 1_000_000_000)]
-        .into_iter()
-        .chain([("ms", 1_000_000), ("us", 1_000), ("ns", 1)])
+    for (unit, scale) in
+        [("h", 3_600_000_000_000_u128), ("m", 60_000_000_000), ("s", 1_000_000_000)]
+            .into_iter()
+            .chain([("ms", 1_000_000), ("us", 1_000), ("ns", 1)])
     {
         let (count, rest) = (nanos / scale, nanos % scale);
         if count > 0 {
@@ -112,12 +120,16 @@ pub enum Rounding {
     Exact,
 }
 
-/// Formats seconds for people, in one unit: `90 s`, `5 min`, `24 h`, `3 days`. A rounded number is at least 2.
+/// Formats seconds for people, in one unit: `90 s`, `5 min`, `24 h`, `3 days`. A rounded number is
+/// at least 2.
 pub fn format_duration(seconds: u64, rounding: Rounding) -> String {
-    // The largest unit that fits is used. An exact single day is written as `24 h`, which avoids `1 days`.
+    // The largest unit that fits is used. An exact single day is written as `24 h`, which avoids
+    // `1 days`.
     let fits = |&(scale, _): &(u64, &str)| match rounding {
         Rounding::Exact => {
-            seconds.is_multiple_of(scale) && seconds >= scale && (seconds, scale) != (86_400, 86_400)
+            seconds.is_multiple_of(scale)
+                && seconds >= scale
+                && (seconds, scale) != (86_400, 86_400)
         }
         Rounding::Down | Rounding::Nearest => seconds >= 2 * scale,
     };
@@ -133,10 +145,14 @@ mod tests {
 
     #[test]
     fn durations_for_people() {
-        let format = |rounding| [0, 119, 3600, 9000, 86_399, 259_200].map(|s| format_duration(s, rounding));
+        let format =
+            |rounding| [0, 119, 3600, 9000, 86_399, 259_200].map(|s| format_duration(s, rounding));
         assert_eq!(format(Rounding::Down), ["0 s", "119 s", "60 min", "2 h", "23 h", "3 days"]);
         assert_eq!(format(Rounding::Nearest), ["0 s", "119 s", "60 min", "3 h", "24 h", "3 days"]);
-        assert_eq!(format(Rounding::Exact), ["0 s", "119 s", "1 h", "150 min", "86399 s", "3 days"]);
+        assert_eq!(
+            format(Rounding::Exact),
+            ["0 s", "119 s", "1 h", "150 min", "86399 s", "3 days"]
+        );
     }
 
     #[test]
@@ -205,7 +221,9 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        for nanos in [0, 1, 999, 1_000, 1_500_000, 90_000_000_000, 3_600_000_000_000, 5_400_000_000_001] {
+        for nanos in
+            [0, 1, 999, 1_000, 1_500_000, 90_000_000_000, 3_600_000_000_000, 5_400_000_000_001]
+        {
             let time = Duration::from_nanos(nanos);
             assert_eq!(parse_duration(&write_duration(time), SECOND), Ok(time));
         }

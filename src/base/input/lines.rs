@@ -1,5 +1,5 @@
-//! Reads text files as editors on any system save them: in UTF-8 or UTF-16, with or without a byte-order mark, with any
-//! line endings, and with or without a final newline.
+//! Reads text files as editors on any system save them: in UTF-8 or UTF-16, with or without a
+//! byte-order mark, with any line endings, and with or without a final newline.
 
 use std::io::{self, BufRead, Read as _};
 
@@ -34,12 +34,15 @@ impl<R: BufRead> LineReader<R> {
         LineReader { input, encoding: None, after_cr: false, line_number: 0 }
     }
 
-    /// Returns the next line, or `None` at the end of the input. An error message includes the line number.
+    /// Returns the next line, or `None` at the end of the input. An error message includes the line
+    /// number.
     #[expect(clippy::should_implement_trait, reason = "after an error there is no next line")]
     pub fn next(&mut self) -> Result<Option<Line>, String> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
-            None => self.detect_encoding().map_err(|error| format!("cannot read the input: {error}"))?,
+            None => {
+                self.detect_encoding().map_err(|error| format!("cannot read the input: {error}"))?
+            }
         };
         self.line_number += 1;
         let mut units = Vec::new();
@@ -50,8 +53,8 @@ impl<R: BufRead> LineReader<R> {
                 }
                 _ => format!("cannot read the input: {error}"),
             })?;
-            // A line ends at LF (0x0a) or CR (0x0d). An LF directly after a CR is skipped, since that line has already
-            // ended.
+            // A line ends at LF (0x0a) or CR (0x0d). An LF directly after a CR is skipped, since
+            // that line has already ended.
             let after_cr = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
             match unit {
                 None => break true,
@@ -67,7 +70,8 @@ impl<R: BufRead> LineReader<R> {
         Ok(Some(Line { content, is_unterminated }))
     }
 
-    /// Detects the encoding by the byte-order mark, which is skipped, or by the zero bytes of ASCII in UTF-16.
+    /// Detects the encoding by the byte-order mark, which is skipped, or by the zero bytes of ASCII
+    /// in UTF-16.
     fn detect_encoding(&mut self) -> io::Result<Encoding> {
         let (encoding, bom_bytes) = match self.input.fill_buf()? {
             [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, 3),
@@ -159,10 +163,14 @@ mod tests {
         let error = decode_text(b"a\nname = 'K\xfcche'\n").expect_err("cp1252");
         assert_eq!(error, "line 2: invalid UTF-8 after \"name = 'K\". Save the file as UTF-8");
         assert!(
-            decode_text(b"\xff\xfea\0\n").expect_err("half a character").contains("middle of a character")
+            decode_text(b"\xff\xfea\0\n")
+                .expect_err("half a character")
+                .contains("middle of a character")
         );
         assert!(
-            decode_text(b"\xff\xfe\0\xd8\n\0").expect_err("half a pair").contains("line 1: invalid UTF-16")
+            decode_text(b"\xff\xfe\0\xd8\n\0")
+                .expect_err("half a pair")
+                .contains("line 1: invalid UTF-16")
         );
     }
 }

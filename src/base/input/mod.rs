@@ -1,4 +1,5 @@
-//! Tolerant parsers for values that users type or save in files, with one function for each kind of value.
+//! Tolerant parsers for values that users type or save in files, with one function for each kind of
+//! value.
 //!
 //! ```text
 //!   a flag, variable, setting or query --> unquote --> parse_duration | parse_size | parse_integer | parse_bool
@@ -21,10 +22,12 @@ pub mod percent;
 mod url;
 
 pub use cleanup::{
-    clean_url, closing_quote, split_commas, split_words, straighten_quotes, typographic_flag, unquote,
+    clean_url, closing_quote, split_commas, split_words, straighten_quotes, typographic_flag,
+    unquote,
 };
 pub use duration::{
-    HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration, parse_duration, write_duration,
+    HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration, parse_duration,
+    write_duration,
 };
 pub use lines::{Line, LineReader, decode_text};
 pub use number::{parse_bool, parse_integer, parse_size, strip_hex_prefix};

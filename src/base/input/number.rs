@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use super::{duration::scale_decimal, unquote};
+use super::duration::scale_decimal;
+use super::unquote;
 
 /// Each unit is 1024 times the one before, in any spelling, as in systemd.
 const UNITS: [&[&str]; 5] = [
@@ -13,7 +14,8 @@ const UNITS: [&[&str]; 5] = [
     &["t", "tb", "tib"],
 ];
 
-/// Parses an integer within `range`. The error says what is wrong, and the caller adds what the number is for.
+/// Parses an integer within `range`. The error says what is wrong, and the caller adds what the
+/// number is for.
 pub fn parse_integer(input: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
     let text = unquote(input);
     let (min, max) = range.into_inner();
@@ -57,7 +59,8 @@ pub fn parse_size(input: &str) -> Result<i64, String> {
     size.ok_or_else(|| format!("{text:?} is too large: {HINT}"))
 }
 
-/// Parses `true`, `yes`, `on`, `1`, their opposites, and their first letters, as Go and systemd accept them.
+/// Parses `true`, `yes`, `on`, `1`, their opposites, and their first letters, as Go and systemd
+/// accept them.
 pub fn parse_bool(input: &str) -> Option<bool> {
     match unquote(input).to_ascii_lowercase().as_str() {
         "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),

@@ -1,21 +1,26 @@
 //! Expands `~` where no shell has done so: `--data-dir=~/solder`, a setting, a variable.
 
+use std::env;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::{env, ffi::OsStr, os::unix::ffi::OsStrExt as _};
 
 /// The home directory of the user that this process runs as.
 pub fn home() -> Option<PathBuf> {
     env::home_dir().filter(|home| home.is_absolute())
 }
 
-/// Replaces a leading `~` or `$HOME` with `home`. To name a directory that is called `~`, write `./~`.
+/// Replaces a leading `~` or `$HOME` with `home`. To name a directory that is called `~`, write
+/// `./~`.
 pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, String> {
     let input = input.as_ref();
     let bytes = input.as_bytes();
     let prefixes: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
     let rest = prefixes.iter().find_map(|home| bytes.strip_prefix(*home));
     let shown = input.display();
-    let home = || home.ok_or_else(|| format!("{shown}: this user has no home directory. Use the full path"));
+    let home = || {
+        home.ok_or_else(|| format!("{shown}: this user has no home directory. Use the full path"))
+    };
     match rest {
         None if !bytes.starts_with(b"$") => Ok(input.into()),
         Some(b"") => home().map(Path::to_path_buf),

@@ -13,12 +13,14 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadEscape;
 
-/// Percent-encodes every byte except the unreserved characters of RFC 3986 and the ASCII characters in `kept`.
+/// Percent-encodes every byte except the unreserved characters of RFC 3986 and the ASCII characters
+/// in `kept`.
 pub fn percent_encode(text: &str, kept: &[u8]) -> String {
     let encoded = utf8_percent_encode(text, ESCAPED).to_string();
     // The encoder accepts only static sets, so the kept characters are restored afterwards.
-    let restore =
-        |text: String, &byte| text.replace(percent_encode_byte(byte), &char::from(byte).to_string());
+    let restore = |text: String, &byte| {
+        text.replace(percent_encode_byte(byte), &char::from(byte).to_string())
+    };
     kept.iter().fold(encoded, restore)
 }
 
@@ -83,7 +85,8 @@ mod tests {
     fn queries_are_pairs() {
         let pairs = |query| {
             let text = |(key, value)| format!("{key}:{value}");
-            decode_query(query).map(|pairs| pairs.into_iter().map(text).collect::<Vec<_>>().join(" "))
+            decode_query(query)
+                .map(|pairs| pairs.into_iter().map(text).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(pairs("prefix").as_deref(), Ok("prefix:"));
         assert_eq!(pairs("ttl=10s&a=b%26c&a=2").as_deref(), Ok("ttl:10s a:b&c a:2"));

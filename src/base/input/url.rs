@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an IPv6 address in
-/// brackets. Names are resolved again at each attempt to connect.
+/// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an
+/// IPv6 address in brackets. Names are resolved again at each attempt to connect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
     pub is_tls: bool,
@@ -50,7 +50,8 @@ impl Url {
         if authority.contains(['/', '?', '#']) {
             return Err(format!("URL must not contain a path: {text}"));
         }
-        let malformed = || format!("URL address does not have the form \"host:port\": {text}: {HINT}");
+        let malformed =
+            || format!("URL address does not have the form \"host:port\": {text}: {HINT}");
         let (host, port) = authority.rsplit_once(':').ok_or_else(malformed)?;
         let host = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
             Some(Some(host)) if is_ipv6(host) => host,
@@ -67,7 +68,8 @@ impl Url {
         Url { is_tls: true, host: address.ip().to_string(), port: address.port() }
     }
 
-    /// The address to listen on. As in etcd, names are not resolved, except `localhost`, which always means the same.
+    /// The address to listen on. As in etcd, names are not resolved, except `localhost`, which
+    /// always means the same.
     pub fn bind_address(&self) -> Result<SocketAddr, String> {
         let ip = match self.host.to_ascii_lowercase().as_str() {
             "localhost" => Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)),
@@ -89,20 +91,22 @@ impl Url {
             || self.host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
     }
 
-    /// The `host:port` at which other machines can use HTTPS, given a URL that a member has published. A member's HTTP
-    /// addresses accept HTTPS too. `None` for a loopback or invalid URL.
+    /// The `host:port` at which other machines can use HTTPS, given a URL that a member has
+    /// published. A member's HTTP addresses accept HTTPS too. `None` for a loopback or invalid URL.
     pub fn https_host(url: &str) -> Option<String> {
         let url = Url::parse(url).ok().filter(|url| !url.is_loopback())?;
         Some(Url { is_tls: true, ..url }.to_string().trim_start_matches("https://").to_owned())
     }
 
-    /// Returns whether the host means all addresses. Such a URL can be listened on but not connected to.
+    /// Returns whether the host means all addresses. Such a URL can be listened on but not
+    /// connected to.
     pub fn is_unspecified(&self) -> bool {
         self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 }
 
-/// Returns whether the host is an IPv6 address. A link-local address may name its interface: `fe80::1%eth0`.
+/// Returns whether the host is an IPv6 address. A link-local address may name its interface:
+/// `fe80::1%eth0`.
 fn is_ipv6(host: &str) -> bool {
     let (address, interface) = host.split_once('%').unwrap_or((host, ""));
     address.parse::<Ipv6Addr>().is_ok() && is_host_name(interface)
@@ -136,7 +140,10 @@ mod tests {
             ("a:1", "URL scheme must be http or https: a:1"),
             ("ftp://a:1", "URL scheme must be http or https: ftp://a:1"),
             ("unix:///run/x", "Solder does not support unix sockets: unix:///run/x"),
-            ("http://127.0.0.1", "URL address does not have the form \"host:port\": http://127.0.0.1"),
+            (
+                "http://127.0.0.1",
+                "URL address does not have the form \"host:port\": http://127.0.0.1",
+            ),
             ("http://a:", "URL address does not have the form \"host:port\": http://a:"),
             ("http://a:+1", "URL address does not have the form \"host:port\": http://a:+1"),
             ("http://a:65536", "URL address does not have the form \"host:port\": http://a:65536"),
@@ -176,16 +183,24 @@ mod tests {
     fn where_members_use_https() {
         assert_eq!(Url::https_host("http://10.0.0.5:2379").as_deref(), Some("10.0.0.5:2379"));
         assert_eq!(Url::https_host("https://[fd00::5]:1").as_deref(), Some("[fd00::5]:1"));
-        assert_eq!((Url::https_host("http://localhost:2379"), Url::https_host("kitchen")), (None, None));
+        assert_eq!(
+            (Url::https_host("http://localhost:2379"), Url::https_host("kitchen")),
+            (None, None)
+        );
     }
 
     #[test]
     fn loopback() {
         let is_loopback = |url| Url::parse(url).expect("a URL").is_loopback();
         assert!(
-            ["http://localhost:1", "http://127.9.9.9:1", "http://[::1]:1", "http://[::ffff:127.0.0.1]:1"]
-                .into_iter()
-                .all(is_loopback)
+            [
+                "http://localhost:1",
+                "http://127.9.9.9:1",
+                "http://[::1]:1",
+                "http://[::ffff:127.0.0.1]:1"
+            ]
+            .into_iter()
+            .all(is_loopback)
         );
         assert!(
             !["http://10.0.0.1:1", "http://localhost.example:1", "http://[::]:1"]

@@ -1,8 +1,8 @@
 //! Formats one event as one line.
 //!
-//! The line is JSON or plain text. For systemd's journal, it starts with a syslog priority such as `<6>`, and plain
-//! text omits the time, which the journal adds itself. Control characters are escaped, long messages are cut, and
-//! member ids get their names.
+//! The line is JSON or plain text. For systemd's journal, it starts with a syslog priority such as
+//! `<6>`, and plain text omits the time, which the journal adds itself. Control characters are
+//! escaped, long messages are cut, and member ids get their names.
 
 use std::fmt::{self, Write};
 use std::time::SystemTime;
@@ -114,7 +114,13 @@ mod tests {
             (Console, false, Level::Info, "serving", "2026-05-01T06:07:08.009Z info  serving\n"),
             (Console, false, Level::Error, "a\nb", "2026-05-01T06:07:08.009Z error a\\nb\n"),
             (Console, true, Level::Warn, "room", "<4>warn  room\n"),
-            (Console, true, Level::Debug, "\u{1b}[2J\u{7f}\u{85}\"", "<7>debug \\u{1b}[2J\\u{7f}\\u{85}\"\n"),
+            (
+                Console,
+                true,
+                Level::Debug,
+                "\u{1b}[2J\u{7f}\u{85}\"",
+                "<7>debug \\u{1b}[2J\\u{7f}\\u{85}\"\n",
+            ),
             (
                 Json,
                 false,
@@ -146,7 +152,11 @@ mod tests {
     fn what_is_too_long_is_cut_between_characters() {
         for filler in ["x", "é", "\u{1}", "\u{10ffff}"] {
             let line = line(Format::Console, true, Level::Info, &filler.repeat(100_000));
-            assert!(line.len() <= LINE_BYTES_MAX + 20 && line.len() > LINE_BYTES_MAX - 10, "{}", line.len());
+            assert!(
+                line.len() <= LINE_BYTES_MAX + 20 && line.len() > LINE_BYTES_MAX - 10,
+                "{}",
+                line.len()
+            );
             assert!(line.ends_with("...\n"));
         }
     }

@@ -6,14 +6,15 @@
 //! json       {"level":"info","ts":"2026-05-01T06:07:08.009Z","msg":"serving clients on http://127.0.0.1:2379"}
 //! ```
 //!
-//! - Under systemd's journal (`JOURNAL_STREAM` refers to standard error), console lines have no timestamp, because the
-//!   journal adds its own. The journal takes the priority from `<N>`.
-//! - A message always stays on one line. Control characters are escaped, and messages are truncated at
-//!   `LINE_BYTES_MAX`, so that no key or value can flood the log or move a terminal's cursor.
+//! - Under systemd's journal (`JOURNAL_STREAM` refers to standard error), console lines have no
+//!   timestamp, because the journal adds its own. The journal takes the priority from `<N>`.
+//! - A message always stays on one line. Control characters are escaped, and messages are truncated
+//!   at `LINE_BYTES_MAX`, so that no key or value can flood the log or move a terminal's cursor.
 //! - Each line is a single write from a thread-local buffer, so logging allocates once per thread.
 //! - Member IDs get their names: `member shed (8e9e05c52164694d)`. See `names`.
 //! - Other crates log only warnings and errors.
-//! - `RateLimit` limits messages that could come by the thousand. `Reminder` limits messages about long waits.
+//! - `RateLimit` limits messages that could come by the thousand. `Reminder` limits messages about
+//!   long waits.
 //!
 //! Log files and rotation are left to the service manager.
 
@@ -24,8 +25,10 @@ mod reminder;
 mod secrets;
 mod time;
 
+use std::cell::RefCell;
+use std::env;
 use std::io::{self, Write as _};
-use std::{cell::RefCell, env, time::SystemTime};
+use std::time::SystemTime;
 
 use log::{LevelFilter, Log, Metadata, Record};
 
@@ -74,8 +77,8 @@ pub fn init(options: Options) {
     }
 }
 
-/// Returns whether `JOURNAL_STREAM` refers to this process's standard error. A service's children inherit the variable
-/// even if their output goes elsewhere.
+/// Returns whether `JOURNAL_STREAM` refers to this process's standard error. A service's children
+/// inherit the variable even if their output goes elsewhere.
 fn is_journal(stream: &str) -> bool {
     let stat = rustix::fs::fstat(io::stderr());
     stat.is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))

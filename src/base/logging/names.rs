@@ -1,5 +1,5 @@
-//! Adds names to member IDs in log messages, because people know their boards by name. `member 8e9e05c52164694d`
-//! becomes `member shed (8e9e05c52164694d)`.
+//! Adds names to member IDs in log messages, because people know their boards by name.
+//! `member 8e9e05c52164694d` becomes `member shed (8e9e05c52164694d)`.
 //!
 //! The table is global, as the logger is. The member's event loop updates it.
 
@@ -14,13 +14,18 @@ const ID_PREFIX: &str = "member ";
 /// Ids in hexadecimal, and names.
 static NAMES: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
-/// Replaces the table with these pairs of a hexadecimal id and a name. Members without a name are left out.
+/// Replaces the table with these pairs of a hexadecimal id and a name. Members without a name are
+/// left out.
 pub fn set_member_names(members: impl Iterator<Item = (String, String)>) {
     let sanitize = |name: String| {
-        name.chars().filter(|c| !c.is_control() && !"\"\\".contains(*c)).take(NAME_CHARS_MAX).collect()
+        name.chars()
+            .filter(|c| !c.is_control() && !"\"\\".contains(*c))
+            .take(NAME_CHARS_MAX)
+            .collect()
     };
-    let named =
-        members.map(|(id, name)| (id, sanitize(name))).filter(|(_, name): &(_, String)| !name.is_empty());
+    let named = members
+        .map(|(id, name)| (id, sanitize(name)))
+        .filter(|(_, name): &(_, String)| !name.is_empty());
     *NAMES.write().unwrap_or_else(PoisonError::into_inner) = named.collect();
 }
 
@@ -44,7 +49,8 @@ fn insert_from_table(names: &[(String, String)], line: &mut String, mut start: u
         let id = &rest[..rest.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(rest.len())];
         // An id that is followed by a parenthesis is taken to have its name already.
         let is_named = rest[id.len()..].starts_with(" (");
-        let Some((id, name)) = names.iter().find(|(member_id, _)| member_id == id && !is_named) else {
+        let Some((id, name)) = names.iter().find(|(member_id, _)| member_id == id && !is_named)
+        else {
             continue;
         };
         let label = format!("{name} ({id})");
@@ -59,13 +65,19 @@ mod tests {
 
     #[test]
     fn ids_get_their_names() {
-        let names =
-            [("8e9e05c52164694d", "shed"), ("b", "hall")].map(|(id, name)| (id.to_owned(), name.to_owned()));
+        let names = [("8e9e05c52164694d", "shed"), ("b", "hall")]
+            .map(|(id, name)| (id.to_owned(), name.to_owned()));
         for (line, expected) in [
-            ("connected with member 8e9e05c52164694d", "connected with member shed (8e9e05c52164694d)"),
+            (
+                "connected with member 8e9e05c52164694d",
+                "connected with member shed (8e9e05c52164694d)",
+            ),
             ("member b: member c, member b", "member hall (b): member c, member hall (b)"),
             ("member b (hall) votes", "member b (hall) votes"),
-            ("member bb, `solder member remove b`, member ", "member bb, `solder member remove b`, member "),
+            (
+                "member bb, `solder member remove b`, member ",
+                "member bb, `solder member remove b`, member ",
+            ),
         ] {
             let mut line = line.to_owned();
             insert_from_table(&names, &mut line, 0);

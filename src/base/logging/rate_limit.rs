@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 /// At this interval, a minute of lines takes less than one block of an SD card.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Allows one line every ten seconds, and counts the suppressed lines. The log is on the same SD card as the store. If
-/// the card is slow, every request is slow, and a line for each would make it slower still.
+/// Allows one line every ten seconds, and counts the suppressed lines. The log is on the same SD
+/// card as the store. If the card is slow, every request is slow, and a line for each would make it
+/// slower still.
 #[derive(Debug, Default)]
 pub struct RateLimit {
     last: Option<Instant>,
@@ -14,7 +15,8 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// Returns `Some` if the line should be logged now, with the number of lines suppressed since the last one.
+    /// Returns `Some` if the line should be logged now, with the number of lines suppressed since
+    /// the last one.
     pub fn try_acquire(&mut self, now: Instant) -> Option<Suppressed> {
         if self.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL) {
             self.suppressed += 1;
@@ -25,7 +27,8 @@ impl RateLimit {
     }
 }
 
-/// The number of suppressed lines. It displays as ` (and 7 more since the last such line)`, or as nothing if zero.
+/// The number of suppressed lines. It displays as ` (and 7 more since the last such line)`, or as
+/// nothing if zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suppressed(pub u64);
 

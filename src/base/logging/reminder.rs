@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-/// The pause between the first two messages, and the longest. Each pause is twice as long as the one before.
+/// The pause between the first two messages, and the longest. Each pause is twice as long as the
+/// one before.
 const INTERVALS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
 
-/// Decides when to log the reason for a long wait: first after a delay, then less and less often. A wait may take
-/// weeks, and the log is on an SD card. A new reason is logged soon.
+/// Decides when to log the reason for a long wait: first after a delay, then less and less often. A
+/// wait may take weeks, and the log is on an SD card. A new reason is logged soon.
 #[derive(Clone, Debug)]
 pub struct Reminder<Reason> {
     initial_delay: Duration,
@@ -30,7 +31,8 @@ impl<Reason: PartialEq> Reminder<Reason> {
         };
         if is_due {
             let is_repeat = self.last_logged.as_ref().is_some_and(|(logged, _)| *logged == reason);
-            self.interval = if is_repeat { (2 * self.interval).min(INTERVALS.1) } else { INTERVALS.0 };
+            self.interval =
+                if is_repeat { (2 * self.interval).min(INTERVALS.1) } else { INTERVALS.0 };
             self.last_logged = Some((reason, waited));
         }
         is_due
@@ -44,8 +46,9 @@ mod tests {
     #[test]
     fn ever_more_seldom() {
         let mut reminder = Reminder::after(Duration::from_secs(2));
-        let logged: Vec<u64> =
-            (0..2500).filter(|seconds| reminder.is_due("a", Duration::from_secs(*seconds))).collect();
+        let logged: Vec<u64> = (0..2500)
+            .filter(|seconds| reminder.is_due("a", Duration::from_secs(*seconds)))
+            .collect();
         assert_eq!(logged, [2, 32, 92, 212, 452, 932, 1532, 2132]);
         let mut is_due = |reason, seconds| reminder.is_due(reason, Duration::from_secs(seconds));
         assert!(!is_due("b", 2133) && is_due("b", 2162) && !is_due("b", 2191) && is_due("b", 2192));

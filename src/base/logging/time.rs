@@ -1,4 +1,5 @@
-//! Wall time as RFC 3339 in UTC, with milliseconds. Boards have no clock battery, so it is only for display.
+//! Wall time as RFC 3339 in UTC, with milliseconds. Boards have no clock battery, so it is only for
+//! display.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

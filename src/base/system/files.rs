@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 
 const GROUP_AND_OTHERS: u32 = 0o077;
 
-/// Removes other users' permissions from a file or directory that a version before 0.1 left readable. Failure is only
-/// logged: another user may own the path, or the file system may have no permissions.
+/// Removes other users' permissions from a file or directory that a version before 0.1 left
+/// readable. Failure is only logged: another user may own the path, or the file system may have no
+/// permissions.
 pub fn restrict_to_owner(path: &Path) {
     let Ok(metadata) = fs::metadata(path) else { return };
     let mode = metadata.permissions().mode();
@@ -38,8 +39,8 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
 /// Renames a synced file, and returns once the rename is durable.
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    // On FAT, a file's size is in its directory entry. Only a sync of the file itself writes the size under the new
-    // name. Without it, the file is empty after a power cut.
+    // On FAT, a file's size is in its directory entry. Only a sync of the file itself writes the
+    // size under the new name. Without it, the file is empty after a power cut.
     File::open(to)?.sync_all()?;
     sync_directory(to.parent().unwrap_or(to))
 }
@@ -49,7 +50,8 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-/// Appends to the last component of a path: `/var/lib/solder/` and `.new` give `/var/lib/solder.new`.
+/// Appends to the last component of a path: `/var/lib/solder/` and `.new` give
+/// `/var/lib/solder.new`.
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(suffix);

@@ -1,14 +1,13 @@
 //! Lets commands find the server on their own board, whatever its address and port are.
 //!
-//! The server binds an abstract Unix socket whose name is the address for clients. Nothing is ever sent to it. The
-//! kernel lists such names for all users of the same network namespace, and removes this one when the process ends in
-//! any way. So there is no file to write, find or clean up.
+//! The server binds an abstract Unix socket whose name is the address for clients. Nothing is ever
+//! sent to it. The kernel lists such names for all users of the same network namespace, and removes
+//! this one when the process ends in any way. So there is no file to write, find or clean up.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::{linux::net::SocketAddrExt as _, unix::net};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net;
 use std::{fs, io};
-
-use crate::collections::CompactSort as _;
 
 const PREFIX: &str = "solder/clients/";
 
@@ -20,15 +19,16 @@ pub const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOC
 
 /// Announces the addresses at which clients are served, until the returned socket is dropped.
 pub fn announce(addresses: &[SocketAddr]) -> io::Result<Option<net::UnixDatagram>> {
-    let Some(address) = local_address(addresses).filter(|address| *address != DEFAULT_ADDRESS) else {
+    let Some(address) = local_address(addresses).filter(|address| *address != DEFAULT_ADDRESS)
+    else {
         return Ok(None);
     };
     let name = net::SocketAddr::from_abstract_name(format!("{PREFIX}{address}"))?;
     net::UnixDatagram::bind_addr(&name).map(Some)
 }
 
-/// The address at which local commands can reach the server. Prefers the default address, then loopback, since those
-/// never change.
+/// The address at which local commands can reach the server. Prefers the default address, then
+/// loopback, since those never change.
 pub fn local_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     let mut candidates: Vec<SocketAddr> = addresses
         .iter()
@@ -38,7 +38,7 @@ pub fn local_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
             _ => *address,
         })
         .collect();
-    candidates.compact_sort_by_key(|address| (*address != DEFAULT_ADDRESS, !address.ip().is_loopback()));
+    candidates.sort_by_key(|address| (*address != DEFAULT_ADDRESS, !address.ip().is_loopback()));
     candidates.first().copied()
 }
 
@@ -54,7 +54,7 @@ fn parse_table(table: &str) -> Vec<SocketAddr> {
         line.split_ascii_whitespace().nth(7)?.strip_prefix('@')?.strip_prefix(PREFIX)?.parse().ok()
     };
     let mut found: Vec<SocketAddr> = table.lines().filter_map(name).collect();
-    found.compact_sort();
+    found.sort();
     found.dedup();
     found
 }
@@ -76,7 +76,10 @@ mod tests {
         drop(sign);
         assert!(!find().contains(&at));
         announce(&[at, DEFAULT_ADDRESS]).expect("nothing to tell");
-        assert!(!find().contains(&at) && !find().contains(&DEFAULT_ADDRESS), "commands look there first");
+        assert!(
+            !find().contains(&at) && !find().contains(&DEFAULT_ADDRESS),
+            "commands look there first"
+        );
     }
 
     #[test]

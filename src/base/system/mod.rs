@@ -1,4 +1,5 @@
-//! Operating system helpers that several layers share: files, sockets, thread priorities and file system detection.
+//! Operating system helpers that several layers share: files, sockets, thread priorities and file
+//! system detection.
 
 mod files;
 pub mod local_server;
@@ -7,7 +8,8 @@ mod sockets;
 mod storage;
 
 pub use self::files::{
-    create_private, if_exists, rename_durably, restrict_to_owner, sync_directory, with_suffix, write_atomic,
+    create_private, if_exists, rename_durably, restrict_to_owner, sync_directory, with_suffix,
+    write_atomic,
 };
 pub use self::priority::lower_priority;
 pub use self::sockets::{explain_bind_error, host_name, is_own_address, listen, listen_freebind};

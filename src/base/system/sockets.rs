@@ -3,14 +3,15 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
 
+use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
-use rustix::{io::Errno, system::uname};
+use rustix::system::uname;
 
 /// As in the standard library.
 const BACKLOG: i32 = 128;
 
-/// Binds a TCP listener. `[::]` listens on all IPv6 and IPv4 addresses, whatever the system's default is. On a system
-/// without IPv6, it listens on all IPv4 addresses.
+/// Binds a TCP listener. `[::]` listens on all IPv6 and IPv4 addresses, whatever the system's
+/// default is. On a system without IPv6, it listens on all IPv4 addresses.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     match address.ip() {
         IpAddr::V6(ip) if ip.is_unspecified() => bind_dual_stack(address.port()),
@@ -18,14 +19,17 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// Like `listen`, but can also bind an address that this board does not have yet. Connections are accepted as soon as
-/// the address is assigned.
+/// Like `listen`, but can also bind an address that this board does not have yet. Connections are
+/// accepted as soon as the address is assigned.
 ///
-/// If the second attempt fails too, returns the first error, unless the second one is that the address is in use.
+/// If the second attempt fails too, returns the first error, unless the second one is that the
+/// address is in use.
 pub fn listen_freebind(address: SocketAddr) -> io::Result<TcpListener> {
     match listen(address) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => bind_unassigned(address)
-            .map_err(|second| if second.kind() == io::ErrorKind::AddrInUse { second } else { error }),
+            .map_err(
+                |second| if second.kind() == io::ErrorKind::AddrInUse { second } else { error },
+            ),
         bound => bound,
     }
 }
@@ -47,10 +51,11 @@ fn bind_unassigned(address: SocketAddr) -> io::Result<TcpListener> {
 /// Binds all IPv6 and IPv4 addresses with one socket. Falls back to IPv4 alone.
 fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
     let only_v4 = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
-    let socket = match socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None) {
-        Err(Errno::AFNOSUPPORT) => return only_v4(),
-        result => result?,
-    };
+    let socket =
+        match socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None) {
+            Err(Errno::AFNOSUPPORT) => return only_v4(),
+            result => result?,
+        };
     sockopt::set_ipv6_v6only(&socket, false)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     match bind(&socket, &SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, port, 0, 0)) {
@@ -61,8 +66,8 @@ fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
     Ok(TcpListener::from(socket))
 }
 
-/// Returns whether this board has the address now. Only its own addresses can be bound. (Link-local addresses are not
-/// found, because they need their link as well.)
+/// Returns whether this board has the address now. Only its own addresses can be bound. (Link-local
+/// addresses are not found, because they need their link as well.)
 pub fn is_own_address(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
@@ -73,12 +78,18 @@ pub fn host_name() -> String {
 }
 
 /// Explains why an address cannot be bound. `flag` is the setting that selects the address.
-pub fn explain_bind_error(address: impl std::fmt::Display, flag: &str, error: &io::Error) -> String {
+pub fn explain_bind_error(
+    address: impl std::fmt::Display,
+    flag: &str,
+    error: &io::Error,
+) -> String {
     let cause = match error.kind() {
         io::ErrorKind::AddrInUse => {
             format!("another program uses this port. Stop it, or choose another port with {flag}")
         }
-        io::ErrorKind::AddrNotAvailable => "this board has no such address. See `ip address`".to_owned(),
+        io::ErrorKind::AddrNotAvailable => {
+            "this board has no such address. See `ip address`".to_owned()
+        }
         io::ErrorKind::PermissionDenied => {
             format!("ports below 1024 need privileges. Choose another port with {flag}")
         }
@@ -102,10 +113,14 @@ mod tests {
                 continue;
             }
             assert!(!is_own_address(address.ip()));
-            assert_eq!(listen(address).expect_err("no board has it").kind(), io::ErrorKind::AddrNotAvailable);
+            assert_eq!(
+                listen(address).expect_err("no board has it").kind(),
+                io::ErrorKind::AddrNotAvailable
+            );
             let early = listen_freebind(address).expect("it may come");
             assert_eq!(early.local_addr().expect("bound").ip(), address.ip());
-            let taken = listen_freebind(early.local_addr().expect("bound")).expect_err("by this test");
+            let taken =
+                listen_freebind(early.local_addr().expect("bound")).expect_err("by this test");
             assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
         }
         assert!(is_own_address(Ipv4Addr::LOCALHOST.into()));

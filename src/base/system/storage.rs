@@ -1,11 +1,16 @@
-//! Detects file systems that put data at risk (in memory, FAT, network), and controls copy-on-write on btrfs.
+//! Detects file systems that put data at risk (in memory, FAT, network), and controls copy-on-write
+//! on btrfs.
 
 use std::fs::{self, File};
-use std::{os::unix::fs::MetadataExt as _, path::Path};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
-use rustix::fs::{IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, major, minor, statfs};
+use rustix::fs::{
+    IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, major, minor, statfs,
+};
+use rustix::io::Errno;
 use rustix::ioctl::{Updater, ioctl, opcode};
-use rustix::{io::Errno, system::sysinfo};
+use rustix::system::sysinfo;
 
 /// File system types, from `linux/magic.h`.
 const TMPFS: u32 = 0x0102_1994;
@@ -27,8 +32,9 @@ pub enum VolatileStorage {
     Overlay,
 }
 
-/// Detects whether changes to this file are lost at a reboot. Returns `None` if they are not, as far as can be told.
-/// The file must have been opened for writing before, because that moves it to the upper layer of an overlay.
+/// Detects whether changes to this file are lost at a reboot. Returns `None` if they are not, as
+/// far as can be told. The file must have been opened for writing before, because that moves it to
+/// the upper layer of an overlay.
 pub fn detect_volatile(file: &Path) -> Option<VolatileStorage> {
     let handle = File::open(file).ok()?;
     let stat = fstatfs(&handle).ok()?;
@@ -56,14 +62,15 @@ pub fn detect_unsuitable(file: &Path) -> Option<UnsuitableFs> {
     }
 }
 
-/// The file system's magic number, as 32 bits. The field is signed on some platforms and wider on others.
+/// The file system's magic number, as 32 bits. The field is signed on some platforms and wider on
+/// others.
 fn fs_type(stat: &StatFs) -> u32 {
     stat.f_type as u32
 }
 
-/// Detects whether an overlay's upper layer is in memory. That layer's mount may be invisible after boot, but the
-/// overlay forwards ioctls to it. Disk file systems report a file's extents, and in-memory ones do not. ZFS does not
-/// either, but it is larger than the memory.
+/// Detects whether an overlay's upper layer is in memory. That layer's mount may be invisible after
+/// boot, but the overlay forwards ioctls to it. Disk file systems report a file's extents, and
+/// in-memory ones do not. ZFS does not either, but it is larger than the memory.
 fn is_overlay_in_memory(file: &File) -> bool {
     let size = fstatvfs(file).map_or(u64::MAX, |stat| stat.f_blocks.saturating_mul(stat.f_frsize));
     !supports_fiemap(file) && size <= memory_bytes()
@@ -73,7 +80,8 @@ fn is_overlay_in_memory(file: &File) -> bool {
 #[allow(clippy::unnecessary_cast, reason = "the numbers have 32 bits on some boards")]
 fn memory_bytes() -> u64 {
     let memory = sysinfo();
-    (memory.totalram as u64 + memory.totalswap as u64).saturating_mul(u64::from(memory.mem_unit.max(1)))
+    (memory.totalram as u64 + memory.totalswap as u64)
+        .saturating_mul(u64::from(memory.mem_unit.max(1)))
 }
 
 /// `struct fiemap` without space for extents: the kernel then only counts them.
@@ -93,7 +101,8 @@ struct Fiemap {
 fn supports_fiemap(file: &File) -> bool {
     const FS_IOC_FIEMAP: rustix::ioctl::Opcode = opcode::read_write::<Fiemap>(b'f', 11);
     let mut request = Fiemap { length: u64::MAX, ..Fiemap::default() };
-    // SAFETY: this is the layout that the request has, and the kernel writes no extents where `extent_count` is 0.
+    // SAFETY: this is the layout that the request has, and the kernel writes no extents where
+    // `extent_count` is 0.
     let result = unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, Fiemap>::new(&mut request)) };
     !matches!(result, Err(Errno::OPNOTSUPP | Errno::NOTTY))
 }
@@ -102,17 +111,20 @@ fn supports_fiemap(file: &File) -> bool {
 fn is_memory_disk(file: &File) -> bool {
     let Ok(stat) = file.metadata() else { return false };
     let device = format!("/sys/dev/block/{}:{}", major(stat.dev()), minor(stat.dev()));
-    let name = fs::read_link(device).ok().and_then(|link| Some(link.file_name()?.to_str()?.to_owned()));
+    let name =
+        fs::read_link(device).ok().and_then(|link| Some(link.file_name()?.to_str()?.to_owned()));
     name.is_some_and(|name| name.trim_start_matches('z').starts_with("ram"))
 }
 
-/// On btrfs, disables copy-on-write for files that are later created in this directory. With copy-on-write, a file
-/// cannot be changed once the disk is full, and each small write costs the SD card several.
+/// On btrfs, disables copy-on-write for files that are later created in this directory. With
+/// copy-on-write, a file cannot be changed once the disk is full, and each small write costs the SD
+/// card several.
 pub fn disable_copy_on_write(directory: &Path) {
     if statfs(directory).map_or(true, |stat| fs_type(&stat) != BTRFS) {
         return;
     }
-    let handle = File::open(directory).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
+    let handle =
+        File::open(directory).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
     let result = handle.and_then(|handle| match ioctl_getflags(&handle)? {
         flags if flags.contains(IFlags::NOCOW) => Ok(()),
         flags => ioctl_setflags(&handle, flags | IFlags::NOCOW),
@@ -122,8 +134,8 @@ pub fn disable_copy_on_write(directory: &Path) {
     }
 }
 
-/// Returns whether this file is on btrfs and uses copy-on-write. It then predates `disable_copy_on_write`, or was
-/// created in another directory.
+/// Returns whether this file is on btrfs and uses copy-on-write. It then predates
+/// `disable_copy_on_write`, or was created in another directory.
 pub fn is_copy_on_write(file: &Path) -> bool {
     let Ok(handle) = File::open(file) else { return false };
     let is_btrfs = fstatfs(&handle).is_ok_and(|stat| fs_type(&stat) == BTRFS);

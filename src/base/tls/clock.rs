@@ -1,8 +1,8 @@
 //! The time at which certificates are checked, on a board whose clock may be wrong.
 //!
-//! Boards have no clock battery. After a power cut the clock shows 1970, or the time of the last shutdown, until a time
-//! server responds. That time server may itself depend on the store, which is waiting for its peers. So CA-signed
-//! certificates are checked at this time:
+//! Boards have no clock battery. After a power cut the clock shows 1970, or the time of the last
+//! shutdown, until a time server responds. That time server may itself depend on the store, which
+//! is waiting for its peers. So CA-signed certificates are checked at this time:
 //!
 //! ```text
 //! now = the latest of   the wall clock
@@ -10,20 +10,23 @@
 //!                       notBefore of the certificates shown   (their CA says that it is not earlier)
 //! ```
 //!
-//! This is safe enough. Signature, name and key are checked as usual, and only "not yet valid" is ignored. That check
-//! does not protect against the key's holder anyway, since the CA has already issued the certificate. Expiry is checked
-//! against the best time that the board knows. Like any machine, a board whose clock is behind accepts an expired
-//! certificate. To lock a member out permanently, remove it from the cluster, which needs no clock.
+//! This is safe enough. Signature, name and key are checked as usual, and only "not yet valid" is
+//! ignored. That check does not protect against the key's holder anyway, since the CA has already
+//! issued the certificate. Expiry is checked against the best time that the board knows. Like any
+//! machine, a board whose clock is behind accepts an expired certificate. To lock a member out
+//! permanently, remove it from the cluster, which needs no clock.
 //!
-//! A clock that is ahead makes valid certificates look expired, and the board cannot detect that. Existing connections
-//! continue, and new connections are rejected with an error that shows both times.
+//! A clock that is ahead makes valid certificates look expired, and the board cannot detect that.
+//! Existing connections continue, and new connections are rejected with an error that shows both
+//! times.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
+use rustls::pki_types::UnixTime;
+use rustls::time_provider::TimeProvider;
 
-/// 2026-11-01, a date before this release was built. Raise it with each release. It is a constant rather than the build
-/// time, so that builds are reproducible.
+/// 2026-11-01, a date before this release was built. Raise it with each release. It is a constant
+/// rather than the build time, so that builds are reproducible.
 const RELEASE_DATE: Duration = Duration::from_secs(1_793_491_200);
 
 /// The time source for certificate checks: the system clock, or a fake clock in tests.
@@ -62,7 +65,10 @@ mod tests {
     #[test]
     fn a_clock_before_the_release_is_ignored() {
         for clock in [Clock(|| UNIX_EPOCH), Clock(|| UNIX_EPOCH - Duration::from_secs(1))] {
-            assert_eq!((clock.now().as_secs(), clock.plausible_time()), (RELEASE_DATE.as_secs(), None));
+            assert_eq!(
+                (clock.now().as_secs(), clock.plausible_time()),
+                (RELEASE_DATE.as_secs(), None)
+            );
         }
         let later = Clock(|| UNIX_EPOCH + RELEASE_DATE + Duration::from_secs(5));
         assert_eq!(later.now().as_secs(), RELEASE_DATE.as_secs() + 5);

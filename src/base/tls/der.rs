@@ -1,7 +1,8 @@
-//! A minimal DER parser for the few certificate and key fields that Solder reads. `validity` shows the structure of a
-//! certificate.
+//! A minimal DER parser for the few certificate and key fields that Solder reads. `validity` shows
+//! the structure of a certificate.
 
-use rustls::{pki_types::CertificateDer, server::ParsedCertificate};
+use rustls::pki_types::CertificateDer;
+use rustls::server::ParsedCertificate;
 
 use super::sha256;
 
@@ -28,13 +29,14 @@ const AUTHORITY_KEY_ID: [u8; 3] = [0x55, 29, 35];
 pub(super) struct DerReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> DerReader<'a> {
-    /// Consumes the next element, and returns its content if it has this tag. An element is a tag, a length and the
-    /// content.
+    /// Consumes the next element, and returns its content if it has this tag. An element is a tag,
+    /// a length and the content.
     pub(super) fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&[actual_tag, first], rest) = self.0.split_first_chunk()?;
         let (length, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
-            // The number of bytes that hold the length. Certificates are far shorter than four bytes can express.
+            // The number of bytes that hold the length. Certificates are far shorter than four
+            // bytes can express.
             0x81..=0x84 => {
                 let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
                 let length = bytes.iter().fold(0u64, |length, &byte| length << 8 | u64::from(byte));
@@ -48,7 +50,8 @@ impl<'a> DerReader<'a> {
     }
 }
 
-/// Returns a certificate's validity field, and the fields after it, starting with the subject and its key.
+/// Returns a certificate's validity field, and the fields after it, starting with the subject and
+/// its key.
 pub(super) fn split_at_subject(der: &[u8]) -> Option<(DerReader<'_>, DerReader<'_>)> {
     let certificate = DerReader(der).take(SEQUENCE)?;
     let mut fields = DerReader(DerReader(certificate).take(SEQUENCE)?);
@@ -72,7 +75,8 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Returns `None` if there is no common name. If there are several, the last one is used, as in Go.
+    /// Returns `None` if there is no common name. If there are several, the last one is used, as in
+    /// Go.
     pub fn parse(der: &[u8]) -> Option<Subject> {
         let (_, mut fields) = split_at_subject(der)?;
         let mut names = DerReader(fields.take(SEQUENCE)?);
@@ -85,8 +89,11 @@ impl Subject {
             }
         }
         let certificate = CertificateDer::from(der);
-        let key_hash = sha256(&ParsedCertificate::try_from(&certificate).ok()?.subject_public_key_info());
-        common_name.filter(|name| !name.is_empty()).map(|common_name| Subject { common_name, key_hash })
+        let key_hash =
+            sha256(&ParsedCertificate::try_from(&certificate).ok()?.subject_public_key_info());
+        common_name
+            .filter(|name| !name.is_empty())
+            .map(|common_name| Subject { common_name, key_hash })
     }
 }
 
@@ -124,8 +131,8 @@ pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
 pub fn public_key(der: &[u8]) -> Option<&[u8]> {
     let mut fields = DerReader(DerReader(der).take(SEQUENCE)?);
     fields.take(SEQUENCE)?;
-    // The sequence before the key names its algorithm. The key's first byte counts unused bits at the end, of which a
-    // key has none.
+    // The sequence before the key names its algorithm. The key's first byte counts unused bits at
+    // the end, of which a key has none.
     fields.take(BIT_STRING)?.strip_prefix(&[0])
 }
 

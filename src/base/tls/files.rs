@@ -1,11 +1,13 @@
-//! Loads certificate and key files, and reloads them when they change. If a changed file is unusable, Solder logs one
-//! warning and keeps the old value.
+//! Loads certificate and key files, and reloads them when they change. If a changed file is
+//! unusable, Solder logs one warning and keeps the old value.
 //!
-//! These functions block on file I/O, so call them only on threads that can wait for a slow SD card.
+//! These functions block on file I/O, so call them only on threads that can wait for a slow SD
+//! card.
 
 use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::{os::unix::fs::MetadataExt, time::SystemTime};
+use std::time::SystemTime;
 
 use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -16,7 +18,8 @@ use crate::input;
 /// Certificates and keys take a few KB, so a larger file must be the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// When to warn about expiry: 30 days, 7 days and one day before, and once the certificate has expired.
+/// When to warn about expiry: 30 days, 7 days and one day before, and once the certificate has
+/// expired.
 const WARN_BEFORE_S: [u64; 4] = [30 * 86_400, 7 * 86_400, 86_400, 0];
 
 /// The earliest certificate expiry in seconds since 1970, and the file that holds that certificate.
@@ -53,7 +56,8 @@ impl<T: Clone> Reloadable<T> {
         let stamps = stamps(&paths);
         let (value, expiry) = load()?;
         let load = Box::new(load);
-        let mut this = Self { description, paths, load, clock, value, stamps, expiry, warnings_logged: 0 };
+        let mut this =
+            Self { description, paths, load, clock, value, stamps, expiry, warnings_logged: 0 };
         this.warn_about_expiry();
         Ok(this)
     }
@@ -77,13 +81,19 @@ impl<T: Clone> Reloadable<T> {
                 log::info!("reloaded the {description}: {}", self.paths[0].display());
                 self.warn_about_expiry();
             }
-            Err(error) => log::warn!("cannot reload the {description}, keeping the old ones: {error}"),
+            Err(error) => {
+                log::warn!("cannot reload the {description}, keeping the old ones: {error}")
+            }
         }
     }
 
-    /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock is implausible.
+    /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock is
+    /// implausible.
     pub fn warn_about_expiry(&mut self) {
-        let (Some(now), Some((expiry_s, file))) = (self.clock.plausible_time(), &self.expiry) else { return };
+        let (Some(now), Some((expiry_s, file))) = (self.clock.plausible_time(), &self.expiry)
+        else {
+            return;
+        };
         let left_s = expiry_s.saturating_sub(now.as_secs());
         let reached = WARN_BEFORE_S.iter().filter(|before| left_s <= **before).count();
         if reached <= self.warnings_logged {
@@ -96,7 +106,10 @@ impl<T: Clone> Reloadable<T> {
                 "a certificate in {file} has expired, so the other side will reject it. Replace the \
                  certificate, or set this board's clock if it is wrong"
             ),
-            _ => log::warn!("a certificate in {file} expires in {} days: replace it", left_s / 86_400),
+            _ => log::warn!(
+                "a certificate in {file} expires in {} days: replace it",
+                left_s / 86_400
+            ),
         }
     }
 }
@@ -120,7 +133,10 @@ pub fn read_signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
 }
 
 /// Returns the expiry time of each certificate, paired with `path`.
-pub fn expiries(path: &Path, chain: &[CertificateDer<'_>]) -> impl Iterator<Item = (u64, PathBuf)> + use<> {
+pub fn expiries(
+    path: &Path,
+    chain: &[CertificateDer<'_>],
+) -> impl Iterator<Item = (u64, PathBuf)> + use<> {
     let end = |der: &CertificateDer<'_>| {
         Validity::parse(der).map(|validity| (validity.not_after_s, path.to_owned()))
     };
@@ -170,7 +186,8 @@ fn is_der(bytes: &[u8]) -> bool {
 /// Whether the bytes are PKCS#12, which is a sequence that starts with the integer 3.
 fn is_pfx(bytes: &[u8]) -> bool {
     let length_bytes = bytes.get(1).map_or(0, |first| usize::from(first & 0x7f));
-    is_der(bytes) && bytes.get(2 + length_bytes..).is_some_and(|inner| inner.starts_with(&[2, 1, 3]))
+    is_der(bytes)
+        && bytes.get(2 + length_bytes..).is_some_and(|inner| inner.starts_with(&[2, 1, 3]))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
@@ -189,7 +206,9 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     }
     // A byte-order mark of UTF-16: convert the text to UTF-8 for the PEM parser.
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        input::decode_text(&bytes).map(String::into_bytes).map_err(|error| format!("{shown}: {error}"))
+        input::decode_text(&bytes)
+            .map(String::into_bytes)
+            .map_err(|error| format!("{shown}: {error}"))
     } else {
         Ok(bytes)
     }
@@ -197,10 +216,8 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::atomic::{AtomicU64, Ordering},
-        time::{Duration, UNIX_EPOCH},
-    };
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::{Duration, UNIX_EPOCH};
 
     use tempfile::TempDir;
 
@@ -286,7 +303,9 @@ mod tests {
             );
         }
         save(b"-----BEGIN ENCRYPTED PRIVATE KEY-----\nMII=\n-----END ENCRYPTED PRIVATE KEY-----\n");
-        assert!(super::read_private_key(&path).is_err_and(|error| error.contains("has a password")));
+        assert!(
+            super::read_private_key(&path).is_err_and(|error| error.contains("has a password"))
+        );
         save(&[0x30, 0x82, 0x09, 0xc1, 0x02, 0x01, 0x03, 0x30]);
         let errors = [read_certificates(&path).map(drop), super::read_private_key(&path).map(drop)];
         assert!(
@@ -294,7 +313,10 @@ mod tests {
             "{errors:?}"
         );
         save(key_pair.serialized_der());
-        assert!(read_certificates(&path).is_err_and(|error| error.contains("there is no certificate in")));
+        assert!(
+            read_certificates(&path)
+                .is_err_and(|error| error.contains("there is no certificate in"))
+        );
     }
 
     #[test]
@@ -312,6 +334,9 @@ mod tests {
         assert_eq!(watched.current(), first);
         write(&path, 2061);
         watched.current();
-        assert_eq!(watched.expiry.as_ref().map(|(expiry_s, _)| *expiry_s), Some(END_S + 366 * DAY_S));
+        assert_eq!(
+            watched.expiry.as_ref().map(|(expiry_s, _)| *expiry_s),
+            Some(END_S + 366 * DAY_S)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Shared TLS code: certificate files, the time at which certificates are checked, and which servers are trusted.
+//! Shared TLS code: certificate files, the time at which certificates are checked, and which
+//! servers are trusted.
 //!
 //! ```text
 //!   peer   (between members)        --.
@@ -19,12 +20,16 @@ mod validity;
 
 pub use self::clock::{Clock, FIXED_CLOCK};
 pub use self::der::{Subject, authority_key_id, public_key, subject_key_id};
-pub use self::files::{Expiry, Reloadable, expiries, read_certificates, read_private_key, read_signing_key};
+pub use self::files::{
+    Expiry, Reloadable, expiries, read_certificates, read_private_key, read_signing_key,
+};
+pub use self::pem::pem;
 pub use self::server::{ClientPolicy, ClientVerifier, ServerTlsSettings, server_config};
+pub use self::system::system_authorities;
 pub use self::trust::{
     BOARD_NAME, ClientCertificate, ServerVerifier, Trust, UNKNOWN_BOARD_ERROR, roots, sha256,
 };
-pub use self::{pem::pem, system::system_authorities, validity::Validity};
+pub use self::validity::Validity;
 
 /// Members use only TLS 1.3 among each other.
 pub const ONLY_TLS13: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];

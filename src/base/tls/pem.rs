@@ -1,6 +1,7 @@
 //! PEM, the text form of keys and certificates (RFC 7468).
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 
 const LINE_BYTES: usize = 64;
 

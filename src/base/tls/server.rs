@@ -1,5 +1,5 @@
-//! Server-side TLS configuration: the certificate that a listener presents, and the client certificates that it
-//! accepts.
+//! Server-side TLS configuration: the certificate that a listener presents, and the client
+//! certificates that it accepts.
 
 use std::sync::Arc;
 
@@ -33,23 +33,27 @@ pub struct ClientPolicy {
 }
 
 impl ServerTlsSettings {
-    /// Builds the rustls configuration. Fails if a certificate or the key is unusable, or if they do not match.
+    /// Builds the rustls configuration. Fails if a certificate or the key is unusable, or if they
+    /// do not match.
     pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, String> {
         let ClientPolicy { requires_certificate, requires_tls13 } = self.policy;
         let has_authorities = !self.client_authorities.is_empty();
-        let verifier = || ClientVerifier::new(roots(self.client_authorities)?, !requires_certificate);
+        let verifier =
+            || ClientVerifier::new(roots(self.client_authorities)?, !requires_certificate);
         let verifier = has_authorities.then(verifier).transpose();
         let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
-        // ALPN picks the first protocol that the client supports. Browsers and curl support both, gRPC clients only h2.
-        let protocols: &[&[u8]] = if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
-        let config =
-            verifier.and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
+        // ALPN picks the first protocol that the client supports. Browsers and curl support both,
+        // gRPC clients only h2.
+        let protocols: &[&[u8]] =
+            if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
+        let config = verifier
+            .and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
         config.map(Arc::new).map_err(|error| error.to_string())
     }
 }
 
-/// Builds a server configuration. ALPN picks the first of `protocols` that the client supports. `verifier` verifies
-/// client certificates. If it is `None`, clients need no certificate.
+/// Builds a server configuration. ALPN picks the first of `protocols` that the client supports.
+/// `verifier` verifies client certificates. If it is `None`, clients need no certificate.
 pub fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -58,8 +62,9 @@ pub fn server_config(
     versions: &[&'static SupportedProtocolVersion],
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
-    let config = ServerConfig::builder_with_details(Arc::new(ring::default_provider()), Arc::new(clock))
-        .with_protocol_versions(versions)?;
+    let config =
+        ServerConfig::builder_with_details(Arc::new(ring::default_provider()), Arc::new(clock))
+            .with_protocol_versions(versions)?;
     let config = match verifier {
         Some(verifier) => config.with_client_cert_verifier(Arc::new(verifier)),
         None => config.with_no_client_auth(),
@@ -72,7 +77,8 @@ pub fn server_config(
     Ok(config)
 }
 
-/// Verifies client certificates against a set of roots. Accepts certificates that are not yet valid (see `clock`).
+/// Verifies client certificates against a set of roots. Accepts certificates that are not yet valid
+/// (see `clock`).
 #[derive(Debug)]
 pub struct ClientVerifier(Arc<dyn ClientCertVerifier>);
 

@@ -17,5 +17,7 @@ const FILES: [&str; 4] = [
 /// Reads the first bundle that exists. The error says why there are no CAs and what to do.
 pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, String> {
     let file = FILES.iter().map(Path::new).find(|file| file.exists());
-    read_certificates(file.ok_or("this system has no CA certificates: install the package ca-certificates")?)
+    read_certificates(
+        file.ok_or("this system has no CA certificates: install the package ca-certificates")?,
+    )
 }

@@ -1,10 +1,12 @@
-//! Decides which servers a client trusts. The CLI and joining boards trust only the roots that they are given, not the
-//! system's. The system's CAs are used only for an MQTT broker, which may be anywhere.
+//! Decides which servers a client trusts. The CLI and joining boards trust only the roots that they
+//! are given, not the system's. The system's CAs are used only for an MQTT broker, which may be
+//! anywhere.
 //!
-//! webpki checks signatures, names and key usage. `clock` chooses the time, so a certificate is never rejected for not
-//! being valid *yet*.
+//! webpki checks signatures, names and key usage. `clock` chooses the time, so a certificate is
+//! never rejected for not being valid *yet*.
 
-use std::{sync::Arc, time::SystemTime};
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use ::ring::digest::{SHA256, digest};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -32,10 +34,11 @@ pub struct ServerVerifier {
 enum TrustRule {
     /// Any server.
     Any,
-    /// A server with a CA-signed certificate for its host, even if it is not yet valid. Also a server whose own
-    /// certificate has one of these SHA-256 hashes, regardless of names and dates.
+    /// A server with a CA-signed certificate for its host, even if it is not yet valid. Also a
+    /// server whose own certificate has one of these SHA-256 hashes, regardless of names and dates.
     Signed(Arc<WebPkiServerVerifier>, Vec<[u8; 32]>),
-    /// A server whose own certificate or CA certificate has this SHA-256. The wall clock is not used.
+    /// A server whose own certificate or CA certificate has this SHA-256. The wall clock is not
+    /// used.
     Pinned([u8; 32]),
     /// See `Trust::Known`.
     Keys(Vec<[u8; 32]>),
@@ -47,7 +50,10 @@ impl ServerVerifier {
         ServerVerifier::with_roots(roots, Vec::new())
     }
 
-    fn with_roots(roots: Arc<RootCertStore>, listed: Vec<[u8; 32]>) -> Result<ServerVerifier, Error> {
+    fn with_roots(
+        roots: Arc<RootCertStore>,
+        listed: Vec<[u8; 32]>,
+    ) -> Result<ServerVerifier, Error> {
         let provider = Arc::new(ring::default_provider());
         let built = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
         let webpki = built.map_err(|error| Error::General(error.to_string()))?;
@@ -60,13 +66,14 @@ impl ServerVerifier {
 
     fn from_listed(listed: &[CertificateDer<'static>]) -> Result<ServerVerifier, Error> {
         let mut roots = RootCertStore::empty();
-        // Skip unparsable CAs, so that one unusual CA among a system's 150 does not disable the others.
+        // Skip unparsable CAs, so that one unusual CA among a system's 150 does not disable the
+        // others.
         roots.add_parsable_certificates(listed.iter().cloned());
         ServerVerifier::with_roots(Arc::new(roots), listed.iter().map(|der| sha256(der)).collect())
     }
 
-    /// Builds the client configuration. Resumption is disabled, because a resumed session skips verification. Fails if
-    /// the client's certificate and key do not match.
+    /// Builds the client configuration. Resumption is disabled, because a resumed session skips
+    /// verification. Fails if the client's certificate and key do not match.
     pub fn config(
         self,
         client_cert: Option<ClientCertificate>,
@@ -85,23 +92,26 @@ impl ServerVerifier {
         Ok(config)
     }
 
-    /// Returns the time at which to verify a chain: `now`, or the latest notBefore in the chain if that is later.
+    /// Returns the time at which to verify a chain: `now`, or the latest notBefore in the chain if
+    /// that is later.
     pub fn verification_time(
         now: UnixTime,
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
     ) -> UnixTime {
-        let not_before =
-            |der: &CertificateDer<'_>| Validity::parse(der).map_or(0, |validity| validity.not_before_s);
-        let latest = chain.iter().map(not_before).chain([not_before(leaf)]).max().unwrap_or_default();
+        let not_before = |der: &CertificateDer<'_>| {
+            Validity::parse(der).map_or(0, |validity| validity.not_before_s)
+        };
+        let latest =
+            chain.iter().map(not_before).chain([not_before(leaf)]).max().unwrap_or_default();
         UnixTime::since_unix_epoch(std::time::Duration::from_secs(latest.max(now.as_secs())))
     }
 }
 
 impl ServerCertVerifier for ServerVerifier {
-    /// Applies the `TrustRule`. Every rule returns from the `match`, except for a pin that is not the server's own
-    /// certificate. That pin must be a CA in the server's chain, and that CA must have signed the server's certificate
-    /// for `BOARD_NAME` or for the host.
+    /// Applies the `TrustRule`. Every rule returns from the `match`, except for a pin that is not
+    /// the server's own certificate. That pin must be a CA in the server's chain, and that CA must
+    /// have signed the server's certificate for `BOARD_NAME` or for the host.
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -119,10 +129,13 @@ impl ServerCertVerifier for ServerVerifier {
                 let now = ServerVerifier::verification_time(now, leaf, chain);
                 return webpki.verify_server_cert(leaf, chain, name, ocsp, now);
             }
-            TrustRule::Pinned(pin) if sha256(leaf) == *pin => return Ok(ServerCertVerified::assertion()),
+            TrustRule::Pinned(pin) if sha256(leaf) == *pin => {
+                return Ok(ServerCertVerified::assertion());
+            }
             TrustRule::Pinned(pin) => *pin,
             TrustRule::Keys(keys) => {
-                let key_hash = sha256(&ParsedCertificate::try_from(leaf)?.subject_public_key_info());
+                let key_hash =
+                    sha256(&ParsedCertificate::try_from(leaf)?.subject_public_key_info());
                 return if keys.contains(&key_hash) {
                     Ok(ServerCertVerified::assertion())
                 } else {
@@ -134,8 +147,8 @@ impl ServerCertVerifier for ServerVerifier {
         let ca = pinned.ok_or(CertificateError::UnknownIssuer)?;
         let verifier = ServerVerifier::new(roots([ca.clone().into_owned()])?)?;
         let board = ServerName::try_from(BOARD_NAME).expect("it is a name");
-        // Without the shared board name, the CA may sign for other servers too, so the certificate must match this
-        // host.
+        // Without the shared board name, the CA may sign for other servers too, so the certificate
+        // must match this host.
         verifier
             .verify_server_cert(leaf, chain, &board, ocsp, now)
             .or_else(|_| verifier.verify_server_cert(leaf, chain, name, ocsp, now))
@@ -147,7 +160,12 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            cert,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -156,7 +174,12 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            cert,
+            signed,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -169,8 +192,8 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// A name that every board's HTTPS certificate has in addition to the board's own names. It lets a client that trusts
-/// the cluster's CA verify any board, whatever its current address.
+/// A name that every board's HTTPS certificate has in addition to the board's own names. It lets a
+/// client that trusts the cluster's CA verify any board, whatever its current address.
 pub const BOARD_NAME: &str = "board.solder.internal";
 
 /// Which servers a client accepts.
@@ -180,13 +203,14 @@ pub enum Trust {
     Any,
     /// Servers whose certificate matches their host and was signed by one of these CAs.
     Authorities(Vec<CertificateDer<'static>>),
-    /// Like `Authorities`, but also accepts a server that presents one of these certificates as its own. MQTT brokers
-    /// often use self-signed certificates.
+    /// Like `Authorities`, but also accepts a server that presents one of these certificates as its
+    /// own. MQTT brokers often use self-signed certificates.
     Listed(Vec<CertificateDer<'static>>),
-    /// Servers whose certificate was signed by the CA with this SHA-256. The server must include the CA certificate in
-    /// its chain. The wall clock is not used.
+    /// Servers whose certificate was signed by the CA with this SHA-256. The server must include
+    /// the CA certificate in its chain. The wall clock is not used.
     Pinned([u8; 32]),
-    /// Servers whose public key has one of these SHA-256 hashes. Neither the issuer nor the dates are checked.
+    /// Servers whose public key has one of these SHA-256 hashes. Neither the issuer nor the dates
+    /// are checked.
     Known(Vec<[u8; 32]>),
 }
 
@@ -213,11 +237,18 @@ impl Trust {
             }
             Trust::Listed(listed) => (Clock(SystemTime::now), ServerVerifier::from_listed(listed)),
             Trust::Any => (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Any))),
-            Trust::Pinned(pin) => (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Pinned(*pin)))),
-            Trust::Known(keys) => (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Keys(keys.clone())))),
+            Trust::Pinned(pin) => {
+                (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Pinned(*pin))))
+            }
+            Trust::Known(keys) => {
+                (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Keys(keys.clone()))))
+            }
         };
-        let config = verifier.map_err(|error| error.to_string())?.config(client_cert, versions, clock);
-        config.map_err(|error| format!("the certificate and the key cannot be used together: {error}"))
+        let config =
+            verifier.map_err(|error| error.to_string())?.config(client_cert, versions, clock);
+        config.map_err(|error| {
+            format!("the certificate and the key cannot be used together: {error}")
+        })
     }
 }
 

@@ -44,12 +44,16 @@ impl DerReader<'_> {
             _ => return None,
         };
         let pairs: Vec<u64> = rest.chunks(2).map(parse_digits).collect::<Option<_>>()?;
-        let [month @ 1..=12, day @ 1..=31, hour @ 0..24, minute @ 0..60, second @ 0..=60] = pairs[..] else {
+        let [month @ 1..=12, day @ 1..=31, hour @ 0..24, minute @ 0..60, second @ 0..=60] =
+            pairs[..]
+        else {
             return None;
         };
-        // The rest is added to the first of the month, so that a leap second or a surplus day rolls over. `Timestamp`
-        // is not used, because it ends before 9999-12-31, the date of certificates that never expire.
-        let first = Date::new(i16::try_from(year).ok().filter(|year| *year > 0)?, month as i8, 1).ok()?;
+        // The rest is added to the first of the month, so that a leap second or a surplus day rolls
+        // over. `Timestamp` is not used, because it ends before 9999-12-31, the date of
+        // certificates that never expire.
+        let first =
+            Date::new(i16::try_from(year).ok().filter(|year| *year > 0)?, month as i8, 1).ok()?;
         let month_start_s = first.duration_since(date(1970, 1, 1)).as_secs();
         let day_start_s = u64::try_from(month_start_s + (day as i64 - 1) * 86_400).unwrap_or(0);
         Some(day_start_s + hour * 3600 + minute * 60 + second)
@@ -63,7 +67,8 @@ fn parse_digits(digits: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::der::SEQUENCE, *};
+    use super::super::der::SEQUENCE;
+    use super::*;
 
     fn time(tag: u8, text: &str) -> Option<u64> {
         let length = u8::try_from(text.len()).expect("short");

@@ -1,6 +1,6 @@
-//! Deliberate bugs, which prove that the simulator can find such bugs. Each is a line of code that a test can enable
-//! with the `testing` feature. Without that feature `Bugs` is empty, `has` is always false, and the compiler removes
-//! the line.
+//! Deliberate bugs, which prove that the simulator can find such bugs. Each is a line of code that
+//! a test can enable with the `testing` feature. Without that feature `Bugs` is empty, `has` is
+//! always false, and the compiler removes the line.
 //!
 //! Terms used below:
 //!
@@ -18,7 +18,8 @@ pub enum Bug {
     VoteNotSynced,
     /// raft: an append is acknowledged before the entries are durable.
     AckBeforeSync,
-    /// raft: a late `persisted` marks an index as durable although its entry has since been replaced.
+    /// raft: a late `persisted` marks an index as durable although its entry has since been
+    /// replaced.
     PersistedByIndexAlone,
     /// raft: an entry of an older term is committed by counting replicas (Raft thesis figure 3.7).
     CommitOlderTerm,
@@ -26,8 +27,8 @@ pub enum Bug {
     StaleReadAfterElection,
     /// raft: a read is served by a round of heartbeats that began before the read arrived.
     ReadByEarlierRound,
-    /// raft: a leader answers reads without asking its peers, because its lease has not expired according to its own
-    /// ticks.
+    /// raft: a leader answers reads without asking its peers, because its lease has not expired
+    /// according to its own ticks.
     ReadFromPausedLeader,
     /// store: the applied index is not written in the transaction with the data.
     AppliedTwice,
@@ -37,7 +38,8 @@ pub enum Bug {
     TornBatchAccepted,
     /// wal: a batch starts in the block where the last one ended, and rewrites that block.
     BatchesShareBlock,
-    /// wal: after a restart, only the store's entries count as committed, and the WAL's commit marks are ignored.
+    /// wal: after a restart, only the store's entries count as committed, and the WAL's commit
+    /// marks are ignored.
     MarksIgnored,
     /// store: compaction removes records that a transfer has yet to send.
     CompactPastTransfer,
@@ -47,7 +49,8 @@ pub enum Bug {
     RollbackIgnored,
     /// raft: a source sends a learner entries that are not committed.
     RelayUncommitted,
-    /// raft: a follower accepts any commit index in a heartbeat, and rollback detection compares only indexes.
+    /// raft: a follower accepts any commit index in a heartbeat, and rollback detection compares
+    /// only indexes.
     CommitUnmatched,
     /// device: commands and telemetry of all devices share one budget.
     SharedBudget,

@@ -1,11 +1,13 @@
 //! A reference-counted byte string that is cheap to clone.
 
-use std::{ops::Deref, sync::Arc};
+use std::ops::Deref;
+use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Immutable shared bytes, serialized as one byte string. Cloning only increments a counter. The empty string is always
-/// stored as `None`, so that the unset fields in most requests need no allocation.
+/// Immutable shared bytes, serialized as one byte string. Cloning only increments a counter. The
+/// empty string is always stored as `None`, so that the unset fields in most requests need no
+/// allocation.
 ///
 /// `Debug` formats the bytes as an escaped string: `"key"`, `"\xff\x00"`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
@@ -46,7 +48,8 @@ impl<const N: usize> From<&[u8; N]> for Bytes {
 
 impl From<Vec<u8>> for Bytes {
     fn from(bytes: Vec<u8>) -> Bytes {
-        // The reference counters are stored in front of the bytes, so the bytes must be copied in any case.
+        // The reference counters are stored in front of the bytes, so the bytes must be copied in
+        // any case.
         Bytes::from(&bytes[..])
     }
 }

@@ -1,6 +1,8 @@
-//! The framing that commands and member rows share: one version byte, followed by fields in postcard's encoding.
+//! The framing that commands and member rows share: one version byte, followed by fields in
+//! postcard's encoding.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::{Bytes, DecodeError};
 
@@ -11,7 +13,11 @@ pub(super) fn encode(version: u8, fields: &impl Serialize) -> Bytes {
 /// Returns the version and the bytes after it. Fails unless the version is from 1 to `newest`.
 pub(super) fn split_version(bytes: &[u8], newest: u8) -> Result<(u8, &[u8]), DecodeError> {
     let (&version, fields) = bytes.split_first().ok_or(DecodeError::Empty)?;
-    if (1..=newest).contains(&version) { Ok((version, fields)) } else { Err(DecodeError::Version(version)) }
+    if (1..=newest).contains(&version) {
+        Ok((version, fields))
+    } else {
+        Err(DecodeError::Version(version))
+    }
 }
 
 /// Decodes the bytes after the version. Fails if any are left over.

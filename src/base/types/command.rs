@@ -13,19 +13,20 @@
 //!                 version
 //! ```
 //!
-//! From level 4 on, a client's write also carries the auth revision at which it was authorized, because it must not
-//! take effect at a later auth revision. The value 0 means that authentication was disabled.
+//! From level 4 on, a client's write also carries the auth revision at which it was authorized,
+//! because it must not take effect at a later auth revision. The value 0 means that authentication
+//! was disabled.
 //!
 //! ```text
 //! | 0       | 1 ..              | .. end        |
 //! | version | postcard(Command) | postcard(u64) |     version = 2
 //! ```
 //!
-//! Requests have the same fields and semantics as in etcd. Fields that do not concern the store (`serializable`,
-//! `physical`) are handled before the command is built.
+//! Requests have the same fields and semantics as in etcd. Fields that do not concern the store
+//! (`serializable`, `physical`) are handled before the command is built.
 //!
-//! A *level* is a protocol version. Each kind of command belongs to a level, and is only proposed once all members
-//! support that level.
+//! A *level* is a protocol version. Each kind of command belongs to a level, and is only proposed
+//! once all members support that level.
 
 use std::cell::Cell;
 
@@ -39,8 +40,8 @@ const VERSION: u8 = 1;
 /// The format that `Command::encode_authorized` writes.
 const WITH_REVISION: u8 = 2;
 
-/// The highest level that this version supports. Level 3 added no commands. It means that a member stores no invitation
-/// secrets.
+/// The highest level that this version supports. Level 3 added no commands. It means that a member
+/// stores no invitation secrets.
 const LEVEL: u32 = 4;
 
 /// The number of `Command` variants. The variant index that follows the version byte must be lower.
@@ -60,8 +61,8 @@ pub enum Command {
         id: LeaseId,
         ttl_s: i64,
     },
-    /// If `only_in` is set, the command only takes effect if its entry has that term. A leader's proposal to revoke an
-    /// expired lease must not take effect after the leader was deposed.
+    /// If `only_in` is set, the command only takes effect if its entry has that term. A leader's
+    /// proposal to revoke an expired lease must not take effect after the leader was deposed.
     LeaseRevoke {
         id: LeaseId,
         only_in: Option<Term>,
@@ -72,8 +73,8 @@ pub enum Command {
         only_in: Option<Term>,
     },
     Alarm(AlarmRequest),
-    /// Publishes a member's own details when it starts serving. It is rejected if the board has the member's id but has
-    /// lost the member's data.
+    /// Publishes a member's own details when it starts serving. It is rejected if the board has the
+    /// member's id but has lost the member's data.
     Publish {
         member: NodeId,
         name: String,
@@ -100,7 +101,8 @@ pub enum Command {
         members: Vec<NodeId>,
         /// The `MemberRow::since_s` for those members that have none yet.
         since_s: Option<u64>,
-        /// The new `MemberRow::board`. Empty if the hardware id does not distinguish these members from others.
+        /// The new `MemberRow::board`. Empty if the hardware id does not distinguish these members
+        /// from others.
         board: Option<Bytes>,
     },
     /// Users, roles and their permissions. Since level 4.
@@ -197,7 +199,8 @@ pub enum SortTarget {
     Value,
 }
 
-/// A transaction. It runs `success` if all compares hold, and otherwise `failure`, all in one revision.
+/// A transaction. It runs `success` if all compares hold, and otherwise `failure`, all in one
+/// revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnRequest {
     pub compare: Vec<Compare>,
@@ -206,9 +209,9 @@ pub struct TxnRequest {
 }
 
 impl TxnRequest {
-    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that run version 0.1
-    /// apply them despite a `NoSpace` alarm, so all members must. They are rejected before they are proposed instead,
-    /// using `has_put`.
+    /// Returns whether either branch directly contains a put. Nested puts are ignored: members that
+    /// run version 0.1 apply them despite a `NoSpace` alarm, so all members must. They are rejected
+    /// before they are proposed instead, using `has_put`.
     pub fn has_top_level_put(&self) -> bool {
         self.ops().any(|op| matches!(op, TxnOp::Put(_)))
     }
@@ -241,7 +244,8 @@ pub enum TxnOp {
     Txn(Box<TxnRequest>),
 }
 
-/// A condition that holds if, for every key in `range`, comparing the key with `value` gives `result`.
+/// A condition that holds if, for every key in `range`, comparing the key with `value` gives
+/// `result`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     pub range: KeyRange,
@@ -250,7 +254,8 @@ pub struct Compare {
 }
 
 impl Compare {
-    /// Evaluates the compare for a missing key. Its version, revisions and lease count as 0, and a value compare fails.
+    /// Evaluates the compare for a missing key. Its version, revisions and lease count as 0, and a
+    /// value compare fails.
     pub fn holds_without_key(&self) -> bool {
         let order = match &self.value {
             CompareValue::Version(operand) => 0.cmp(operand),
@@ -263,7 +268,8 @@ impl Compare {
 }
 
 impl CompareResult {
-    /// Returns whether a compare holds, given how the stored value is ordered relative to the operand.
+    /// Returns whether a compare holds, given how the stored value is ordered relative to the
+    /// operand.
     pub fn accepts(self, order: std::cmp::Ordering) -> bool {
         match self {
             CompareResult::Equal => order.is_eq(),
@@ -324,15 +330,15 @@ impl Command {
     /// The level that introduced users, and the auth revision in clients' writes.
     pub const AUTH_LEVEL: u32 = 4;
 
-    /// The highest level that this version supports. It is raised for each new kind of command. Commands above the
-    /// cluster's level (`ClusterRow::level`) are not proposed.
+    /// The highest level that this version supports. It is raised for each new kind of command.
+    /// Commands above the cluster's level (`ClusterRow::level`) are not proposed.
     #[cfg(not(feature = "testing"))]
     pub fn supported_level() -> u32 {
         LEVEL
     }
 
-    /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to imitate an older or newer
-    /// version.
+    /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to imitate
+    /// an older or newer version.
     #[cfg(feature = "testing")]
     pub fn supported_level() -> u32 {
         static KNOWN: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
@@ -379,19 +385,23 @@ impl Command {
         postcard::to_io(self, bytes).expect("writing to a Vec cannot fail")
     }
 
-    /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the writer made a
-    /// mistake, so a member that finds such a command in its log stops instead of skipping it.
+    /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the
+    /// writer made a mistake, so a member that finds such a command in its log stops instead of
+    /// skipping it.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         Command::decode_authorized(bytes).map(|(command, _)| command)
     }
 
-    /// Decodes a command, and the auth revision at which a client's write was authorized. The revision is `None` if the
-    /// cluster itself wrote the command, or if the cluster was below level 4 when it was proposed.
+    /// Decodes a command, and the auth revision at which a client's write was authorized. The
+    /// revision is `None` if the cluster itself wrote the command, or if the cluster was below
+    /// level 4 when it was proposed.
     pub fn decode_authorized(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
         let (version, body) = codec::split_version(bytes, WITH_REVISION)?;
         let (command, rest) = match postcard::take_from_bytes::<Command>(body) {
             Ok(decoded) => decoded,
-            Err(_) if variant_index(body) >= KINDS => return Err(DecodeError::Kind(variant_index(body))),
+            Err(_) if variant_index(body) >= KINDS => {
+                return Err(DecodeError::Kind(variant_index(body)));
+            }
             Err(error) => return Err(DecodeError::Malformed(error)),
         };
         let (auth_revision, rest) = match version {
@@ -413,7 +423,9 @@ impl Command {
 pub enum DecodeError {
     #[error("an empty command")]
     Empty,
-    #[error("a command in format {0}, but this version supports up to {WITH_REVISION}. Upgrade Solder")]
+    #[error(
+        "a command in format {0}, but this version supports up to {WITH_REVISION}. Upgrade Solder"
+    )]
     Version(u8),
     /// A command from a higher level, identified by its variant index.
     #[error("a command of kind {0}, but this version supports only commands up to level {level}. \
@@ -430,9 +442,11 @@ fn variant_index(body: &[u8]) -> u32 {
     postcard::take_from_bytes(body).map_or(0, |(kind, _)| kind)
 }
 
-/// Deserializes a nested transaction with a depth limit. Decoding is recursive, so untrusted input could otherwise
-/// overflow the stack.
-fn deserialize_nested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<TxnRequest>, D::Error> {
+/// Deserializes a nested transaction with a depth limit. Decoding is recursive, so untrusted input
+/// could otherwise overflow the stack.
+fn deserialize_nested<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Box<TxnRequest>, D::Error> {
     thread_local!(static DEPTH: Cell<usize> = const { Cell::new(0) });
 
     if DEPTH.get() >= limits::TXN_DEPTH_MAX {
@@ -450,7 +464,11 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_put() {
-        let put = Command::Put(PutRequest { key: b"a".into(), value: b"1".into(), ..PutRequest::default() });
+        let put = Command::Put(PutRequest {
+            key: b"a".into(),
+            value: b"1".into(),
+            ..PutRequest::default()
+        });
         let bytes = put.encode();
         assert_eq!(bytes[..], [1, 0, 1, b'a', 1, b'1', 0, 0, 0, 0]);
         assert_eq!(Command::decode(&bytes), Ok(put));
@@ -458,7 +476,11 @@ mod tests {
 
     #[test]
     fn the_bytes_of_an_allowed_put() {
-        let put = Command::Put(PutRequest { key: b"a".into(), value: b"1".into(), ..PutRequest::default() });
+        let put = Command::Put(PutRequest {
+            key: b"a".into(),
+            value: b"1".into(),
+            ..PutRequest::default()
+        });
         let bytes = put.encode_authorized(300);
         assert_eq!(bytes[..], [2, 0, 1, b'a', 1, b'1', 0, 0, 0, 0, 0xac, 2]);
         assert_eq!(Command::decode_authorized(&bytes), Ok((put.clone(), Some(300))));

@@ -4,14 +4,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{Bytes, Index, MembershipChange, NodeId, ProposalId, Term, limits};
 
-/// Identifies a log entry. If two logs have an entry with the same id, they are identical up to and including that
-/// entry (Raft thesis 3.5: log matching).
+/// Identifies a log entry. If two logs have an entry with the same id, they are identical up to and
+/// including that entry (Raft thesis 3.5: log matching).
 #[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("{index}@{term}")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
-    // The field order makes `Ord` decide which log is more up to date (Raft thesis 3.6.1): term first, then index.
+    // The field order makes `Ord` decide which log is more up to date (Raft thesis 3.6.1): term
+    // first, then index.
     pub term: Term,
     pub index: Index,
 }
@@ -36,7 +37,8 @@ pub enum Payload {
     Empty,
     /// A command for the store, encoded by `Command::encode`. Raft does not look inside.
     Command { id: ProposalId, data: Bytes },
-    /// A membership change. `info` is the member's row in the store (name, URLs). Raft does not look inside.
+    /// A membership change. `info` is the member's row in the store (name, URLs). Raft does not
+    /// look inside.
     Membership { id: ProposalId, change: MembershipChange, info: Bytes },
 }
 
@@ -60,7 +62,8 @@ impl Entry {
     }
 }
 
-/// The term and vote, which a member must persist before it responds in an election (Raft thesis figure 3.1).
+/// The term and vote, which a member must persist before it responds in an election (Raft thesis
+/// figure 3.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     pub term: Term,

@@ -50,7 +50,8 @@ pub enum Error {
     TooManyRequests,
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
-    /// This member is catching up, so its store is incomplete. Another member may respond (gRPC: unavailable).
+    /// This member is catching up, so its store is incomplete. Another member may respond (gRPC:
+    /// unavailable).
     #[error("etcdserver: not capable: this member is catching up: ask another one")]
     NotReady,
     /// This member is a learner. Its data may be stale, so clients must not rely on it.
@@ -121,7 +122,8 @@ pub enum Error {
     Auth(#[from] AuthError),
 }
 
-/// Returns whether an error message means that the cluster has a leader, but too few reachable voters for the request.
+/// Returns whether an error message means that the cluster has a leader, but too few reachable
+/// voters for the request.
 pub fn lacks_voters(message: &str) -> bool {
     let errors = [Error::UnhealthyCluster, Error::NotEnoughStartedMembers, Error::TransferTimeout];
     errors.iter().any(|error| message.ends_with(&error.to_string()))
@@ -129,7 +131,8 @@ pub fn lacks_voters(message: &str) -> bool {
 
 /// Appends `reason` to an etcd error message, without repeating text that they share.
 pub fn append_reason(message: &str, reason: &str) -> String {
-    let mut starts = std::iter::once(0).chain(message.match_indices(": ").map(|(start, _)| start + 2));
+    let mut starts =
+        std::iter::once(0).chain(message.match_indices(": ").map(|(start, _)| start + 2));
     let start = starts.find(|start| reason.starts_with(&message[*start..]));
     match start {
         Some(start) => format!("{}{reason}", &message[..start]),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A histogram with etcd's buckets, in which each upper bound is twice the previous one. The first bucket holds
-/// durations up to `FIRST_US` microseconds.
+/// A histogram with etcd's buckets, in which each upper bound is twice the previous one. The first
+/// bucket holds durations up to `FIRST_US` microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram<const FIRST_US: u64, const BUCKETS: usize> {
     /// Not cumulative.
@@ -30,7 +30,8 @@ impl<const FIRST_US: u64, const BUCKETS: usize> Histogram<FIRST_US, BUCKETS> {
         Duration::from_micros(FIRST_US << bucket)
     }
 
-    /// Each bucket's upper bound and cumulative count, as Prometheus expects. The infinite bucket is not included.
+    /// Each bucket's upper bound and cumulative count, as Prometheus expects. The infinite bucket
+    /// is not included.
     pub fn buckets(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
         let mut total = 0;
         self.counts.iter().enumerate().map(move |(bucket, count)| {
@@ -56,7 +57,9 @@ mod tests {
     fn buckets_are_cumulative_and_hold_their_bounds() {
         let mut histogram = Histogram::<100, 16>::default();
         let us = Duration::from_micros;
-        [0, 100, 101, 3_276_800, 3_276_801].iter().for_each(|duration| histogram.observe(us(*duration)));
+        [0, 100, 101, 3_276_800, 3_276_801]
+            .iter()
+            .for_each(|duration| histogram.observe(us(*duration)));
         let buckets: Vec<(Duration, u64)> = histogram.buckets().collect();
         assert_eq!(buckets[..3], [(us(100), 2), (us(200), 3), (us(400), 3)]);
         assert_eq!(

@@ -38,8 +38,8 @@ number!(
     ClusterId(u64), "{:x}"
 );
 number!(
-    /// A revision of the store, etcd's `main`: 1 is the empty store, and every change that has an effect adds one.
-    /// Signed as in etcd's API, where -1 means "never compacted".
+    /// A revision of the store, etcd's `main`: 1 is the empty store, and every change that has an
+    /// effect adds one. Signed as in etcd's API, where -1 means "never compacted".
     Revision(i64), "{}"
 );
 number!(
@@ -78,8 +78,9 @@ impl LeaseId {
     }
 }
 
-/// A position in history, which identifies one change to a key: a revision, and the index of the change within that
-/// revision. This is etcd's `revision{main, sub}`. Positions sort chronologically.
+/// A position in history, which identifies one change to a key: a revision, and the index of the
+/// change within that revision. This is etcd's `revision{main, sub}`. Positions sort
+/// chronologically.
 #[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("{main}.{sub}")]
@@ -94,12 +95,14 @@ impl KeyRev {
         KeyRev { main: Revision(main), sub }
     }
 
-    /// The last possible position in `revision`. A read at this position sees all of that revision's changes.
+    /// The last possible position in `revision`. A read at this position sees all of that
+    /// revision's changes.
     pub const fn end_of(revision: Revision) -> KeyRev {
         KeyRev { main: revision, sub: u32::MAX }
     }
 
-    /// The next position. It saturates at the maximum instead of wrapping around, because a peer may send any value.
+    /// The next position. It saturates at the maximum instead of wrapping around, because a peer
+    /// may send any value.
     pub fn next(self) -> KeyRev {
         match (self.sub.checked_add(1), self.main.0.checked_add(1)) {
             (Some(sub), _) => KeyRev { main: self.main, sub },
@@ -109,8 +112,9 @@ impl KeyRev {
     }
 }
 
-/// Identifies a proposal or a read, so that the proposing member recognizes it when it is applied. Ids are unique
-/// across restarts: the upper 32 bits of `number` are random for each start, and the lower 32 bits are a counter.
+/// Identifies a proposal or a read, so that the proposing member recognizes it when it is applied.
+/// Ids are unique across restarts: the upper 32 bits of `number` are random for each start, and the
+/// lower 32 bits are a counter.
 #[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("{origin}/{number}")]

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
-use crate::collections::Gather;
 
 /// The members of a cluster as of one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +16,8 @@ pub struct Membership {
     pub removed: BTreeSet<NodeId>,
 }
 
-/// A single-member change (Raft thesis 4.1). Any majority before the change overlaps with any majority after it.
+/// A single-member change (Raft thesis 4.1). Any majority before the change overlaps with any
+/// majority after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipChange {
     AddVoter(NodeId),
@@ -31,7 +31,7 @@ pub enum MembershipChange {
 
 impl Membership {
     pub fn from_voters(ids: impl IntoIterator<Item = NodeId>) -> Membership {
-        Membership { voters: ids.into_iter().gather(), ..Membership::default() }
+        Membership { voters: ids.into_iter().collect(), ..Membership::default() }
     }
 
     /// True if no members are known: the board does not know its cluster yet.
@@ -53,8 +53,9 @@ impl Membership {
         self.voters.len() / 2 + 1
     }
 
-    /// Returns the membership after `change`, or `None` if the change is invalid. A change is invalid if it adds an
-    /// existing or removed member, names an unknown member or one with the wrong role, or leaves no voter.
+    /// Returns the membership after `change`, or `None` if the change is invalid. A change is
+    /// invalid if it adds an existing or removed member, names an unknown member or one with the
+    /// wrong role, or leaves no voter.
     pub fn with_change(&self, change: MembershipChange) -> Option<Membership> {
         let mut next = self.clone();
         let is_valid = match change {

@@ -1,9 +1,11 @@
-//! The types that all modules share: ids, log entries, commands and their outcomes, key ranges, errors, limits.
+//! The types that all modules share: ids, log entries, commands and their outcomes, key ranges,
+//! errors, limits.
 //!
-//! This module holds only plain data and simple calculations: no sockets, files, clocks, threads or randomness.
+//! This module holds only plain data and simple calculations: no sockets, files, clocks, threads or
+//! randomness.
 //!
-//! The types are stored on disk and sent to peers in postcard's encoding, so the order of fields and variants is part
-//! of the format. Add new ones at the end, and never reorder or reuse them.
+//! The types are stored on disk and sent to peers in postcard's encoding, so the order of fields
+//! and variants is part of the format. Add new ones at the end, and never reorder or reuse them.
 
 mod backoff;
 mod bugs;
@@ -30,9 +32,9 @@ pub use backoff::Backoff;
 pub use bugs::{Bug, Bugs};
 pub use bytes::Bytes;
 pub use command::{
-    AlarmAction, AlarmKind, AlarmRequest, AutopilotChange, ClusterChange, Command, Compare, CompareResult,
-    CompareValue, DecodeError, DeleteRangeRequest, LeaseRemaining, PutRequest, RangeRequest, SortOrder,
-    SortTarget, TxnOp, TxnRequest,
+    AlarmAction, AlarmKind, AlarmRequest, AutopilotChange, ClusterChange, Command, Compare,
+    CompareResult, CompareValue, DecodeError, DeleteRangeRequest, LeaseRemaining, PutRequest,
+    RangeRequest, SortOrder, SortTarget, TxnOp, TxnRequest,
 };
 pub use entry::{Entry, EntryId, HardState, Payload};
 pub use error::{Error, append_reason, lacks_voters};
@@ -47,5 +49,6 @@ pub use range::{KeyRange, RangeEnd};
 pub use start::{ProcessStart, StartHistory};
 pub use test_hooks::{crash_point, pause_point, scaled_timeout};
 pub use users::{
-    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User, check_users_size,
+    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User,
+    check_users_size,
 };

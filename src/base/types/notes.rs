@@ -1,4 +1,5 @@
-//! Prefixes of status messages. Version 0.2.0 and existing programs match them, so they are part of the protocol.
+//! Prefixes of status messages. Version 0.2.0 and existing programs match them, so they are part of
+//! the protocol.
 //!
 //! New code should use condition codes instead.
 
@@ -17,6 +18,6 @@ pub const SENDING: &str = "sending the store to member ";
 /// Follows `voter: ` or `learner: ` in a member's role: the leader has no contact with that member.
 pub const UNREACHABLE: &str = "not reached";
 
-/// Follows `voter: ` or `learner: ` in a member's role: it is unknown whether the member is reachable. Either there is
-/// no leader, or the leader is so new that the member may still respond.
+/// Follows `voter: ` or `learner: ` in a member's role: it is unknown whether the member is
+/// reachable. Either there is no leader, or the leader is so new that the member may still respond.
 pub const REACHABILITY_UNKNOWN: &str = "no answer yet";

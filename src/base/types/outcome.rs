@@ -1,7 +1,8 @@
 //! The results of applied commands. They are the same on every member.
 //!
-//! Previous values, and ranges inside a transaction, are not copied into an outcome, because a range can be as large as
-//! the store. Instead, the outcome gives the position in history where they can be read (`RangeAt`, `KeyRev`).
+//! Previous values, and ranges inside a transaction, are not copied into an outcome, because a
+//! range can be as large as the store. Instead, the outcome gives the position in history where
+//! they can be read (`RangeAt`, `KeyRev`).
 
 use super::{AlarmRequest, Error, KeyRev, LeaseId, RangeRequest, Revision};
 
@@ -27,8 +28,8 @@ pub enum Outcome {
     LeasesCheckpointed {
         revision: Revision,
     },
-    /// `touched` is the affected alarm. As in etcd, activating an already active alarm returns it, but deactivating an
-    /// inactive alarm does not.
+    /// `touched` is the affected alarm. As in etcd, activating an already active alarm returns it,
+    /// but deactivating an inactive alarm does not.
     Alarm {
         revision: Revision,
         touched: Option<AlarmRequest>,
@@ -73,7 +74,8 @@ pub enum OpOutcome {
     Txn { succeeded: bool, parts: Vec<OpOutcome> },
 }
 
-/// A range to read at a fixed position in history. The read sees the changes up to and including `at`, and no others.
+/// A range to read at a fixed position in history. The read sees the changes up to and including
+/// `at`, and no others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeAt {
     pub request: RangeRequest,

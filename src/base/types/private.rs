@@ -1,5 +1,5 @@
-//! The store's private key range, in which the cluster keeps internal data such as invitations. Clients cannot read,
-//! watch, compare, write or save these keys.
+//! The store's private key range, in which the cluster keeps internal data such as invitations.
+//! Clients cannot read, watch, compare, write or save these keys.
 //!
 //! ```text
 //!                 /_solder/        /_solder0
@@ -7,8 +7,8 @@
 //!   [ a range that covers them          )            is seen as two: [     )              [  )
 //! ```
 //!
-//! All client requests are checked here. A range that covers only private keys is rejected. A larger range is trimmed
-//! or split to exclude them.
+//! All client requests are checked here. A range that covers only private keys is rejected. A
+//! larger range is trimmed or split to exclude them.
 
 use super::{Error, KeyRange, RangeEnd};
 
@@ -36,9 +36,14 @@ impl KeyRange {
     /// The visible part of the range. Errors: `PrivateKeys` if there is none.
     pub fn visible(&self) -> Result<VisibleRange, Error> {
         if self.is_single() {
-            return if is_private(&self.key) { Err(Error::PrivateKeys) } else { Ok(VisibleRange::All) };
+            return if is_private(&self.key) {
+                Err(Error::PrivateKeys)
+            } else {
+                Ok(VisibleRange::All)
+            };
         }
-        // `ends_after`: the range extends beyond the private keys. `ends_before`: it ends before the first of them.
+        // `ends_after`: the range extends beyond the private keys. `ends_before`: it ends before
+        // the first of them.
         let ends_after = !matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_END);
         let ends_before = matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_PREFIX);
         if self.is_empty() || ends_before || &self.key[..] >= PRIVATE_END {
@@ -77,7 +82,10 @@ mod tests {
             (range("b", "a"), Ok(VisibleRange::All)),
             (range("/", "/_solder/\0"), Ok(VisibleRange::Trimmed(range("/", "/_solder/")))),
             (range("/", "/_solder0"), Ok(VisibleRange::Trimmed(range("/", "/_solder/")))),
-            (range("/_solder/x", "/_solder1"), Ok(VisibleRange::Trimmed(range("/_solder0", "/_solder1")))),
+            (
+                range("/_solder/x", "/_solder1"),
+                Ok(VisibleRange::Trimmed(range("/_solder0", "/_solder1"))),
+            ),
             (range("/_solder/x", "\0"), Ok(VisibleRange::Trimmed(range("/_solder0", "\0")))),
             (range("\0", "\0"), parts(range("\0", "/_solder/"), range("/_solder0", "\0"))),
             (
@@ -104,7 +112,9 @@ mod tests {
             "/_solder0\0",
             "a",
         ];
-        for (from, end) in keys.iter().flat_map(|from| keys.iter().chain([&""]).map(move |end| (from, end))) {
+        for (from, end) in
+            keys.iter().flat_map(|from| keys.iter().chain([&""]).map(move |end| (from, end)))
+        {
             let range = KeyRange::new(from.as_bytes(), end.as_bytes());
             let parts = match range.visible() {
                 Ok(VisibleRange::All) => vec![range.clone()],

@@ -42,8 +42,8 @@ impl KeyRange {
         KeyRange::new(b"\0", b"\0")
     }
 
-    /// The first valid key after `key`, where the next page of a range starts. A key of the maximum length cannot be
-    /// extended.
+    /// The first valid key after `key`, where the next page of a range starts. A key of the maximum
+    /// length cannot be extended.
     pub fn key_after(key: &[u8]) -> Bytes {
         if key.len() == super::limits::KEY_BYTES_MAX && key.iter().any(|byte| *byte != 0xff) {
             KeyRange::prefix(key).range_end
@@ -54,8 +54,8 @@ impl KeyRange {
 
     /// All keys that start with `prefix`. An empty prefix means all keys.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
-        // The end is the prefix with its last byte below 0xff incremented, and the rest cut off. If all bytes are 0xff,
-        // the range is open-ended.
+        // The end is the prefix with its last byte below 0xff incremented, and the rest cut off. If
+        // all bytes are 0xff, the range is open-ended.
         match prefix.iter().rposition(|&byte| byte != 0xff) {
             None if prefix.is_empty() => KeyRange::all(),
             None => KeyRange::new(prefix, b"\0"),
@@ -75,7 +75,8 @@ impl KeyRange {
         }
     }
 
-    /// Returns whether the range is written as a single key, rather than as a range that happens to hold one.
+    /// Returns whether the range is written as a single key, rather than as a range that happens to
+    /// hold one.
     pub fn is_single(&self) -> bool {
         self.range_end.is_empty()
     }
@@ -97,7 +98,8 @@ impl KeyRange {
             (_, RangeEnd::Open) => &self.range_end,
             _ => (&self.range_end).min(&other.range_end),
         };
-        let common = KeyRange { key: (&self.key).max(&other.key).clone(), range_end: range_end.clone() };
+        let common =
+            KeyRange { key: (&self.key).max(&other.key).clone(), range_end: range_end.clone() };
         Some(common).filter(|common| !common.is_empty())
     }
 
@@ -117,9 +119,12 @@ mod tests {
     #[test]
     fn what_is_in_both() {
         let (keys, ends) = (["a", "b", "b\0", "c"], ["", "\0", "a", "b", "b\0", "c"]);
-        let ranges = keys.iter().flat_map(|key| ends.iter().map(move |end| KeyRange::new(*key, *end)));
+        let ranges =
+            keys.iter().flat_map(|key| ends.iter().map(move |end| KeyRange::new(*key, *end)));
         let ranges: Vec<KeyRange> = ranges.collect();
-        for (one, other) in ranges.iter().flat_map(|one| ranges.iter().map(move |other| (one, other))) {
+        for (one, other) in
+            ranges.iter().flat_map(|one| ranges.iter().map(move |other| (one, other)))
+        {
             let common = one.intersection(other);
             for key in keys.map(str::as_bytes) {
                 let is_in_both = one.contains(key) && other.contains(key);

@@ -1,7 +1,7 @@
 //! Detects rolled-back storage, such as an SD card restored from an old image.
 //!
-//! Every start of a member gets a sequence number and a random mark. If other members remember a start that is missing
-//! from the member's own list, its storage was rolled back.
+//! Every start of a member gets a sequence number and a random mark. If other members remember a
+//! start that is missing from the member's own list, its storage was rolled back.
 
 use std::collections::VecDeque;
 
@@ -25,10 +25,12 @@ impl ProcessStart {
 pub struct StartHistory(VecDeque<ProcessStart>);
 
 impl StartHistory {
-    /// The number of starts to keep. An SD card image that is more starts behind than this is detected by its Raft log.
+    /// The number of starts to keep. An SD card image that is more starts behind than this is
+    /// detected by its Raft log.
     pub const CAPACITY: usize = 64;
 
-    /// An upper bound on the starts that a rollback can lose. One start per minute for a year is half of this.
+    /// An upper bound on the starts that a rollback can lose. One start per minute for a year is
+    /// half of this.
     const LOST_MAX: u64 = 1 << 20;
 
     /// Builds the list from starts in ascending order of their numbers.
@@ -52,8 +54,9 @@ impl StartHistory {
         self.push(ProcessStart { number: self.last().number.saturating_add(1), mark });
     }
 
-    /// Resets the list once rolled-back storage has recovered all its data. The current start gets a number above any
-    /// that other members remember, so the lost starts no longer count as missing.
+    /// Resets the list once rolled-back storage has recovered all its data. The current start gets
+    /// a number above any that other members remember, so the lost starts no longer count as
+    /// missing.
     pub fn reset(&mut self) {
         if let Some(last) = self.0.pop_back() {
             let number = last.number.saturating_add(StartHistory::LOST_MAX);
@@ -68,10 +71,13 @@ impl StartHistory {
         self.0.push_back(start);
     }
 
-    /// Returns whether `start` is missing from this list. A start that is older than the whole list does not count.
+    /// Returns whether `start` is missing from this list. A start that is older than the whole list
+    /// does not count.
     pub fn is_missing(&self, start: ProcessStart) -> bool {
         let is_kept = |oldest: &ProcessStart| start.number >= oldest.number;
-        start != ProcessStart::NONE && self.0.front().is_some_and(is_kept) && !self.0.contains(&start)
+        start != ProcessStart::NONE
+            && self.0.front().is_some_and(is_kept)
+            && !self.0.contains(&start)
     }
 }
 
@@ -94,10 +100,16 @@ mod tests {
         assert!(!starts.is_missing(start(6, 60)), "forgotten");
         assert!(starts.is_missing(start(7, 71)));
         starts.reset();
-        assert!(!starts.is_missing(start(7, 71)) && !starts.is_missing(start(90, 9)), "all of that is back");
+        assert!(
+            !starts.is_missing(start(7, 71)) && !starts.is_missing(start(90, 9)),
+            "all of that is back"
+        );
         let anew = starts.last();
         assert_eq!(anew.mark, 700);
         starts.record_start(710);
-        assert!(!starts.is_missing(anew) && starts.is_missing(ProcessStart { mark: 711, ..starts.last() }));
+        assert!(
+            !starts.is_missing(anew)
+                && starts.is_missing(ProcessStart { mark: 711, ..starts.last() })
+        );
     }
 }

@@ -1,22 +1,23 @@
 //! etcd's users and roles, replicated on all members.
 //!
-//! They are stored in one row of the `members` table, under the reserved id `USERS_ROW`. That makes them part of
-//! snapshots, of the state hash, and of the copy of the store that a board receives when it is too far behind.
+//! They are stored in one row of the `members` table, under the reserved id `USERS_ROW`. That makes
+//! them part of snapshots, of the state hash, and of the copy of the store that a board receives
+//! when it is too far behind.
 //!
 //! ```text
 //! | 0       | 1 ..                                                |
 //! | version | postcard(is_enabled, revision, since, users, roles) |     version = 1; no row: `AuthState::default()`
 //! ```
 //!
-//! The rules and the order of checks are etcd's (server/auth/store.go). Every change increments the auth revision,
-//! except for enabling authentication.
+//! The rules and the order of checks are etcd's (server/auth/store.go). Every change increments the
+//! auth revision, except for enabling authentication.
 //!
-//! `AuthState` applies changes, and answers whether a login is still valid and which keys a user may read or write. A
-//! `since` field is set to `revision + 1`, the revision that the current change is about to create.
+//! `AuthState` applies changes, and answers whether a login is still valid and which keys a user
+//! may read or write. A `since` field is set to `revision + 1`, the revision that the current
+//! change is about to create.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::collections::{CompactSort as _, VecMap};
 use serde::{Deserialize, Serialize};
 
 use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
@@ -26,7 +27,8 @@ pub const USERS_ROW: NodeId = NodeId(u64::MAX);
 
 const VERSION: u8 = 1;
 
-/// The name of both the root user, which must exist to enable authentication, and the role that may do everything.
+/// The name of both the root user, which must exist to enable authentication, and the role that may
+/// do everything.
 pub const ROOT: &str = "root";
 
 /// All users and roles, and whether authentication is enabled.
@@ -38,9 +40,9 @@ pub struct AuthState {
     pub revision: u64,
     /// The revision at which authentication was last disabled. Earlier logins are invalid.
     pub since: u64,
-    pub users: VecMap<String, User>,
+    pub users: BTreeMap<String, User>,
     /// The permissions of each role, in the order of their ranges.
-    pub roles: VecMap<String, Vec<Permission>>,
+    pub roles: BTreeMap<String, Vec<Permission>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,13 +151,21 @@ pub enum AuthError {
     #[error("etcdserver: revision of auth store is old")]
     OldRevision,
     /// The users and roles would exceed `limits::USERS_BYTES_MAX`. etcd has no such error.
-    #[error("etcdserver: too many users and roles: their names, roles and ranges may have 256 KiB in all")]
+    #[error(
+        "etcdserver: too many users and roles: their names, roles and ranges may have 256 KiB in all"
+    )]
     TooManyUsers,
 }
 
 impl Default for AuthState {
     fn default() -> AuthState {
-        AuthState { is_enabled: false, revision: 1, since: 0, users: VecMap::new(), roles: VecMap::new() }
+        AuthState {
+            is_enabled: false,
+            revision: 1,
+            since: 0,
+            users: BTreeMap::new(),
+            roles: BTreeMap::new(),
+        }
     }
 }
 
@@ -174,9 +184,12 @@ impl AuthState {
         Ok(postcard::take_from_bytes(fields).map_err(DecodeError::Malformed)?.0)
     }
 
-    /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `authorized_at`
-    /// of 0 means that authentication was disabled at the time.
-    pub fn check_revision((is_enabled, revision): (bool, u64), authorized_at: u64) -> Result<(), AuthError> {
+    /// If authentication is enabled, rejects a write that was authorized at an older auth revision.
+    /// An `authorized_at` of 0 means that authentication was disabled at the time.
+    pub fn check_revision(
+        (is_enabled, revision): (bool, u64),
+        authorized_at: u64,
+    ) -> Result<(), AuthError> {
         match authorized_at {
             _ if !is_enabled => Ok(()),
             0 => Err(AuthError::UserNameEmpty),
@@ -208,7 +221,9 @@ impl AuthState {
             AuthChange::RevokeRole { user, role } => self.revoke_role(user, role)?,
             AuthChange::AddRole { name } => self.add_role(name)?,
             AuthChange::DeleteRole { name } => self.delete_role(name)?,
-            AuthChange::GrantPermission { role, permission } => self.grant_permission(role, permission)?,
+            AuthChange::GrantPermission { role, permission } => {
+                self.grant_permission(role, permission)?
+            }
             AuthChange::RevokePermission { role, range } => self.revoke_permission(role, range)?,
         };
         self.revision += u64::from(has_changed);
@@ -310,10 +325,12 @@ impl AuthState {
         self.users.get(user).is_some_and(|user| user.roles.contains(ROOT))
     }
 
-    /// Returns whether a login made at auth revision `at` is still valid. Deleting the user, changing the password and
-    /// disabling authentication all invalidate it.
+    /// Returns whether a login made at auth revision `at` is still valid. Deleting the user,
+    /// changing the password and disabling authentication all invalidate it.
     pub fn is_login_valid(&self, user: &str, at: u64) -> bool {
-        self.is_enabled && at >= self.since && self.users.get(user).is_some_and(|user| at >= user.since)
+        self.is_enabled
+            && at >= self.since
+            && self.users.get(user).is_some_and(|user| at >= user.since)
     }
 
     /// Returns whether the user may read at least one key of the range.
@@ -324,17 +341,18 @@ impl AuthState {
         self.is_root(user) || readable.any(|grant| grant.range.intersection(range).is_some())
     }
 
-    /// Returns whether the user may read (or, with `writes`, write) every key of the range. Several permissions may
-    /// cover the range together.
+    /// Returns whether the user may read (or, with `writes`, write) every key of the range. Several
+    /// permissions may cover the range together.
     pub fn permits(&self, user: &str, range: &KeyRange, writes: bool) -> bool {
         let Some(user) = self.users.get(user) else { return false };
         if user.roles.contains(ROOT) {
             return true;
         }
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-        let permissions = roles.flatten().filter(|grant| if writes { grant.writes } else { grant.reads });
+        let permissions =
+            roles.flatten().filter(|grant| if writes { grant.writes } else { grant.reads });
         let mut ranges: Vec<&KeyRange> = permissions.map(|grant| &grant.range).collect();
-        ranges.compact_sort();
+        ranges.sort();
         is_covered(range, &ranges)
     }
 }
@@ -403,10 +421,16 @@ mod tests {
 
     #[test]
     fn a_state_as_it_is_stored() {
-        let state =
-            state(&[user("a"), AuthChange::AddRole { name: "r".into() }, permission("k", "", true, false)]);
+        let state = state(&[
+            user("a"),
+            AuthChange::AddRole { name: "r".into() },
+            permission("k", "", true, false),
+        ]);
         let bytes = state.encode();
-        assert_eq!(bytes[..], *b"\x01\x00\x04\x00\x01\x01a\x00\x00\x02\x01\x01r\x01\x01k\x00\x01\x00");
+        assert_eq!(
+            bytes[..],
+            *b"\x01\x00\x04\x00\x01\x01a\x00\x00\x02\x01\x01r\x01\x01k\x00\x01\x00"
+        );
         assert_eq!(AuthState::decode(&bytes), Ok(state));
         assert_eq!(AuthState::decode_header(&bytes), Ok((false, 4)));
         assert_eq!(AuthState::decode(b"\x02"), Err(DecodeError::Version(2)));

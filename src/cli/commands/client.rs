@@ -1,11 +1,12 @@
-//! Defines and dispatches the client commands, such as `solder get`. When the binary is invoked as `etcdctl`, these are
-//! its only commands.
+//! Defines and dispatches the client commands, such as `solder get`. When the binary is invoked as
+//! `etcdctl`, these are its only commands.
 
 use clap::Subcommand;
 
 use super::cluster::{access, admin, check, endpoint, invite, member, snapshot, status, users};
 use super::edge::service;
-use super::keys::{del, elect, get, lease, lock, ls, put, trace::Traceable, txn, watch};
+use super::keys::trace::Traceable;
+use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
 use super::tools::{mirror, queue, render};
 use crate::{CliResult, GlobalArgs, Session};
 
@@ -124,7 +125,8 @@ pub(crate) enum ClientCommand {
 }
 
 impl ClientCommand {
-    /// Whether the command contacts a server. The other commands at most read and write local files.
+    /// Whether the command contacts a server. The other commands at most read and write local
+    /// files.
     fn needs_server(&self) -> bool {
         match self {
             ClientCommand::Snapshot(command) => {
@@ -149,10 +151,12 @@ pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool)
 
 type BoxedCommand<'a> = std::pin::Pin<Box<dyn Future<Output = CliResult> + 'a>>;
 
-/// Each command is boxed. A single future for all commands would have a huge stack frame, which makes the code larger.
+/// Each command is boxed. A single future for all commands would have a huge stack frame, which
+/// makes the code larger.
 fn dispatch<'a>(command: ClientCommand, session: &'a Session) -> BoxedCommand<'a> {
     let advise = |error| if session.as_etcdctl { error } else { users::with_advice(error) };
-    let with_advice = |command: BoxedCommand<'a>| Box::pin(async move { command.await.map_err(advise) });
+    let with_advice =
+        |command: BoxedCommand<'a>| Box::pin(async move { command.await.map_err(advise) });
     match command {
         ClientCommand::Status => Box::pin(status::run(session)),
         ClientCommand::Get(args) => Box::pin(get::run(args.start(session), session)),

@@ -1,6 +1,9 @@
 //! Go's formats for quoted text, durations, sizes and numbers, which users of etcdctl know.
 
-use std::{fmt::Write as _, num::IntErrorKind, process::ExitStatus, time::Duration};
+use std::fmt::Write as _;
+use std::num::IntErrorKind;
+use std::process::ExitStatus;
+use std::time::Duration;
 
 pub(crate) use solder_client::client::reason;
 
@@ -33,14 +36,16 @@ fn quote_char(out: &mut String, char: char) {
     };
 }
 
-/// Uses `escape_debug`, which escapes unprintable characters. It also escapes a combining mark at the start of a
-/// string, so the character is tested after a letter.
+/// Uses `escape_debug`, which escapes unprintable characters. It also escapes a combining mark at
+/// the start of a string, so the character is tested after a letter.
 fn is_printable(char: char) -> bool {
-    char == '\'' || (' '..='~').contains(&char) || format!("a{char}").escape_debug().nth(1) == Some(char)
+    char == '\''
+        || (' '..='~').contains(&char)
+        || format!("a{char}").escape_debug().nth(1) == Some(char)
 }
 
-/// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes and escapes, and
-/// the rest.
+/// Parses a text in double quotes or back quotes at the start of `input`. Returns it without quotes
+/// and escapes, and the rest.
 pub(crate) fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if let Some(raw) = input.strip_prefix(b"`") {
         let end = raw.iter().position(|byte| *byte == b'`')?;
@@ -72,7 +77,9 @@ fn unescape<'a>(escape: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
             text.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
             return Some(rest);
         }
-        _ => (ESCAPED_BYTES[ESCAPE_LETTERS.iter().position(|letter| letter == first)?].into(), rest),
+        _ => {
+            (ESCAPED_BYTES[ESCAPE_LETTERS.iter().position(|letter| letter == first)?].into(), rest)
+        }
     };
     text.push(u8::try_from(byte).ok()?);
     Some(rest)
@@ -80,7 +87,8 @@ fn unescape<'a>(escape: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
 
 fn digits(input: &[u8], count: usize, radix: u32) -> Option<(u32, &[u8])> {
     let (digits, rest) = input.split_at_checked(count)?;
-    let append = |number: u32, digit: &u8| Some(number * radix + char::from(*digit).to_digit(radix)?);
+    let append =
+        |number: u32, digit: &u8| Some(number * radix + char::from(*digit).to_digit(radix)?);
     Some((digits.iter().try_fold(0, append)?, rest))
 }
 
@@ -146,7 +154,9 @@ pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
 
 pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
     match u64::from_str_radix(text, radix) {
-        Ok(_) if text.starts_with('+') => Err(parse_error("ParseUint", text, &IntErrorKind::InvalidDigit)),
+        Ok(_) if text.starts_with('+') => {
+            Err(parse_error("ParseUint", text, &IntErrorKind::InvalidDigit))
+        }
         parsed => parsed.map_err(|error| parse_error("ParseUint", text, error.kind())),
     }
 }
@@ -251,13 +261,19 @@ mod tests {
     #[test]
     fn complaints_about_numbers() {
         assert_eq!(parse_int("-7f", 16), Ok(-127));
-        assert_eq!(parse_int("zz", 16).unwrap_err(), r#"strconv.ParseInt: parsing "zz": invalid syntax"#);
+        assert_eq!(
+            parse_int("zz", 16).unwrap_err(),
+            r#"strconv.ParseInt: parsing "zz": invalid syntax"#
+        );
         let large = "9223372036854775808";
         assert_eq!(
             parse_int(large, 10).unwrap_err(),
             format!("strconv.ParseInt: parsing \"{large}\": value out of range")
         );
         assert_eq!(parse_uint("ffffffffffffffff", 16), Ok(u64::MAX));
-        assert_eq!(parse_uint("+1", 16).unwrap_err(), r#"strconv.ParseUint: parsing "+1": invalid syntax"#);
+        assert_eq!(
+            parse_uint("+1", 16).unwrap_err(),
+            r#"strconv.ParseUint: parsing "+1": invalid syntax"#
+        );
     }
 }

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, Args, Command, ValueHint, builder::PossibleValuesParser};
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, Args, Command, ValueHint};
 use solder_server::config::Profile;
 
 use crate::{CliResult, Output};
@@ -17,7 +18,10 @@ pub(crate) const GET_STARTED: &str = "Get started:
 
 /// Every command must be in one of these groups, or the help omits its heading.
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run a board", &["status", "serve", "join", "restore", "recover", "check-config", "discovery", "demo"]),
+    (
+        "Run a board",
+        &["status", "serve", "join", "restore", "recover", "check-config", "discovery", "demo"],
+    ),
     ("Devices and services", &["gpio", "service", "run-device", "fail-safe", "copy-config"]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
@@ -27,11 +31,12 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Other", &["version", "completion", "man", "help"]),
 ];
 
-/// Example command lines, one per line. Each appears in the help of the command that it starts with.
+/// Example command lines, one per line. Each appears in the help of the command that it starts
+/// with.
 pub(crate) const EXAMPLES: &str = include_str!("examples.txt");
 
-/// Completion candidates for flags that clap treats as plain strings. The real parsers ignore case, and some accept
-/// more values than these.
+/// Completion candidates for flags that clap treats as plain strings. The real parsers ignore case,
+/// and some accept more values than these.
 const VALUES: [(&str, &[&str]); 5] = [
     ("write-out", &["simple", "json", "table", "fields"]),
     ("log-level", &["debug", "info", "warn", "error", "panic", "fatal"]),
@@ -57,22 +62,25 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
     let known = |name: &str| GROUPS.iter().any(|(_, names)| names.contains(&name));
     let mut text = String::new();
     for (title, names) in GROUPS {
-        let lines: Vec<String> = names.iter().filter_map(|name| command_line(&command, name)).collect();
+        let lines: Vec<String> =
+            names.iter().filter_map(|name| command_line(&command, name)).collect();
         if !lines.is_empty() {
             text += &format!("{title}:\n{}\n", lines.concat());
         }
     }
     let others = command.get_subcommands().filter(|other| !known(other.get_name()));
     text.extend(others.filter_map(|other| command_line(&command, other.get_name())));
-    // clap prints the headings of flags only together with its own list of commands, so render the flags separately.
+    // clap prints the headings of flags only together with its own list of commands, so render the
+    // flags separately.
     let flags = Command::new("flags").version("any").args(command.get_arguments());
     let flags = flags.help_template("{all-args}").render_help();
-    let template = format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}{flags}");
+    let template =
+        format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}{flags}");
     command.help_template(template).subcommand_help_heading("Commands")
 }
 
-/// Appends the examples to the help of each command. `path` is the full name of `command`, such as `solder member`.
-/// A group shows the first example of each of its commands.
+/// Appends the examples to the help of each command. `path` is the full name of `command`, such as
+/// `solder member`. A group shows the first example of each of its commands.
 pub(crate) fn with_examples(path: &str, command: Command, lines: &[&str]) -> Command {
     // Every run of the program comes here, so each command searches only the lines of its parent.
     let lines = Vec::from_iter(examples_of(path, lines));
@@ -97,7 +105,8 @@ fn examples_of<'a>(path: &str, lines: &[&'a str]) -> impl Iterator<Item = &'a st
 
 fn command_line(command: &Command, name: &str) -> Option<String> {
     let command = command.find_subcommand(name)?;
-    let aliases: String = command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
+    let aliases: String =
+        command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
     Some(format!("  {name:<14}{}{aliases}\n", command.get_about()?))
 }
 
@@ -110,20 +119,22 @@ pub(crate) fn completion(args: &CompletionArgs, command: Command) -> CliResult {
     Ok(())
 }
 
-/// Adds completion candidates. Use the result only to generate completions: it would reject all other values.
+/// Adds completion candidates. Use the result only to generate completions: it would reject all
+/// other values.
 fn with_values(command: Command) -> Command {
     command.mut_args(add_candidates).mut_subcommands(with_values)
 }
 
 fn add_candidates(arg: Arg) -> Arg {
     let known = VALUES.iter().find(|(name, _)| arg.get_id() == name);
-    let has_value_name =
-        |wanted: &str| arg.get_value_names().is_some_and(|names| names.iter().any(|name| name == wanted));
+    let has_value_name = |wanted: &str| {
+        arg.get_value_names().is_some_and(|names| names.iter().any(|name| name == wanted))
+    };
     match known {
         Some((_, values)) => arg.value_parser(PossibleValuesParser::new(*values)),
-        None if arg.get_id() == "board" => {
-            arg.value_parser(PossibleValuesParser::new(["auto", "none"].into_iter().chain(Profile::names())))
-        }
+        None if arg.get_id() == "board" => arg.value_parser(PossibleValuesParser::new(
+            ["auto", "none"].into_iter().chain(Profile::names()),
+        )),
         None if has_value_name("FILE") => arg.value_hint(ValueHint::FilePath),
         None if has_value_name("DIR") => arg.value_hint(ValueHint::DirPath),
         None => arg,
@@ -133,7 +144,8 @@ fn add_candidates(arg: Arg) -> Arg {
 pub(crate) fn man(args: &ManArgs, command: Command) -> CliResult {
     let dir = &args.directory;
     let result = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
-    result.map_err(|error| format!("cannot write the man pages to {}: {error}", dir.display()).into())
+    result
+        .map_err(|error| format!("cannot write the man pages to {}: {error}", dir.display()).into())
 }
 
 #[cfg(all(test, feature = "gpio"))]
@@ -155,7 +167,8 @@ mod tests {
     fn every_example_parses() {
         let error = |line: &str| {
             let args = shlex::split(line.trim_start_matches("sudo ")).expect("valid quoting");
-            let result = crate::values::use_config_parsers(crate::command(false)).try_get_matches_from(args);
+            let result =
+                crate::values::use_config_parsers(crate::command(false)).try_get_matches_from(args);
             result.err().map(|error| format!("{line}: {error}"))
         };
         assert_eq!(Vec::from_iter(EXAMPLES.lines().filter_map(error)), [""; 0]);

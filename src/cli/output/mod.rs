@@ -1,8 +1,8 @@
 //! Writes to standard output and standard error, escaping control characters for terminals.
 //!
-//! Keys, values, names and errors come from other clients and boards. Control characters in them could make a terminal
-//! clear the screen, hide lines, or inject input. So a terminal gets escapes such as `\x1b`. Pipes and files get the
-//! bytes unchanged.
+//! Keys, values, names and errors come from other clients and boards. Control characters in them
+//! could make a terminal clear the screen, hide lines, or inject input. So a terminal gets escapes
+//! such as `\x1b`. Pipes and files get the bytes unchanged.
 
 /// Like `println!`, but writes through `Output`, which escapes control characters for a terminal.
 macro_rules! outln {
@@ -26,7 +26,8 @@ use std::io::{self, BufWriter, IsTerminal as _, Write};
 
 use crate::{CliResult, Format};
 
-/// Buffered standard output. A write error exits the process with status 1, silently if the reader closed the pipe.
+/// Buffered standard output. A write error exits the process with status 1, silently if the reader
+/// closed the pipe.
 pub(crate) struct Output {
     out: BufWriter<io::StdoutLock<'static>>,
     is_terminal: bool,
@@ -42,7 +43,8 @@ impl Output {
         self.bytes(format!("{line}\n").as_bytes());
     }
 
-    /// Prints exactly one line. Line breaks and control characters, which may come from other clients, are escaped.
+    /// Prints exactly one line. Line breaks and control characters, which may come from other
+    /// clients, are escaped.
     pub(crate) fn single_line(&mut self, line: impl Display) {
         self.line(escape_line(&line.to_string()));
     }
@@ -53,11 +55,12 @@ impl Output {
         written.unwrap_or_else(|error| exit_on_write_error(&error));
     }
 
-    /// Prints aligned columns, with one line for each row. The `table` format adds borders, and needs a first row with
-    /// the headings.
+    /// Prints aligned columns, with one line for each row. The `table` format adds borders, and
+    /// needs a first row with the headings.
     pub(crate) fn list(&mut self, rows: &[impl AsRef<[String]>], format: Format) {
         let rows = Vec::from_iter(
-            rows.iter().map(|row| Vec::from_iter(row.as_ref().iter().map(|cell| escape_line(cell)))),
+            rows.iter()
+                .map(|row| Vec::from_iter(row.as_ref().iter().map(|cell| escape_line(cell)))),
         );
         if format == Format::Table {
             return self.bytes(&print::table::draw(&rows));
@@ -86,7 +89,9 @@ pub(crate) fn widths(rows: &[impl AsRef<[String]>]) -> Vec<usize> {
     let mut widths: Vec<usize> = Vec::new();
     for row in rows.iter().map(AsRef::as_ref) {
         widths.resize(widths.len().max(row.len()), 0);
-        row.iter().zip(&mut widths).for_each(|(cell, width)| *width = cell.chars().count().max(*width));
+        row.iter()
+            .zip(&mut widths)
+            .for_each(|(cell, width)| *width = cell.chars().count().max(*width));
     }
     widths
 }
@@ -117,7 +122,9 @@ fn escape_controls(bytes: &[u8]) -> Cow<'_, [u8]> {
                 '\n' | '\t' => write!(text, "{char}"),
                 '\r' => write!(text, "\\r"),
                 _ if char.is_ascii_control() => write!(text, "\\x{:02x}", u32::from(char)),
-                _ if char.is_control() || is_bidi_control(char) => write!(text, "\\u{:04x}", u32::from(char)),
+                _ if char.is_control() || is_bidi_control(char) => {
+                    write!(text, "\\u{:04x}", u32::from(char))
+                }
                 _ => write!(text, "{char}"),
             };
         }
@@ -152,7 +159,8 @@ mod tests {
 
     #[test]
     fn control_characters_as_text() {
-        let shown = |bytes: &[u8]| String::from_utf8(escape_controls(bytes).into_owned()).expect("text");
+        let shown =
+            |bytes: &[u8]| String::from_utf8(escape_controls(bytes).into_owned()).expect("text");
         assert_eq!(shown(b"k\nv\t1\n"), "k\nv\t1\n");
         assert_eq!(shown("Küche ☀ 日本".as_bytes()), "Küche ☀ 日本");
         assert_eq!(shown(b"\x1b[2J\x07on\r\n\x7f"), "\\x1b[2J\\x07on\\r\n\\x7f");

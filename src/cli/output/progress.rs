@@ -1,8 +1,9 @@
-//! Shows the progress of a long operation on the last line of a terminal. Prints nothing if standard error is not a
-//! terminal.
+//! Shows the progress of a long operation on the last line of a terminal. Prints nothing if
+//! standard error is not a terminal.
 //!
-//! A thread redraws the line, so the elapsed time advances while the command blocks. `errln!` may be used meanwhile.
-//! Drop the `Progress` before you prompt, print to standard output, or start another `Progress`.
+//! A thread redraws the line, so the elapsed time advances while the command blocks. `errln!` may
+//! be used meanwhile. Drop the `Progress` before you prompt, print to standard output, or start
+//! another `Progress`.
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -24,21 +25,26 @@ pub(super) struct ProgressLine {
 
 impl ProgressLine {
     fn draw(&mut self) {
-        let amount = self.amount.clone().unwrap_or_else(|| format!("{} s", self.started.elapsed().as_secs()));
+        let amount = self
+            .amount
+            .clone()
+            .unwrap_or_else(|| format!("{} s", self.started.elapsed().as_secs()));
         let text = format!("{}: {amount} ", self.label);
         self.show(text);
     }
 
     fn show(&mut self, text: String) {
         if text != self.shown {
-            // The terminal may be gone, as after a lost SSH connection. The operation must continue.
+            // The terminal may be gone, as after a lost SSH connection. The operation must
+            // continue.
             let _ = io::stderr().write_all(format!("\r{text}\x1b[K").as_bytes());
             self.shown = text;
         }
     }
 }
 
-/// Shows a label and the elapsed time, or an amount once it is known. Dropping this erases the line.
+/// Shows a label and the elapsed time, or an amount once it is known. Dropping this erases the
+/// line.
 pub(crate) struct Progress(());
 
 impl Progress {
@@ -46,7 +52,8 @@ impl Progress {
         static REDRAW: Once = Once::new();
         if io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb") {
             let label = super::escape_line(&label.to_string());
-            let line = ProgressLine { label, started: Instant::now(), amount: None, shown: String::new() };
+            let line =
+                ProgressLine { label, started: Instant::now(), amount: None, shown: String::new() };
             lock().insert(line).draw();
             // Without the thread, the line is merely not updated.
             REDRAW.call_once(|| drop(thread::Builder::new().name("progress".into()).spawn(redraw)));
@@ -54,7 +61,8 @@ impl Progress {
         Progress(())
     }
 
-    /// Shows "`done` of `total`". The first amount appears immediately, and later amounts with the next redraw.
+    /// Shows "`done` of `total`". The first amount appears immediately, and later amounts with the
+    /// next redraw.
     pub(crate) fn set_amount(&self, done: impl Display, total: impl Display) {
         if let Some(line) = lock().as_mut()
             && line.amount.replace(format!("{done} of {total}")).is_none()

@@ -1,13 +1,15 @@
-//! `solder render @FILE` and `solder mirror @FILE`: reads a command's arguments from a file. The packaged systemd units
-//! pass their arguments this way.
+//! `solder render @FILE` and `solder mirror @FILE`: reads a command's arguments from a file. The
+//! packaged systemd units pass their arguments this way.
 
-use std::{ffi::OsString, fs};
+use std::ffi::OsString;
+use std::fs;
 
 use solder_base::input;
 
 use crate::{CliError, CliResult, go};
 
-/// Replaces an `@FILE` that follows the command name with the words in that file. `args[0]` is the program name.
+/// Replaces an `@FILE` that follows the command name with the words in that file. `args[0]` is the
+/// program name.
 pub(crate) fn expand(mut args: Vec<OsString>) -> CliResult<Vec<OsString>> {
     let [_, command, file, ..] = &args[..] else { return Ok(args) };
     let path = file.to_str().and_then(|file| file.strip_prefix('@'));
@@ -17,13 +19,15 @@ pub(crate) fn expand(mut args: Vec<OsString>) -> CliResult<Vec<OsString>> {
     let words = fs::read(path)
         .map_err(|error| go::reason(&error))
         .and_then(|bytes| parse(&bytes, &command.to_string_lossy()));
-    let words =
-        words.map_err(|reason| CliError::usage(format!("cannot read the arguments in {path}: {reason}")))?;
+    let words = words.map_err(|reason| {
+        CliError::usage(format!("cannot read the arguments in {path}: {reason}"))
+    })?;
     args.splice(2..3, words.into_iter().map(OsString::from));
     Ok(args)
 }
 
-/// Quotes, comments and continued lines work as in a shell. Nothing is expanded, and a line break separates words.
+/// Quotes, comments and continued lines work as in a shell. Nothing is expanded, and a line break
+/// separates words.
 fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
     let text = input::decode_text(bytes)?;
     let mut lines: Vec<String> = Vec::new();
@@ -31,8 +35,10 @@ fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
         // Editors leave spaces after the backslash of a continued line.
         let continued = line.trim_end().strip_suffix('\\');
         lines.push(continued.unwrap_or(&line).to_owned());
-        // Between words, the line break alone is enough. shlex would make an empty word of the backslash.
-        let ends_word = continued.is_some_and(|start| start.is_empty() || start.ends_with([' ', '\t']));
+        // Between words, the line break alone is enough. shlex would make an empty word of the
+        // backslash.
+        let ends_word =
+            continued.is_some_and(|start| start.is_empty() || start.ends_with([' ', '\t']));
         if continued.is_some() && !(ends_word && shlex::split(&lines.join("\n")).is_some()) {
             lines.last_mut().expect("a line was just pushed").push('\\');
         }
@@ -44,10 +50,12 @@ fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
     };
     // People paste a whole command that they have tried in a shell.
     let is_program = |word: &String| word.rsplit('/').next() == Some("solder");
-    let is_command_line = |program: &usize| command_index(&words[program + 1..], command, true).is_some();
+    let is_command_line =
+        |program: &usize| command_index(&words[program + 1..], command, true).is_some();
     let program = words.iter().position(is_program).filter(is_command_line);
     if let Some(index) = words[..program.unwrap_or(0)].iter().position(|word| word != "sudo") {
-        let line = (1..=lines.len()).find(|line| words_until(*line).is_some_and(|words| words.len() > index));
+        let line = (1..=lines.len())
+            .find(|line| words_until(*line).is_some_and(|words| words.len() > index));
         return Err(format!(
             "line {}: {:?} before `solder` is not supported. Remove it, and use flags such as --endpoints instead of variables",
             line.unwrap_or(1),
@@ -61,11 +69,12 @@ fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// Finds the name of the command after the leading flags. Unless `is_expected`, a word that may be a flag's value does
-/// not count.
+/// Finds the name of the command after the leading flags. Unless `is_expected`, a word that may be
+/// a flag's value does not count.
 fn command_index(words: &[String], command: &str, is_expected: bool) -> Option<usize> {
-    let may_be_value =
-        |index: usize| index > 0 && words[index - 1].starts_with('-') && !words[index - 1].contains('=');
+    let may_be_value = |index: usize| {
+        index > 0 && words[index - 1].starts_with('-') && !words[index - 1].contains('=')
+    };
     let is_name = |index: usize| words[index] == command && (is_expected || !may_be_value(index));
     (0..words.len())
         .find(|index| is_name(*index) || !words[*index].starts_with('-') && !may_be_value(*index))

@@ -10,8 +10,8 @@
 //! That is impossible for a mount point, in a read-only parent, and on a file system without an
 //! atomic exchange. `member::swap` then replaces the contents of DIR, and the backup is inside DIR.
 //!
-//! This runs as root while the service is stopped. The service's user may have left links in DIR, so
-//! a link is followed only to files that this user owns anyway.
+//! This runs as root while the service is stopped. The service's user may have left links in DIR,
+//! so a link is followed only to files that this user owns anyway.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -23,7 +23,8 @@ use rustix::io::Errno;
 use solder_base::system::{if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
 use solder_edge::services::SERVICES_FILE;
-use solder_node::member::{self, swap, swap::ContentSwap};
+use solder_node::member::swap::ContentSwap;
+use solder_node::member::{self, swap};
 
 use crate::{CliError, CliResult, Progress};
 
@@ -34,8 +35,8 @@ pub(crate) struct Replacement {
     backup: PathBuf,
 }
 
-/// Replaces the data in `dir` with new data that belongs to `owner`. `fill` must create and populate
-/// a directory at the path that it is given. After an error, the old data still applies.
+/// Replaces the data in `dir` with new data that belongs to `owner`. `fill` must create and
+/// populate a directory at the path that it is given. After an error, the old data still applies.
 pub(crate) fn replace(
     dir: &Path,
     owner: (u32, u32),
@@ -67,8 +68,8 @@ pub(crate) fn replace(
 }
 
 impl Replacement {
-    /// Accepts the new data and returns the path of the backup. Deletes the backup if no client ever
-    /// used that store.
+    /// Accepts the new data and returns the path of the backup. Deletes the backup if no client
+    /// ever used that store.
     pub(crate) fn commit(self) -> Option<PathBuf> {
         match member::find_store_use(&self.backup, "") {
             Ok(None) if fs::remove_dir_all(&self.backup).is_ok() => None,
@@ -79,8 +80,9 @@ impl Replacement {
     /// Restores the old data and deletes the new data.
     pub(crate) fn undo(self) -> CliResult {
         let Replacement { dir, backup } = &self;
-        let rejected =
-            ContentSwap::lock(dir).and_then(|swap| install(&swap, backup, dir)).map_err(|error| {
+        let rejected = ContentSwap::lock(dir)
+            .and_then(|swap| install(&swap, backup, dir))
+            .map_err(|error| {
                 format!(
                     "cannot move the old data from {} back to {}: {error}",
                     backup.display(),
@@ -124,8 +126,8 @@ fn can_rename(dir: &Path) -> bool {
     !is_mount_point && access(parent, Access::WRITE_OK).is_ok() && !swap::has_backup(dir)
 }
 
-/// Makes `source` the data of `dir`, and returns where the previous data is. An error means that the
-/// previous data still applies, so later failures are only warnings.
+/// Makes `source` the data of `dir`, and returns where the previous data is. An error means that
+/// the previous data still applies, so later failures are only warnings.
 fn install(swap: &ContentSwap, source: &Path, dir: &Path) -> io::Result<PathBuf> {
     if !source.starts_with(dir) {
         crash_point("exchange-filled");
@@ -155,7 +157,10 @@ fn keep_as_backup(old: &Path, dir: &Path) -> PathBuf {
     let backup = if fs::rename(old, &backup).is_ok() { backup } else { old.to_owned() };
 
     if let Err(error) = sync_directory(dir.parent().unwrap_or(dir)) {
-        errln!("Warning: cannot sync {}: {error}. A power cut may undo this change.", dir.display());
+        errln!(
+            "Warning: cannot sync {}: {error}. A power cut may undo this change.",
+            dir.display()
+        );
     }
     backup
 }
@@ -175,8 +180,10 @@ fn hand_over(path: &Path, owner: (u32, u32)) -> io::Result<()> {
 fn with_space_advice(error: CliError, dir: &Path) -> CliError {
     let Ok(disk) = statvfs(dir) else { return error };
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let store_files = ["db", "wal"].into_iter().flat_map(|name| fs::read_dir(dir.join(name))).flatten();
-    let data_bytes: u64 = store_files.flat_map(|entry| entry?.metadata()).map(|file| file.len()).sum();
+    let store_files =
+        ["db", "wal"].into_iter().flat_map(|name| fs::read_dir(dir.join(name))).flatten();
+    let data_bytes: u64 =
+        store_files.flat_map(|entry| entry?.metadata()).map(|file| file.len()).sum();
     if free_bytes >= data_bytes {
         return error;
     }
@@ -200,7 +207,8 @@ pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
 
 pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
     let services = previous.join(SERVICES_FILE);
-    let copied = Copier::new(previous).and_then(|copier| copier.copy(&services, &new.join(SERVICES_FILE)));
+    let copied =
+        Copier::new(previous).and_then(|copier| copier.copy(&services, &new.join(SERVICES_FILE)));
     if_exists(copied).map(drop).map_err(|error| CliError::file(&services, &error))
 }
 
@@ -316,7 +324,8 @@ mod tests {
     fn a_board_without_data_keeps_no_backup() {
         let parent = tempfile::TempDir::new().unwrap();
         let dir = parent.path().join("solder");
-        let clear = || replace(&dir, owner_of(parent.path()), |new| create_empty(new, &dir)).unwrap();
+        let clear =
+            || replace(&dir, owner_of(parent.path()), |new| create_empty(new, &dir)).unwrap();
 
         let replacement = clear();
         fs::write(dir.join("member.toml"), "new").unwrap();

@@ -1,12 +1,14 @@
 //! The error type of the CLI: a message and an etcdctl-compatible exit status.
 
-use std::{fmt, io, path::Path};
+use std::path::Path;
+use std::{fmt, io};
 
 use solder_base::logging::with_member_names;
 use solder_base::types::{AuthError, Error, append_reason, lacks_voters};
 use solder_client::client::ClientError;
 
-use super::{store::DEADLINE_EXCEEDED, systemd::server_down};
+use super::store::DEADLINE_EXCEEDED;
+use super::systemd::server_down;
 
 /// etcdctl's exit statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +21,9 @@ pub(crate) enum Status {
     BadArguments = 128,
 }
 
-/// A failed command: a message for standard error and an exit status. `message` is `None` if the error was already
-/// printed. It is boxed, because a large error type adds code for copying it to every `?`.
+/// A failed command: a message for standard error and an exit status. `message` is `None` if the
+/// error was already printed. It is boxed, because a large error type adds code for copying it to
+/// every `?`.
 #[derive(Clone, Debug, derive_more::Deref, derive_more::DerefMut)]
 #[deref(forward)]
 #[deref_mut(forward)]
@@ -30,7 +33,8 @@ pub(crate) struct CliError(Box<Details>);
 pub(crate) struct Details {
     pub(crate) status: Status,
     pub(crate) message: Option<String>,
-    /// A request was sent, and the state of the cluster may explain why it failed. `Client::why` can diagnose that.
+    /// A request was sent, and the state of the cluster may explain why it failed. `Client::why`
+    /// can diagnose that.
     pub(crate) needs_diagnosis: bool,
 }
 
@@ -76,9 +80,9 @@ impl CliError {
         CliError::other(format!("{}: {error}", path.display()))
     }
 
-    /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the connection itself failed,
-    /// the message gives troubleshooting advice instead. A write with an unknown outcome normally still goes to
-    /// `describe`.
+    /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the
+    /// connection itself failed, the message gives troubleshooting advice instead. A write with an
+    /// unknown outcome normally still goes to `describe`.
     pub(crate) fn request(
         status: Status,
         error: &ClientError,
@@ -86,12 +90,18 @@ impl CliError {
     ) -> CliError {
         let advice = match error {
             // A server responded, and the certificate error already explains the problem.
-            ClientError::Unreachable(tried) if tried.iter().any(|(_, why)| why.contains("certificate")) => {
+            ClientError::Unreachable(tried)
+                if tried.iter().any(|(_, why)| why.contains("certificate")) =>
+            {
                 return CliError::new(status, error);
             }
-            ClientError::Unreachable(tried) => &server_down(tried.iter().map(|(at, _)| &**at)).to_string(),
+            ClientError::Unreachable(tried) => {
+                &server_down(tried.iter().map(|(at, _)| &**at)).to_string()
+            }
             ClientError::Broken { what, .. }
-                if ["UnknownCA", "Certificate", "DecryptError"].iter().any(|alert| what.contains(alert)) =>
+                if ["UnknownCA", "Certificate", "DecryptError"]
+                    .iter()
+                    .any(|alert| what.contains(alert)) =>
             {
                 "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key"
             }
@@ -123,8 +133,8 @@ impl CliError {
         self.message.as_deref().is_some_and(lacks_voters)
     }
 
-    /// Explains an "unhealthy cluster" error when no voter is missing. etcd rejects membership changes until all voters
-    /// have been connected for 5 seconds.
+    /// Explains an "unhealthy cluster" error when no voter is missing. etcd rejects membership
+    /// changes until all voters have been connected for 5 seconds.
     pub(crate) fn too_early_hint(&self) -> Option<String> {
         let is_early = self.message.as_ref()?.ends_with(&Error::UnhealthyCluster.to_string());
         is_early.then(|| "the voters connected only a few seconds ago. Try again in 5 s".to_owned())
@@ -136,7 +146,8 @@ impl CliError {
     }
 }
 
-/// Whether the server rejected a request because authentication is enabled and the client sent no credentials.
+/// Whether the server rejected a request because authentication is enabled and the client sent no
+/// credentials.
 pub(crate) fn needs_login(error: &ClientError) -> bool {
     error.to_string().starts_with(&AuthError::UserNameEmpty.to_string())
 }
@@ -146,16 +157,20 @@ pub(crate) fn needs_diagnosis(error: &ClientError) -> bool {
     match error {
         // A learner's rejection needs no further explanation.
         ClientError::Refused { message, .. } if *message == Error::IsLearner.to_string() => false,
-        // The error of a member that had to wait for a leader or for other members. These errors have etcd's wording.
-        // Any other text with the same code is a definite result, such as a board that ignored a device command.
+        // The error of a member that had to wait for a leader or for other members. These errors
+        // have etcd's wording. Any other text with the same code is a definite result, such as a
+        // board that ignored a device command.
         ClientError::Refused { code, message } => {
-            let is_etcd_error = ["etcdserver:", "context deadline"].iter().any(|text| message.contains(text));
+            let is_etcd_error =
+                ["etcdserver:", "context deadline"].iter().any(|text| message.contains(text));
             is_etcd_error && [ClientError::UNAVAILABLE, DEADLINE_EXCEEDED].contains(code)
                 || *message == Error::NotLeader.to_string()
                 || lacks_voters(message)
         }
         ClientError::DeadlineExceeded => true,
-        ClientError::Unreachable(_) | ClientError::Broken { .. } | ClientError::TooLarge { .. } => false,
+        ClientError::Unreachable(_) | ClientError::Broken { .. } | ClientError::TooLarge { .. } => {
+            false
+        }
     }
 }
 
@@ -184,7 +199,8 @@ mod tests {
     #[test]
     fn members_are_changed_too_early() {
         let refused = |error: Error| {
-            let refusal = ClientError::Refused { code: ClientError::UNAVAILABLE, message: error.to_string() };
+            let refusal =
+                ClientError::Refused { code: ClientError::UNAVAILABLE, message: error.to_string() };
             CliError::from(refusal)
         };
         let early = refused(Error::UnhealthyCluster);

@@ -1,7 +1,10 @@
-//! Command-line compatibility: fixes typographic dashes, and handles the differences between etcdctl and Solder. These
-//! are `--prefix=true`, the names of environment variables, and flags and commands that Solder does not have.
+//! Command-line compatibility: fixes typographic dashes, and handles the differences between
+//! etcdctl and Solder. These are `--prefix=true`, the names of environment variables, and flags and
+//! commands that Solder does not have.
 
-use std::{collections::BTreeSet, ffi::OsString, os::unix::ffi::OsStrExt as _};
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, ArgAction, Command};
 use solder_base::input;
@@ -29,33 +32,45 @@ pub(crate) fn unsupported_flag(flag: &str) -> Option<&'static str> {
         }
         "--wal-dir" => "Omit it: the WAL is always in the data directory",
         "--debug" => "Omit it: Solder's client has no debug output",
-        "--max-request-bytes" | "--max-recv-bytes" => "Omit it: Solder's client has no such setting",
+        "--max-request-bytes" | "--max-recv-bytes" => {
+            "Omit it: Solder's client has no such setting"
+        }
         "--load" => "Omit it: `solder check perf` always uses one light load",
         _ => return None,
     })
 }
 
-/// Replaces the dashes that editors and chat programs put before a flag: `—prefix` becomes `--prefix`. Taken as a
-/// value, `del a —prefix` would delete the range from `a` to `—prefix`. Only names of flags of `command` are changed,
-/// and nothing after `--`.
-pub(crate) fn normalize_dashes(args: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
+/// Replaces the dashes that editors and chat programs put before a flag: `—prefix` becomes
+/// `--prefix`. Taken as a value, `del a —prefix` would delete the range from `a` to `—prefix`. Only
+/// names of flags of `command` are changed, and nothing after `--`.
+pub(crate) fn normalize_dashes(
+    args: impl Iterator<Item = OsString>,
+    command: &Command,
+) -> Vec<OsString> {
     let mut names = BTreeSet::new();
     collect_names(command, &mut names, |_| true);
     let mut after_separator = false;
     let plain = |argument: OsString| {
         after_separator |= argument == "--";
         let flag = argument.to_str().filter(|_| !after_separator).and_then(input::typographic_flag);
-        let name = flag.and_then(|flag| flag.split('=').next()).filter(|name| names.contains(*name));
+        let name =
+            flag.and_then(|flag| flag.split('=').next()).filter(|name| names.contains(*name));
         match (flag, name) {
-            (Some(flag), Some(name)) => format!("{}{flag}", if name.len() == 1 { "-" } else { "--" }).into(),
+            (Some(flag), Some(name)) => {
+                format!("{}{flag}", if name.len() == 1 { "-" } else { "--" }).into()
+            }
             _ => argument,
         }
     };
     args.map(plain).collect()
 }
 
-/// etcdctl's switches can have a value: `--prefix=true` becomes `--prefix`, and `--prefix=false` is dropped.
-pub(crate) fn normalize_switches(args: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
+/// etcdctl's switches can have a value: `--prefix=true` becomes `--prefix`, and `--prefix=false` is
+/// dropped.
+pub(crate) fn normalize_switches(
+    args: impl Iterator<Item = OsString>,
+    command: &Command,
+) -> Vec<OsString> {
     let mut switches = BTreeSet::new();
     collect_names(command, &mut switches, is_switch);
 
@@ -68,8 +83,9 @@ pub(crate) fn normalize_switches(args: impl Iterator<Item = OsString>, command: 
 
         let text = String::from_utf8_lossy(argument.as_bytes());
         let switch = text.strip_prefix("--").and_then(|text| text.split_once('='));
-        let switch = switch
-            .filter(|(name, _)| !after_separator && switches.contains(*name) && !takes_value(chosen, name));
+        let switch = switch.filter(|(name, _)| {
+            !after_separator && switches.contains(*name) && !takes_value(chosen, name)
+        });
         match switch.and_then(|(name, value)| Some((name, input::parse_bool(value)?))) {
             Some((name, true)) => plain.push(format!("--{name}").into()),
             Some((_, false)) => {}
@@ -102,7 +118,8 @@ pub(crate) fn etcdctl_environment(command: Command) -> Command {
     command.mut_args(|argument| {
         let name = argument.get_env().and_then(|name| name.to_str()?.strip_prefix("SOLDER_"));
         match name.map(|name| format!("ETCDCTL_{name}")) {
-            // clap needs names with a static lifetime, and these are needed as long as the process runs.
+            // clap needs names with a static lifetime, and these are needed as long as the process
+            // runs.
             Some(name) => argument.env(&*name.leak()),
             None => argument,
         }
@@ -119,9 +136,13 @@ mod tests {
         let command = Command::new("solder")
             .subcommand(Command::new("get").arg(prefix().action(ArgAction::SetTrue)))
             .subcommand(Command::new("access").subcommand(Command::new("new").arg(prefix())));
-        let normalize = |line: &str| normalize_switches(line.split(' ').map(OsString::from), &command);
+        let normalize =
+            |line: &str| normalize_switches(line.split(' ').map(OsString::from), &command);
 
         assert_eq!(normalize("solder get --prefix=off"), ["solder", "get"]);
-        assert_eq!(normalize("solder access new --prefix=off"), ["solder", "access", "new", "--prefix=off"]);
+        assert_eq!(
+            normalize("solder access new --prefix=off"),
+            ["solder", "access", "new", "--prefix=off"]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Code that several commands share: the client session, errors, argument parsing, prompts, key helpers and systemd.
+//! Code that several commands share: the client session, errors, argument parsing, prompts, key
+//! helpers and systemd.
 
 pub(crate) mod argument_file;
 pub(crate) mod backoff;

@@ -1,14 +1,17 @@
-//! Reports the current problem of a long-running command, on standard error and in a key that `solder status` and the
-//! web UI show.
+//! Reports the current problem of a long-running command, on standard error and in a key that
+//! `solder status` and the web UI show.
 //!
-//! The key has a lease, so it expires when the process exits. Nothing is written or renewed while there is no problem.
+//! The key has a lease, so it expires when the process exits. Nothing is written or renewed while
+//! there is no problem.
 
-use std::{cell::RefCell, time::Duration};
+use std::cell::RefCell;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
 use solder_base::signal::{Signal, returning};
-use solder_base::{system::host_name, types::Bytes};
+use solder_base::system::host_name;
+use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
 use solder_edge::services::TASK_ERRORS_PREFIX;
@@ -53,7 +56,8 @@ impl ProblemReporter {
             match self.publish_once(client, &mut lease).await {
                 Ok(()) => {}
                 Err(error) if error.is_transient() => drop(Timer::after(RETRY_AFTER).await),
-                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) if lease.take().is_some() => {}
+                Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. })
+                    if lease.take().is_some() => {}
                 Err(error) => {
                     let key = self.key.escape_ascii();
                     errln!(
@@ -67,7 +71,11 @@ impl ProblemReporter {
     }
 
     /// Writes or deletes the key, then waits until it has to be updated again.
-    async fn publish_once(&self, client: &Client, lease: &mut Option<i64>) -> Result<(), ClientError> {
+    async fn publish_once(
+        &self,
+        client: &Client,
+        lease: &mut Option<i64>,
+    ) -> Result<(), ClientError> {
         let changed = returning(self.changed.notified(), Ok(()));
         let Some(reason) = self.reason.borrow().clone() else {
             if let Some(id) = lease.take() {

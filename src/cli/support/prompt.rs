@@ -1,9 +1,13 @@
 //! Prompts on the terminal: confirmations, passwords, and URLs that contain a secret.
 //!
-//! Scripts have no terminal. There, a confirmation gets no reply, and passwords and URLs come from standard input.
+//! Scripts have no terminal. There, a confirmation gets no reply, and passwords and URLs come from
+//! standard input.
 
+use std::fmt::Display;
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write as _};
-use std::{fmt::Display, fs::File, os::fd::AsFd as _, time::Duration};
+use std::os::fd::AsFd as _;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
@@ -20,8 +24,8 @@ const PASSWORD_BYTES_MAX: u64 = 4096;
 /// The next line of pasted text arrives within this time. A typed line does not.
 const PASTE_PAUSE: Duration = Duration::from_millis(200);
 
-/// Prompts and returns the typed line, or `None` if there is no terminal. Reads `/dev/tty`, because standard input may
-/// carry other data.
+/// Prompts and returns the typed line, or `None` if there is no terminal. Reads `/dev/tty`, because
+/// standard input may carry other data.
 pub(crate) fn read_reply(question: &str) -> Option<String> {
     if !io::stderr().is_terminal() {
         return None;
@@ -35,21 +39,24 @@ pub(crate) fn read_reply(question: &str) -> Option<String> {
 
 /// Asks a yes/no question. Only "y" and "yes" confirm. Returns `None` if there is no terminal.
 pub(crate) fn confirm(question: &str) -> Option<bool> {
-    read_reply(&format!("{question} [y/N]")).map(|reply| ["y", "yes"].contains(&&*reply.to_lowercase()))
+    read_reply(&format!("{question} [y/N]"))
+        .map(|reply| ["y", "yes"].contains(&&*reply.to_lowercase()))
 }
 
-/// Returns the URL given as an argument. If it is missing or `-`, reads the URL from standard input. That keeps
-/// its secret out of the process list and the shell history.
+/// Returns the URL given as an argument. If it is missing or `-`, reads the URL from standard
+/// input. That keeps its secret out of the process list and the shell history.
 pub(crate) fn secret_url(
     argument: Option<String>,
     prompt: &str,
     is_complete: fn(&str) -> bool,
 ) -> CliResult<String> {
-    let text = argument.filter(|text| text != "-").map_or_else(|| read_url(prompt, is_complete), Ok)?;
+    let text =
+        argument.filter(|text| text != "-").map_or_else(|| read_url(prompt, is_complete), Ok)?;
     Ok(input::clean_url(&text))
 }
 
-/// Reads the URL from standard input. At a terminal, stops early once `is_complete` reports a complete URL.
+/// Reads the URL from standard input. At a terminal, stops early once `is_complete` reports a
+/// complete URL.
 fn read_url(prompt: &str, is_complete: impl Fn(&str) -> bool) -> CliResult<String> {
     let stdin = io::stdin();
     let read_error = |error: io::Error| CliError::other(format!("cannot read the URL: {error}"));
@@ -60,19 +67,23 @@ fn read_url(prompt: &str, is_complete: impl Fn(&str) -> bool) -> CliResult<Strin
     }
     eprint!("{prompt}: ");
     let mut lines = stdin.lock().take(INPUT_BYTES_MAX);
-    while lines.read_line(&mut text).map_err(read_error)? > 0 && !is_complete(&text) && has_more_input() {}
+    while lines.read_line(&mut text).map_err(read_error)? > 0
+        && !is_complete(&text)
+        && has_more_input()
+    {}
     Ok(text)
 }
 
-/// Whether more pasted input is waiting. A URL copied from an email or a narrow window can span several lines.
+/// Whether more pasted input is waiting. A URL copied from an email or a narrow window can span
+/// several lines.
 fn has_more_input() -> bool {
     let pause = Timespec::try_from(PASTE_PAUSE).ok();
     poll(&mut [PollFd::from_borrowed_fd(io::stdin().as_fd(), PollFlags::IN)], pause.as_ref())
         .is_ok_and(|ready| ready > 0)
 }
 
-/// Prompts twice for a new password. If `is_interactive` is false or standard input is not a terminal, reads one line
-/// instead.
+/// Prompts twice for a new password. If `is_interactive` is false or standard input is not a
+/// terminal, reads one line instead.
 pub(crate) fn new_password(name: &str, is_interactive: bool) -> CliResult<String> {
     if !is_interactive || !io::stdin().is_terminal() {
         return first_line(io::stdin().lock()).and_then(require_nonempty);
@@ -85,7 +96,8 @@ pub(crate) fn new_password(name: &str, is_interactive: bool) -> CliResult<String
     }
 }
 
-/// Rejects an empty password, which would let anyone log in. It nearly always comes from an empty variable or file.
+/// Rejects an empty password, which would let anyone log in. It nearly always comes from an empty
+/// variable or file.
 pub(crate) fn require_nonempty(password: String) -> CliResult<String> {
     if password.is_empty() {
         Err(CliError::usage("the password is empty, so nothing was changed"))
@@ -94,7 +106,8 @@ pub(crate) fn require_nonempty(password: String) -> CliResult<String> {
     }
 }
 
-/// Prompts on the terminal even if standard input is redirected, because the command may read its value from there.
+/// Prompts on the terminal even if standard input is redirected, because the command may read its
+/// value from there.
 pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
     let Ok(terminal) = File::options().read(true).write(true).open("/dev/tty") else {
         return first_line(io::stdin().lock());
@@ -102,7 +115,8 @@ pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
     let original = tcgetattr(&terminal).map_err(password_error)?;
     let mut quiet = original.clone();
     quiet.local_modes.remove(LocalModes::ECHO);
-    // Turn off echo before prompting, so that input sent right after the prompt is neither echoed nor flushed.
+    // Turn off echo before prompting, so that input sent right after the prompt is neither echoed
+    // nor flushed.
     tcsetattr(&terminal, OptionalActions::Flush, &quiet).map_err(password_error)?;
     let prompted = (&terminal).write_all(prompt.as_bytes()).map_err(password_error);
     let line = prompted.and_then(|()| first_line(BufReader::new(&terminal)));
@@ -112,7 +126,8 @@ pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
     line
 }
 
-/// Reads the first line. Decodes UTF-16 and drops a byte order mark, because a password file may be saved that way.
+/// Reads the first line. Decodes UTF-16 and drops a byte order mark, because a password file may be
+/// saved that way.
 fn first_line(input: impl io::BufRead) -> CliResult<String> {
     let line = LineReader::new(input.take(PASSWORD_BYTES_MAX)).next();
     Ok(line.map_err(password_error)?.map_or_else(String::new, |line| line.content))

@@ -1,10 +1,15 @@
 //! The common part of all client commands: global flags, a client, and output.
 
+use std::ffi::OsString;
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, str::FromStr, sync::Arc, time::Duration};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum as _};
 use solder_base::input;
 use solder_base::system::{is_own_address, local_server};
@@ -17,11 +22,13 @@ use solder_node::member::AccessUrl;
 use super::error::needs_diagnosis;
 use crate::commands::cluster::login::{self, Login};
 use crate::commands::cluster::users;
-use crate::{CliError, CliResult, Format, Output, Response, Status, output::print::Style, store, values};
+use crate::output::print::Style;
+use crate::{CliError, CliResult, Format, Output, Response, Status, store, values};
 
 const HEADING: &str = "Client options";
 
-/// etcdctl's global flags. No argument of a command may have the name of one of these fields: it would replace the flag's value.
+/// etcdctl's global flags. No argument of a command may have the name of one of these fields: it
+/// would replace the flag's value.
 #[derive(Args)]
 pub(crate) struct GlobalArgs {
     /// Client addresses of the members to connect to, tried in order
@@ -37,12 +44,13 @@ pub(crate) struct GlobalArgs {
     /// Private key for --cert.
     #[arg(long = "key", global = true, env = "SOLDER_KEY", value_name = "FILE", requires = "tls_cert", help_heading = HEADING)]
     tls_key: Option<PathBuf>,
-    /// Do not verify the server's certificate. Anyone on the network path can then read and change everything.
+    /// Do not verify the server's certificate. Anyone on the network path can then read and change
+    /// everything.
     #[arg(long, global = true, env = "SOLDER_INSECURE_SKIP_TLS_VERIFY", help_heading = HEADING)]
     #[arg(value_parser = values::boolean)]
     insecure_skip_tls_verify: bool,
-    /// A user's name and password, or an access token's name and secret. If you omit the password, Solder prompts for
-    /// it.
+    /// A user's name and password, or an access token's name and secret. If you omit the password,
+    /// Solder prompts for it.
     #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", hide_env_values = true, help_heading = HEADING)]
     credential: Option<String>,
     /// The password, if --user does not include it.
@@ -57,25 +65,49 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "SOLDER_HEX", value_parser = values::boolean, help_heading = HEADING)]
     hex: bool,
     /// Maximum time to wait for a response, excluding the time to connect.
-    #[arg(long, global = true, env = "SOLDER_COMMAND_TIMEOUT", default_value = "5s", value_name = "TIME")]
+    #[arg(
+        long,
+        global = true,
+        env = "SOLDER_COMMAND_TIMEOUT",
+        default_value = "5s",
+        value_name = "TIME"
+    )]
     #[arg(value_parser = values::nonzero_duration, help_heading = HEADING)]
     command_timeout: Duration,
     /// Maximum time to connect to one endpoint.
-    #[arg(long, global = true, env = "SOLDER_DIAL_TIMEOUT", default_value = "2s", value_name = "TIME")]
+    #[arg(
+        long,
+        global = true,
+        env = "SOLDER_DIAL_TIMEOUT",
+        default_value = "2s",
+        value_name = "TIME"
+    )]
     #[arg(value_parser = values::nonzero_duration, help_heading = HEADING)]
     dial_timeout: Duration,
     /// Idle time after which a watch sends a keepalive check to the server.
-    #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIME", default_value = "2s", value_name = "TIME")]
+    #[arg(
+        long,
+        global = true,
+        env = "SOLDER_KEEPALIVE_TIME",
+        default_value = "2s",
+        value_name = "TIME"
+    )]
     #[arg(value_parser = values::duration, help_heading = HEADING)]
     keepalive_time: Duration,
     /// Time to wait for a keepalive response before treating the connection as lost.
-    #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIMEOUT", default_value = "6s", value_name = "TIME")]
+    #[arg(
+        long,
+        global = true,
+        env = "SOLDER_KEEPALIVE_TIMEOUT",
+        default_value = "6s",
+        value_name = "TIME"
+    )]
     #[arg(value_parser = values::duration, help_heading = HEADING)]
     keepalive_timeout: Duration,
 }
 
-/// The value of one endpoints flag or variable: a list of addresses, or an access token's URL. Errors in a URL are
-/// reported later, because clap would print the value, which contains a secret.
+/// The value of one endpoints flag or variable: a list of addresses, or an access token's URL.
+/// Errors in a URL are reported later, because clap would print the value, which contains a secret.
 #[derive(Clone)]
 pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, String>);
 
@@ -86,7 +118,8 @@ impl FromStr for Endpoints {
         if list.contains("/access/") || list.contains('#') {
             return Ok(Endpoints(AccessUrl::parse(list).and_then(|url| login::endpoints(&url))));
         }
-        let endpoints: Vec<Endpoint> = input::split_words(list).map(str::parse).collect::<Result<_, _>>()?;
+        let endpoints: Vec<Endpoint> =
+            input::split_words(list).map(str::parse).collect::<Result<_, _>>()?;
         if endpoints.is_empty() {
             Err("no endpoint given. Use host:port or http://host:port".to_owned())
         } else {
@@ -106,7 +139,8 @@ impl GlobalArgs {
         }
     }
 
-    /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the saved login.
+    /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the
+    /// saved login.
     fn resolve_endpoints(&self, login: Option<Login>) -> CliResult<Vec<Endpoint>> {
         let given: Result<Vec<_>, _> = self.endpoints.iter().map(|list| list.0.clone()).collect();
         let endpoints = given.map_err(CliError::usage)?.concat();
@@ -127,23 +161,29 @@ impl GlobalArgs {
 
     /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
     fn authorization(&self) -> CliResult<Option<String>> {
-        let user = self.credential.as_deref().map(|user| users::credential(user, self.password.as_deref()));
+        let user = self
+            .credential
+            .as_deref()
+            .map(|user| users::credential(user, self.password.as_deref()));
         Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
     }
 
-    /// Builds the TLS settings. `identity` is a client certificate and key that override `--cert` and `--key`.
+    /// Builds the TLS settings. `identity` is a client certificate and key that override `--cert`
+    /// and `--key`.
     pub(crate) fn security(
         &self,
         trust: &Trust,
         identity: Option<(&Path, &Path)>,
     ) -> Result<Security, String> {
         let identity = identity.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
-        let identity = identity
-            .map(|(cert, key)| Ok::<_, String>((tls::read_certificates(cert)?, tls::read_private_key(key)?)));
+        let identity = identity.map(|(cert, key)| {
+            Ok::<_, String>((tls::read_certificates(cert)?, tls::read_private_key(key)?))
+        });
         Security::new(trust, identity.transpose()?, None)
     }
 
-    /// Which servers the TLS flags trust. `--insecure-skip-tls-verify` wins over `--cacert`. `None`: neither is given.
+    /// Which servers the TLS flags trust. `--insecure-skip-tls-verify` wins over `--cacert`.
+    /// `None`: neither is given.
     pub(crate) fn trust(&self) -> CliResult<Option<Trust>> {
         match &self.cacert {
             _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
@@ -160,16 +200,23 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) style: Style,
     pub(crate) globals: GlobalArgs,
-    /// etcdctl mode: the binary was invoked as `etcdctl`, so commands send, print and accept only what etcdctl does.
+    /// etcdctl mode: the binary was invoked as `etcdctl`, so commands send, print and accept only
+    /// what etcdctl does.
     pub(crate) as_etcdctl: bool,
 }
 
 impl Session {
-    /// Chooses the endpoints and creates the client. If `needs_server`, fails when it is unclear which server to use.
+    /// Chooses the endpoints and creates the client. If `needs_server`, fails when it is unclear
+    /// which server to use.
     ///
-    /// The endpoints come from `--endpoints`, or else from the saved login, or else from the server on this board. A
-    /// command that needs no server ignores the login and never prompts for a password.
-    pub(crate) fn new(globals: GlobalArgs, needs_server: bool, as_etcdctl: bool) -> CliResult<Session> {
+    /// The endpoints come from `--endpoints`, or else from the saved login, or else from the server
+    /// on this board. A command that needs no server ignores the login and never prompts for a
+    /// password.
+    pub(crate) fn new(
+        globals: GlobalArgs,
+        needs_server: bool,
+        as_etcdctl: bool,
+    ) -> CliResult<Session> {
         let format = Format::from_str(input::unquote(&globals.write_out), true).map_err(|_| {
             let what = "unsupported output format. Use simple, json, table or fields";
             CliError::new(Status::BadFeature, what)
@@ -191,8 +238,8 @@ impl Session {
         })
     }
 
-    /// Adds TLS settings to endpoints that members have published. Reuses this client's TLS settings if it has any, and
-    /// otherwise uses the access token of the local board.
+    /// Adds TLS settings to endpoints that members have published. Reuses this client's TLS
+    /// settings if it has any, and otherwise uses the access token of the local board.
     pub(crate) async fn with_security(&self, endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
         if !endpoints.iter().any(Endpoint::is_tls) {
             return endpoints;
@@ -201,7 +248,8 @@ impl Session {
         if security.is_none()
             && let Ok(own) = self.client.access_own().await
         {
-            security = AccessUrl::parse(&own.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
+            security =
+                AccessUrl::parse(&own.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
         }
         let Some(security) = security else { return endpoints };
         endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect()
@@ -221,7 +269,8 @@ impl Session {
         self.login.is_some()
     }
 
-    /// Lists the members. Without a leader, returns the responding board's local view and prints a warning.
+    /// Lists the members. Without a leader, returns the responding board's local view and prints a
+    /// warning.
     pub(crate) async fn members(&self) -> Result<MemberListResponse, ClientError> {
         let (list, is_local_view) = self.client.members().await?;
         if is_local_view {
@@ -230,11 +279,13 @@ impl Session {
         Ok(list)
     }
 
-    /// Adds a hint to a connection error if the endpoints come from `solder login`. The login may be long forgotten, or
-    /// this machine may itself be a board.
+    /// Adds a hint to a connection error if the endpoints come from `solder login`. The login may
+    /// be long forgotten, or this machine may itself be a board.
     pub(crate) fn add_login_hint(&self, mut error: CliError) -> CliError {
-        if let Some(line) =
-            error.message.as_mut().filter(|line| self.has_login() && line.contains("cannot connect"))
+        if let Some(line) = error
+            .message
+            .as_mut()
+            .filter(|line| self.has_login() && line.contains("cannot connect"))
         {
             line.push_str(
                 " (these boards were saved by `solder login`. Run `solder logout` to forget them, or pass \
@@ -250,7 +301,8 @@ impl Session {
         let request = store::range_at(range, 0);
         match self.client.range(&request).await {
             Err(error) if needs_diagnosis(&error) => {
-                let last_known = self.client.range(&RangeRequest { serializable: true, ..request }).await;
+                let last_known =
+                    self.client.range(&RangeRequest { serializable: true, ..request }).await;
                 let last_known = last_known.map_err(|_| error)?;
                 self.warn_local_view(what).await;
                 Ok(last_known)
@@ -266,14 +318,18 @@ impl Session {
         }
     }
 
-    /// Runs a command. If it fails because the cluster did not respond or lacks voters, queries the endpoints and
-    /// appends the diagnosis to the error.
-    pub(crate) async fn run_diagnosed(&self, command: impl Future<Output = CliResult>) -> CliResult {
+    /// Runs a command. If it fails because the cluster did not respond or lacks voters, queries the
+    /// endpoints and appends the diagnosis to the error.
+    pub(crate) async fn run_diagnosed(
+        &self,
+        command: impl Future<Output = CliResult>,
+    ) -> CliResult {
         let error = match command.await {
             Err(error) if error.needs_diagnosis => error,
             done => return done,
         };
-        let mut reason = if error.lacks_voters() { self.client.missing_voters().await } else { None };
+        let mut reason =
+            if error.lacks_voters() { self.client.missing_voters().await } else { None };
         if reason.is_none() {
             reason = self.client.why().await.or_else(|| error.too_early_hint());
         }
@@ -283,9 +339,14 @@ impl Session {
 
     /// Warns that the output is only one board's view, and why.
     pub(crate) async fn warn_local_view(&self, what: &str) {
-        let reason =
-            self.client.why().await.unwrap_or_else(|| "the cluster did not respond in time".to_owned());
-        errln!("Warning: showing this board's local view of the {what}, which may be out of date: {reason}");
+        let reason = self
+            .client
+            .why()
+            .await
+            .unwrap_or_else(|| "the cluster did not respond in time".to_owned());
+        errln!(
+            "Warning: showing this board's local view of the {what}, which may be out of date: {reason}"
+        );
     }
 
     /// Prints a response and flushes standard output.
@@ -297,9 +358,13 @@ impl Session {
         Ok(())
     }
 
-    /// Prints a hint about an empty list to standard error, unless the output format is meant for programs.
+    /// Prints a hint about an empty list to standard error, unless the output format is meant for
+    /// programs.
     pub(crate) fn hint_if(&self, is_empty: bool, hint: &str) {
-        if is_empty && !self.as_etcdctl && matches!(self.style.format, Format::Simple | Format::Table) {
+        if is_empty
+            && !self.as_etcdctl
+            && matches!(self.style.format, Format::Simple | Format::Table)
+        {
             errln!("{hint}");
         }
     }
@@ -307,8 +372,8 @@ impl Session {
 
 /// Finds the server on this board, which may listen on a non-default address or port.
 ///
-/// The default address wins if it accepts a connection, or if no server has announced an address. Otherwise there must
-/// be exactly one announced address.
+/// The default address wins if it accepts a connection, or if no server has announced an address.
+/// Otherwise there must be exactly one announced address.
 fn local_server() -> CliResult<Endpoint> {
     const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
     // Any user of this machine can announce an address, so only addresses of this machine count.
@@ -321,8 +386,9 @@ fn local_server() -> CliResult<Endpoint> {
         [one] => *one,
         several => {
             let several = Vec::from_iter(several.iter().map(ToString::to_string)).join(" or ");
-            let message =
-                format!("several servers are running on this board. Choose one with --endpoints: {several}");
+            let message = format!(
+                "several servers are running on this board. Choose one with --endpoints: {several}"
+            );
             return Err(CliError::usage(message));
         }
     };

@@ -1,20 +1,24 @@
-//! Helpers for paged reads, watches and transactions, for commands such as `render`, `mirror` and `queue`.
+//! Helpers for paged reads, watches and transactions, for commands such as `render`, `mirror` and
+//! `queue`.
 
 use std::collections::VecDeque;
 
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, Stream, equal};
 use solder_client::rpc::{
-    self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest,
-    RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest, WatchResponse,
+    self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest,
+    RangeRequest, RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 
-/// The target size of a page. Value sizes are not known in advance, so pages start small and grow until they reach it.
+/// The target size of a page. Value sizes are not known in advance, so pages start small and grow
+/// until they reach it.
 const PAGE_BYTES: usize = 256 << 10;
 const PAGE_KEYS_FIRST: i64 = 8;
 const PAGE_KEYS_MAX: i64 = 2048;
 
-/// gRPC status codes that `ClientError` has no constant for. `RESOURCE_EXHAUSTED` is a full store or too many requests.
+/// gRPC status codes that `ClientError` has no constant for. `RESOURCE_EXHAUSTED` is a full store
+/// or too many requests.
 pub(crate) const DEADLINE_EXCEEDED: u32 = 4;
 pub(crate) const PERMISSION_DENIED: u32 = 7;
 pub(crate) const RESOURCE_EXHAUSTED: u32 = 8;
@@ -37,7 +41,11 @@ pub(crate) fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest 
 
 /// Appends a `/` to a prefix, unless the prefix is empty or already ends with one.
 pub(crate) fn directory(prefix: &[u8]) -> Vec<u8> {
-    if prefix.is_empty() || prefix.ends_with(b"/") { prefix.to_vec() } else { [prefix, b"/"].concat() }
+    if prefix.is_empty() || prefix.ends_with(b"/") {
+        prefix.to_vec()
+    } else {
+        [prefix, b"/"].concat()
+    }
 }
 
 pub(crate) fn revision_of(header: &Option<ResponseHeader>) -> i64 {
@@ -80,7 +88,9 @@ pub(crate) fn has_code(error: &ClientError, wanted: u32) -> bool {
 
 /// Whether a retry can succeed, on another member or at a newer revision.
 pub(crate) fn is_retryable(error: &ClientError) -> bool {
-    error.is_transient() || has_code(error, ClientError::OUT_OF_RANGE) || has_code(error, DEADLINE_EXCEEDED)
+    error.is_transient()
+        || has_code(error, ClientError::OUT_OF_RANGE)
+        || has_code(error, DEADLINE_EXCEEDED)
 }
 
 /// Iterates over a range in key order, at a single revision, with one page in memory at a time.
@@ -109,8 +119,8 @@ impl<'a> RangeCursor<'a> {
         self.next_if(|_| true).await
     }
 
-    /// Returns the next key only if `is_wanted` accepts it, and otherwise leaves it for a later call. A page that is
-    /// too large or times out is read again with a single key.
+    /// Returns the next key only if `is_wanted` accepts it, and otherwise leaves it for a later
+    /// call. A page that is too large or times out is read again with a single key.
     pub(crate) async fn next_if(
         &mut self,
         is_wanted: impl FnOnce(&Bytes) -> bool,
@@ -125,7 +135,11 @@ impl<'a> RangeCursor<'a> {
                 read => read?,
             }
         }
-        Ok(if self.page.front().is_some_and(|kv| is_wanted(&kv.key)) { self.page.pop_front() } else { None })
+        Ok(if self.page.front().is_some_and(|kv| is_wanted(&kv.key)) {
+            self.page.pop_front()
+        } else {
+            None
+        })
     }
 
     async fn read_page(&mut self) -> Result<(), ClientError> {
@@ -139,23 +153,24 @@ impl<'a> RangeCursor<'a> {
             request.key = KeyRange::key_after(&last.key);
         }
         let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-        request.limit =
-            if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 }.clamp(1, PAGE_KEYS_MAX);
+        request.limit = if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 }
+            .clamp(1, PAGE_KEYS_MAX);
         self.has_more = page.more && !page.kvs.is_empty();
         self.page = page.kvs.into();
         Ok(())
     }
 }
 
-/// Watches several ranges on one connection. Unlike `Watch`, it does not reconnect, because the next server may have
-/// different data, for example after a restore.
+/// Watches several ranges on one connection. Unlike `Watch`, it does not reconnect, because the
+/// next server may have different data, for example after a restore.
 pub(crate) struct ChangeStream {
     stream: Stream,
     is_mid_revision: bool,
 }
 
 impl ChangeStream {
-    /// Watches `ranges` for the changes after `revision`. The stream ends if the member loses its leader.
+    /// Watches `ranges` for the changes after `revision`. The stream ends if the member loses its
+    /// leader.
     pub(crate) async fn after(
         client: &Client,
         ranges: &[KeyRange],
@@ -163,16 +178,18 @@ impl ChangeStream {
     ) -> Result<ChangeStream, ClientError> {
         let mut body = Vec::new();
         for range in ranges {
-            let request =
-                WatchCreateRequest { fragment: true, ..watch(range.clone(), revision.saturating_add(1)) };
+            let request = WatchCreateRequest {
+                fragment: true,
+                ..watch(range.clone(), revision.saturating_add(1))
+            };
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
         let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
         Ok(ChangeStream { stream, is_mid_revision: false })
     }
 
-    /// Returns the next message with events, or an empty message that ends a fragmented revision. Returns `None` if the
-    /// required history was compacted. Cancel-safe.
+    /// Returns the next message with events, or an empty message that ends a fragmented revision.
+    /// Returns `None` if the required history was compacted. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         let reason = loop {
             match self.stream.next::<WatchResponse>().await? {

@@ -1,5 +1,5 @@
-//! Finds the end of an HTTP response body: by Content-Length, by chunked encoding, or when the connection closes.
-//! It works on byte slices and does no I/O.
+//! Finds the end of an HTTP response body: by Content-Length, by chunked encoding, or when the
+//! connection closes. It works on byte slices and does no I/O.
 
 use solder_base::input::chunked::ChunkedDecoder;
 
@@ -57,8 +57,13 @@ impl Framing {
 mod tests {
     use super::*;
 
-    /// Decodes input that arrives `step` bytes at a time. Returns the body and the number of bytes after it.
-    fn decode(mut framing: Framing, bytes: &[u8], step: usize) -> Result<(Vec<u8>, usize), &'static str> {
+    /// Decodes input that arrives `step` bytes at a time. Returns the body and the number of bytes
+    /// after it.
+    fn decode(
+        mut framing: Framing,
+        bytes: &[u8],
+        step: usize,
+    ) -> Result<(Vec<u8>, usize), &'static str> {
         let (mut body, mut at, mut received) = (Vec::new(), 0, 0);
         loop {
             match framing.next(&bytes[at..received])? {
@@ -90,7 +95,11 @@ mod tests {
                 Ok((b"hello".to_vec(), 6)),
                 "{step}"
             );
-            assert_eq!(decode(Framing::UntilClosed, b"hello", step), Ok((b"hello".to_vec(), 0)), "{step}");
+            assert_eq!(
+                decode(Framing::UntilClosed, b"hello", step),
+                Ok((b"hello".to_vec(), 0)),
+                "{step}"
+            );
         }
         assert_eq!(decode(Framing::Length(0), b"x", 1), Ok((vec![], 1)));
     }
@@ -98,12 +107,18 @@ mod tests {
     #[test]
     fn what_is_wrong_is_told() {
         assert_eq!(decode(Framing::Length(6), b"hello", 9), Err("cut off"));
-        assert_eq!(decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabc", 9), Err("cut off"));
+        assert_eq!(
+            decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabc", 9),
+            Err("cut off")
+        );
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabcd\r\n", 99),
             Err("an invalid chunk")
         );
-        assert_eq!(decode(Framing::Chunked(ChunkedDecoder::default()), b"x\r\n", 9), Err("an invalid chunk"));
+        assert_eq!(
+            decode(Framing::Chunked(ChunkedDecoder::default()), b"x\r\n", 9),
+            Err("an invalid chunk")
+        );
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), b"fffffffffffffffff\r\n", 99),
             Err("an invalid chunk")

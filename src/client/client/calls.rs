@@ -1,12 +1,14 @@
 //! The typed methods of `Client`, one for each API call.
 
-use super::{Client, Stream, error::Result};
+use super::error::Result;
+use super::{Client, Stream};
 use crate::rpc::{self, Call, StreamCall};
 
 /// The result of the call whose request type is `C`.
 type CallResult<C> = Result<<C as Call>::Response>;
 
-/// Generates `Client` methods. With `(request)` each takes a request. `()` is for requests without fields.
+/// Generates `Client` methods. With `(request)` each takes a request. `()` is for requests without
+/// fields.
 macro_rules! methods {
     ((request) $($(#[$doc:meta])* $name:ident: $Request:ident;)*) => {
         impl Client {
@@ -46,7 +48,8 @@ methods! { (request)
     invite_revoke: InviteRevokeRequest;
     /// Creates an access token, as a URL with which another machine can log in. Solder extension.
     access_new: AccessNewRequest;
-    /// Revokes an access token. Reports the wires to outputs it could control, and the boards that still accept it.
+    /// Revokes an access token. Reports the wires to outputs it could control, and the boards that
+    /// still accept it.
     access_end: AccessEndRequest;
     user_add: AuthUserAddRequest;
     user_get: AuthUserGetRequest;
@@ -93,12 +96,14 @@ impl Client {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await
     }
 
-    /// Streams a snapshot as `SnapshotResponse` messages. The last one holds the SHA-256 of the preceding data.
+    /// Streams a snapshot as `SnapshotResponse` messages. The last one holds the SHA-256 of the
+    /// preceding data.
     pub async fn snapshot(&self) -> Result<Stream> {
         self.snapshot_with_invitations(b"").await
     }
 
-    /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller has the CA key.
+    /// Like `snapshot`, but includes the cluster's invitations. `authority` proves that the caller
+    /// has the CA key.
     pub async fn snapshot_with_invitations(&self, authority: &[u8]) -> Result<Stream> {
         let request = rpc::FullSnapshotRequest { authority: authority.into() };
         self.stream(rpc::FullSnapshotRequest::TARGET.path, &rpc::encode(&request)).await

@@ -1,8 +1,12 @@
-//! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the next request.
+//! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the
+//! next request.
 
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
+use std::net::TcpStream;
+use std::pin::Pin;
 use std::task::{Poll, ready};
-use std::{future::poll_fn, net::TcpStream, pin::Pin, time::Duration};
+use std::time::Duration;
 
 use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
@@ -10,7 +14,8 @@ use rustix::net::sockopt;
 use solder_base::signal::within;
 
 use super::body::{Framing, Progress};
-use super::{ClientError, Endpoint, Security, transport::Transport};
+use super::transport::Transport;
+use super::{ClientError, Endpoint, Security};
 use crate::rpc::Kind;
 
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -73,7 +78,8 @@ impl Connection {
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
         let open = async {
-            let mut last_error = io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
+            let mut last_error =
+                io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
             for address in endpoint.resolve().await? {
                 match Async::<TcpStream>::connect(address).await {
                     Ok(socket) => return wrap_transport(endpoint, socket).await,
@@ -103,20 +109,31 @@ impl Connection {
         self.is_reusable && is_drained && self.transport.is_idle()
     }
 
-    /// The error for a failure of this connection. If `kind` is `Write`, it says that the outcome is unknown.
+    /// The error for a failure of this connection. If `kind` is `Write`, it says that the outcome
+    /// is unknown.
     pub(super) fn broken(&self, what: String, kind: Kind) -> ClientError {
-        ClientError::Broken { endpoint: self.endpoint.to_string(), what, unknown: kind == Kind::Write }
+        ClientError::Broken {
+            endpoint: self.endpoint.to_string(),
+            what,
+            unknown: kind == Kind::Write,
+        }
     }
 
-    /// Sends a request, reads the head of its response, and returns the status code. `read_chunk` reads the body.
+    /// Sends a request, reads the head of its response, and returns the status code. `read_chunk`
+    /// reads the body.
     pub(super) async fn send(&mut self, request: &Request<'_>) -> io::Result<u16> {
-        let mut out =
-            format!("{} {} HTTP/1.1\r\nHost: {}\r\n", request.method, request.path, self.endpoint.host());
+        let mut out = format!(
+            "{} {} HTTP/1.1\r\nHost: {}\r\n",
+            request.method,
+            request.path,
+            self.endpoint.host()
+        );
         for (name, value) in request.headers {
             out += &format!("{name}: {value}\r\n");
         }
         let own = self.authorization.as_deref();
-        let authorization = own.or_else(|| self.endpoint.security().and_then(Security::authorization));
+        let authorization =
+            own.or_else(|| self.endpoint.security().and_then(Security::authorization));
         if let Some(authorization) = authorization {
             out += &format!("Authorization: {authorization}\r\n");
         }
@@ -167,7 +184,10 @@ impl Connection {
                 Ok(Progress::End) => break Ok(false),
                 Ok(Progress::NeedMore) if used > 0 => break Ok(true),
                 Ok(Progress::NeedMore) => match self.read_some().await {
-                    Err(error) if error.kind() == ErrorKind::UnexpectedEof && self.framing.allows_eof() => {
+                    Err(error)
+                        if error.kind() == ErrorKind::UnexpectedEof
+                            && self.framing.allows_eof() =>
+                    {
                         self.framing = Framing::Done;
                         self.is_reusable = false;
                     }
@@ -214,7 +234,8 @@ async fn wrap_transport(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Re
     Transport::connect_tls(socket, endpoint.name(), security).await
 }
 
-/// Disables Nagle's algorithm, and enables TCP keepalive to detect a dead server while the connection is idle.
+/// Disables Nagle's algorithm, and enables TCP keepalive to detect a dead server while the
+/// connection is idle.
 fn configure_socket(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;

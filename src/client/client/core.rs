@@ -1,11 +1,13 @@
 //! The client: chooses endpoints, and handles timeouts and retries.
 //!
-//! A call starts at the current endpoint, and tries each endpoint at most once. It *fails over* to the next endpoint if
-//! it cannot connect. Once a request is sent, it is repeated only if that is safe: a read after a transient error, or
-//! any call that was rejected for lack of disk space. A write whose outcome is unknown is not repeated.
+//! A call starts at the current endpoint, and tries each endpoint at most once. It *fails over* to
+//! the next endpoint if it cannot connect. Once a request is sent, it is repeated only if that is
+//! safe: a read after a transient error, or any call that was rejected for lack of disk space. A
+//! write whose outcome is unknown is not repeated.
 //!
-//! Besides API calls, the client fetches plain HTTP paths (`page`), opens streams, and converts error responses to
-//! `ClientError`. "Led" in a method name means that the method needs an endpoint that has a leader.
+//! Besides API calls, the client fetches plain HTTP paths (`page`), opens streams, and converts
+//! error responses to `ClientError`. "Led" in a method name means that the method needs an endpoint
+//! that has a leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -17,8 +19,9 @@ use solder_base::signal;
 use solder_base::types::{AuthError, Error, append_reason};
 
 use super::connection::{Connection, JSON, Request};
+use super::error::Result;
 use super::trace::{self, TRACE_HEADER};
-use super::{ClientError, Endpoint, Keepalive, Stream, error::Result};
+use super::{ClientError, Endpoint, Keepalive, Stream};
 use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
 
 /// The endpoints, timeouts and limits of a `Client`.
@@ -38,7 +41,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Uses etcdctl's timeouts. The size limit lets a response fit in a small board's free memory while it is decoded.
+    /// Uses etcdctl's timeouts. The size limit lets a response fit in a small board's free memory
+    /// while it is decoded.
     pub fn new(endpoints: Vec<Endpoint>) -> Options {
         Options {
             endpoints,
@@ -94,12 +98,14 @@ impl Client {
         Client { options, requires_leader: false, is_bulk: false, tracer: Cell::new(None), state }
     }
 
-    /// Returns a client with the same options whose calls fail immediately if the member knows of no leader.
+    /// Returns a client with the same options whose calls fail immediately if the member knows of
+    /// no leader.
     pub fn impatient(&self) -> Client {
         Client { requires_leader: true, ..Client::new(self.options.clone()) }
     }
 
-    /// Allows extra time for large requests and responses, so that they also get through a slow link.
+    /// Allows extra time for large requests and responses, so that they also get through a slow
+    /// link.
     #[doc(hidden)]
     pub fn for_bulk_transfers(self) -> Client {
         Client { is_bulk: true, ..self }
@@ -131,10 +137,11 @@ impl Client {
         self.state.borrow().failovers
     }
 
-    /// Fails over to the next endpoint. `failovers` is the value that `moves` returned before the failed call.
+    /// Fails over to the next endpoint. `failovers` is the value that `moves` returned before the
+    /// failed call.
     ///
-    /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two endpoints, a second
-    /// failover would return to the failed endpoint.
+    /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two
+    /// endpoints, a second failover would return to the failed endpoint.
     pub(super) fn fail_over(&self, failovers: u64) {
         let mut state = self.state.borrow_mut();
         if state.failovers == failovers {
@@ -169,7 +176,8 @@ impl Client {
     ) -> Result<()> {
         let timeout = self.options.command_timeout;
         let traced = self.tracer_for(path).map(|_| trace::server_timeout(timeout));
-        let traced = traced.iter().flat_map(|timeout| [(TRACE_HEADER, "1"), ("Grpc-Timeout", timeout)]);
+        let traced =
+            traced.iter().flat_map(|timeout| [(TRACE_HEADER, "1"), ("Grpc-Timeout", timeout)]);
         let headers = &Vec::from_iter(traced.chain(self.requires_leader.then_some(REQUIRE_LEADER)));
         let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
         let should_retry = |error: &ClientError| match error {
@@ -189,9 +197,9 @@ impl Client {
         decoded
     }
 
-    /// Tries the endpoints in turn, and moves to the next one if `should_retry` returns true for the error. `timeout`
-    /// is the timeout per endpoint. Returns the connection, the value of `moves` before the request, and the response
-    /// body.
+    /// Tries the endpoints in turn, and moves to the next one if `should_retry` returns true for
+    /// the error. `timeout` is the timeout per endpoint. Returns the connection, the value of
+    /// `moves` before the request, and the response body.
     async fn send_with_failover(
         &self,
         request: &Request<'_>,
@@ -205,31 +213,39 @@ impl Client {
         loop {
             let mut connection = match self.connect(&mut attempted).await {
                 Ok(connection) => connection,
-                // An error from an endpoint that accepted the connection is more useful than "unreachable".
+                // An error from an endpoint that accepted the connection is more useful than
+                // "unreachable".
                 Err(error) => return Err(last_error.unwrap_or(error)),
             };
             let failovers = self.moves();
             let (started, received) = (Instant::now(), Cell::new(0));
-            // For a bulk client, the deadline moves back as bytes arrive, so it is checked again after each wait.
+            // For a bulk client, the deadline moves back as bytes arrive, so it is checked again
+            // after each wait.
             let deadline = async {
-                let bulk_bytes = || if self.is_bulk { request.body.len() + received.get() } else { 0 };
+                let bulk_bytes =
+                    || if self.is_bulk { request.body.len() + received.get() } else { 0 };
                 let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
-                while let Some(rest) = limit.saturating_add(extra()).checked_sub(started.elapsed()) {
+                while let Some(rest) = limit.saturating_add(extra()).checked_sub(started.elapsed())
+                {
                     Timer::after(rest).await;
                 }
                 Err(ClientError::DeadlineExceeded)
             };
-            let mut result = self.exchange(&mut connection, request, kind, &received).or(deadline).await;
+            let mut result =
+                self.exchange(&mut connection, request, kind, &received).or(deadline).await;
             if let Some(tracer) = tracer {
                 let took = started.elapsed();
                 tracer(&trace::describe(request.path, &mut connection, took, &result));
                 // Without a trace, the client would have timed out first.
-                result = result
-                    .map_err(|error| if took < timeout { error } else { ClientError::DeadlineExceeded });
+                result = result.map_err(|error| {
+                    if took < timeout { error } else { ClientError::DeadlineExceeded }
+                });
             }
             match result {
                 Ok(response) => return Ok((connection, failovers, response)),
-                Err(error) if should_retry(&error) && attempted.len() < self.options.endpoints.len() => {
+                Err(error)
+                    if should_retry(&error) && attempted.len() < self.options.endpoints.len() =>
+                {
                     last_error = Some(error)
                 }
                 Err(error) => return Err(error),
@@ -238,14 +254,15 @@ impl Client {
         }
     }
 
-    /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may have side effects.
+    /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may
+    /// have side effects.
     pub async fn page(&self, method: &str, path: &str) -> Result<String> {
         self.fetch_text(method, path, self.options.command_timeout, &|_| false).await
     }
 
-    /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per endpoint. A GET is
-    /// retried after any transient error. Other methods are retried only if the server rejected the request as
-    /// unavailable.
+    /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per
+    /// endpoint. A GET is retried after any transient error. Other methods are retried only if the
+    /// server rejected the request as unavailable.
     pub async fn page_of_led(&self, method: &str, path: &str, timeout: Duration) -> Result<String> {
         let should_retry = |error: &ClientError| match error {
             _ if method == "GET" => error.is_transient(),
@@ -266,7 +283,8 @@ impl Client {
         should_retry: &dyn Fn(&ClientError) -> bool,
     ) -> Result<String> {
         let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
-        let (_, _, text) = self.send_with_failover(&request, Kind::Write, timeout, should_retry).await?;
+        let (_, _, text) =
+            self.send_with_failover(&request, Kind::Write, timeout, should_retry).await?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
@@ -285,12 +303,20 @@ impl Client {
         self.stream_with(path, &[REQUIRE_LEADER], body).await
     }
 
-    async fn stream_with(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Stream> {
+    async fn stream_with(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<Stream> {
         let mut connection = self.connect(&mut BTreeSet::new()).await?;
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
-        // No timeout here: etcd sends the response head with the first message, which may take a long time.
-        let status =
-            connection.send(&request).await.map_err(|error| connection.broken(reason(&error), Kind::Read))?;
+        // No timeout here: etcd sends the response head with the first message, which may take a
+        // long time.
+        let status = connection
+            .send(&request)
+            .await
+            .map_err(|error| connection.broken(reason(&error), Kind::Read))?;
         if status == 200 {
             return Ok(Stream::new(connection, self.options.answer_bytes_max));
         }
@@ -300,8 +326,9 @@ impl Client {
         Err(parse_error_response(status, connection.retry_after_s, &body))
     }
 
-    /// Sends the request and returns the body of a 200 response. `received` tracks the bytes read so far. `kind` only
-    /// decides whether a broken connection is reported as having an unknown outcome.
+    /// Sends the request and returns the body of a 200 response. `received` tracks the bytes read
+    /// so far. `kind` only decides whether a broken connection is reported as having an unknown
+    /// outcome.
     async fn exchange(
         &self,
         connection: &mut Connection,
@@ -309,8 +336,10 @@ impl Client {
         kind: Kind,
         received: &Cell<usize>,
     ) -> Result<Vec<u8>> {
-        let status =
-            connection.send(request).await.map_err(|error| connection.broken(reason(&error), kind))?;
+        let status = connection
+            .send(request)
+            .await
+            .map_err(|error| connection.broken(reason(&error), kind))?;
         let response = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
         match status {
             200 => Ok(response),
@@ -318,9 +347,11 @@ impl Client {
         }
     }
 
-    /// The idle connection if it can still be used, or a new one to the first endpoint that accepts it.
+    /// The idle connection if it can still be used, or a new one to the first endpoint that accepts
+    /// it.
     ///
-    /// Skips the endpoints in `attempted` and adds those it tries. A call thus tries each only once.
+    /// Skips the endpoints in `attempted` and adds those it tries. A call thus tries each only
+    /// once.
     async fn connect(&self, attempted: &mut BTreeSet<usize>) -> Result<Connection> {
         let idle = self.state.borrow_mut().idle.take();
         let first = self.state.borrow().current;
@@ -335,7 +366,9 @@ impl Client {
                 continue;
             }
             let endpoint = &self.options.endpoints[index];
-            match Connection::open(endpoint, self.options.dial_timeout, self.options.keepalive).await {
+            match Connection::open(endpoint, self.options.dial_timeout, self.options.keepalive)
+                .await
+            {
                 Ok(mut connection) => {
                     self.state.borrow_mut().set_current(index);
                     connection.authorization.clone_from(&self.options.authorization);
@@ -364,7 +397,11 @@ async fn read_body(
     received: &Cell<usize>,
 ) -> Result<Vec<u8>> {
     let mut body = Vec::new();
-    while connection.read_chunk(&mut body).await.map_err(|error| connection.broken(reason(&error), kind))? {
+    while connection
+        .read_chunk(&mut body)
+        .await
+        .map_err(|error| connection.broken(reason(&error), kind))?
+    {
         received.set(body.len());
         if body.len() > bytes_max {
             return Err(ClientError::TooLarge { bytes_max });
@@ -378,14 +415,15 @@ pub async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T>>)
     signal::within(timeout, work).await.ok_or(ClientError::DeadlineExceeded)?
 }
 
-/// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if present.
+/// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if
+/// present.
 fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError {
     let mut failure = match rpc::decode::<rpc::StreamMessage<Failure>>(body) {
         Ok(rpc::StreamMessage { error: Some(failure), .. }) => failure,
         _ => rpc::decode(body).unwrap_or_default(),
     };
-    // Only the server knows how to fix missing permissions or too many wrong passwords, so use its explanation.
-    // Explanations of other errors are requested on demand.
+    // Only the server knows how to fix missing permissions or too many wrong passwords, so use its
+    // explanation. Explanations of other errors are requested on demand.
     let lacks_login = failure.message == AuthError::UserNameEmpty.to_string();
     let wait = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
     if failure.message.is_empty() {
@@ -395,7 +433,8 @@ fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) ->
         let message = format!("the server answered {status}{wait}: {}", text.trim());
         return ClientError::Refused { code: GRPC_UNKNOWN, message };
     }
-    let hint = if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
+    let hint =
+        if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
     if let Some(why) = hint.or(wait) {
         failure.message = append_reason(&failure.message, &why);
     }
@@ -418,9 +457,12 @@ mod tests {
 
     #[test]
     fn the_time_to_wait_is_told_once() {
-        let hint = |status, wait, body: &str| parse_error_response(status, wait, body.as_bytes()).to_string();
+        let hint = |status, wait, body: &str| {
+            parse_error_response(status, wait, body.as_bytes()).to_string()
+        };
         let text = "etcdserver: too many requests";
-        let json = |more: &str| format!(r#"{{"error":"{text}","code":8,"message":"{text}"{more}}}"#);
+        let json =
+            |more: &str| format!(r#"{{"error":"{text}","code":8,"message":"{text}"{more}}}"#);
         let why = "too many wrong passwords from 10.0.0.7: try again in 12 s";
         let explained = json(&format!(r#","explanation":"{why}""#));
         assert_eq!(hint(429, Some(12), &explained), format!("{text}: {why}"));

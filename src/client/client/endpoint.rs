@@ -1,10 +1,12 @@
-//! Parses and resolves the client address of a member: `host:port`, `http://host:port`, `https://[::1]:2379`.
+//! Parses and resolves the client address of a member: `host:port`, `http://host:port`,
+//! `https://[::1]:2379`.
 
+use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::{fmt, str::FromStr, sync::Arc};
+use std::str::FromStr;
+use std::sync::Arc;
 
 use solder_base::input;
-use solder_base::signal::unblock;
 
 use super::Security;
 
@@ -85,7 +87,7 @@ impl Endpoint {
         if let Ok(ip) = host.parse() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        unblock(move || Ok((host, port).to_socket_addrs()?.collect())).await
+        smol::unblock(move || Ok((host, port).to_socket_addrs()?.collect())).await
     }
 }
 
@@ -112,7 +114,8 @@ impl FromStr for Endpoint {
             }
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
-        let invalid = || format!("{original:?} is not an endpoint: write host:port or http://host:port");
+        let invalid =
+            || format!("{original:?} is not an endpoint: write host:port or http://host:port");
         let (host, port) = split_host_port(authority).ok_or_else(invalid)?;
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
         // `2379` alone would be the address 0.0.9.75.
@@ -151,7 +154,10 @@ mod tests {
     #[test]
     fn forms_of_an_endpoint() {
         assert_eq!(parsed("127.0.0.1:23"), "127.0.0.1:23 as 127.0.0.1:23");
-        assert_eq!(parsed("http://board-1.local:80/"), "board-1.local:80 as http://board-1.local:80/");
+        assert_eq!(
+            parsed("http://board-1.local:80/"),
+            "board-1.local:80 as http://board-1.local:80/"
+        );
         assert_eq!(parsed("board"), "board:2379 as board");
         assert_eq!(parsed(" “HTTP://board” "), "board:2379 as HTTP://board");
         assert_eq!(parsed("http://[::1]:4000"), "[::1]:4000 as http://[::1]:4000");
@@ -160,10 +166,15 @@ mod tests {
 
     #[test]
     fn what_is_none() {
-        for original in
-            ["", "2379", "http://", "a:b", "a:70000", "a:1/v3", "::1", "a b", "a:1\r\nx", "[::1", "[::1]x"]
-        {
-            assert!(parsed(original).contains("is not an endpoint"), "{original:?}: {}", parsed(original));
+        for original in [
+            "", "2379", "http://", "a:b", "a:70000", "a:1/v3", "::1", "a b", "a:1\r\nx", "[::1",
+            "[::1]x",
+        ] {
+            assert!(
+                parsed(original).contains("is not an endpoint"),
+                "{original:?}: {}",
+                parsed(original)
+            );
         }
         assert_eq!(parsed("https://a:1"), "a:1 as https://a:1");
         assert!(parsed("ftp://a:1").contains("unknown scheme"));

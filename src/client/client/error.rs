@@ -32,7 +32,11 @@ pub(super) type Result<T, E = ClientError> = std::result::Result<T, E>;
 const OUTCOME_UNKNOWN: &str = ". The request may or may not have taken effect";
 
 fn list_attempts(attempts: &[(String, String)]) -> String {
-    attempts.iter().map(|(endpoint, reason)| format!("{endpoint} ({reason})")).collect::<Vec<_>>().join(", ")
+    attempts
+        .iter()
+        .map(|(endpoint, reason)| format!("{endpoint} ({reason})"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 impl ClientError {
@@ -42,15 +46,17 @@ impl ClientError {
     pub const NOT_FOUND: u32 = 5;
     /// The revision is compacted, or does not exist yet.
     pub const OUT_OF_RANGE: u32 = 11;
-    /// A watch cannot continue, because the cluster was restored from a backup or replaced. Read the keys again, and
-    /// start a new watch. The number is gRPC's ABORTED.
+    /// A watch cannot continue, because the cluster was restored from a backup or replaced. Read
+    /// the keys again, and start a new watch. The number is gRPC's ABORTED.
     pub const HISTORY_CHANGED: u32 = 10;
 
     /// Returns true if a retry at another member may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Refused { code, .. } => *code == ClientError::UNAVAILABLE,
-            ClientError::Unreachable(_) | ClientError::Broken { .. } | ClientError::DeadlineExceeded => true,
+            ClientError::Unreachable(_)
+            | ClientError::Broken { .. }
+            | ClientError::DeadlineExceeded => true,
             ClientError::TooLarge { .. } => false,
         }
     }

@@ -29,8 +29,14 @@ impl Client {
 
 impl<'a> KeepAlive<'a> {
     /// For a lease that was just granted. `requested` is when the grant was requested.
-    pub(super) fn granted(client: &'a Client, lease: i64, requested: Instant, ttl: Duration) -> Self {
-        let (ends, next) = (requested.checked_add(ttl), requested.checked_add(ttl / RENEWALS_PER_TTL));
+    pub(super) fn granted(
+        client: &'a Client,
+        lease: i64,
+        requested: Instant,
+        ttl: Duration,
+    ) -> Self {
+        let (ends, next) =
+            (requested.checked_add(ttl), requested.checked_add(ttl / RENEWALS_PER_TTL));
         KeepAlive { client, lease, ends, next }
     }
 
@@ -39,16 +45,16 @@ impl<'a> KeepAlive<'a> {
         self.ends
     }
 
-    /// Waits until renewal is due, then renews the lease. Returns `None` if the lease has expired, or could not be
-    /// renewed within its TTL.
-    /// A transient error is retried at the next endpoint, unless the expiry is not known yet. Any other error is
-    /// returned.
+    /// Waits until renewal is due, then renews the lease. Returns `None` if the lease has expired,
+    /// or could not be renewed within its TTL. A transient error is retried at the next endpoint,
+    /// unless the expiry is not known yet. Any other error is returned.
     pub async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, ClientError> {
         if let Some(next) = self.next {
             Timer::at(next).await;
         }
         loop {
-            // The failover count lets `fail_over` do nothing if a concurrent call has already failed over.
+            // The failover count lets `fail_over` do nothing if a concurrent call has already
+            // failed over.
             let (requested, failovers) = (Instant::now(), self.client.moves());
             match within(self.attempt_timeout(requested), self.once()).await {
                 Ok(response) if response.ttl <= 0 => return Ok(None),
@@ -72,7 +78,8 @@ impl<'a> KeepAlive<'a> {
         }
     }
 
-    /// The timeout for one attempt: half of the remaining TTL, which leaves time to try another endpoint.
+    /// The timeout for one attempt: half of the remaining TTL, which leaves time to try another
+    /// endpoint.
     fn attempt_timeout(&self, now: Instant) -> Duration {
         let remaining = self.ends.map(|ends| ends.saturating_duration_since(now) / 2);
         remaining.map_or(Duration::MAX, |remaining| remaining.max(RETRY_DELAY))
@@ -82,7 +89,8 @@ impl<'a> KeepAlive<'a> {
     pub async fn once(&self) -> Result<LeaseKeepAliveResponse, ClientError> {
         let request = rpc::encode(&LeaseKeepAliveRequest { id: self.lease });
         let exchange = async {
-            let mut stream = self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
+            let mut stream =
+                self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
             stream.next_or_fail("the server did not respond").await
         };
         let timeout = self.client.options().command_timeout + self.client.options().dial_timeout;

@@ -16,7 +16,8 @@ pub struct Leaders<'a> {
     client: &'a Client,
     request: Vec<u8>,
     stream: Option<Stream>,
-    /// True once an endpoint has accepted the request. Until then, errors are returned instead of retried.
+    /// True once an endpoint has accepted the request. Until then, errors are returned instead of
+    /// retried.
     is_established: bool,
     /// The key and mod revision that were returned last, to skip duplicates after a reconnect.
     last_leader: Option<(Bytes, i64)>,
@@ -34,7 +35,8 @@ impl Leaders<'_> {
     /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
-            // The failover count lets `fail_over` do nothing if a concurrent call has already failed over.
+            // The failover count lets `fail_over` do nothing if a concurrent call has already
+            // failed over.
             let failovers = self.client.moves();
             match self.attempt().await {
                 Ok(response) => {
@@ -46,7 +48,8 @@ impl Leaders<'_> {
                     }
                 }
                 Err(error) => {
-                    // A server sends nothing while the election has no leader, so it may have accepted the request.
+                    // A server sends nothing while the election has no leader, so it may have
+                    // accepted the request.
                     self.is_established |= matches!(error, ClientError::Broken { .. });
                     if !self.is_established || !error.is_transient() {
                         return Err(error);

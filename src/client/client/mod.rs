@@ -1,4 +1,5 @@
-//! An HTTP client for the v3 API. The CLI and agents on other boards use it to reach a cluster from outside.
+//! An HTTP client for the v3 API. The CLI and agents on other boards use it to reach a cluster from
+//! outside.
 //!
 //! ```text
 //!   Client --call--> Connection (one kept alive) --> the endpoint that answered last, else the next in turn
@@ -7,12 +8,13 @@
 //! ```
 //!
 //! - The client tries all endpoints in turn until one accepts the connection.
-//! - A failed read is retried at another endpoint. A write that may have taken effect is never retried: if its
-//!   connection breaks, the error says that the outcome is unknown.
+//! - A failed read is retried at another endpoint. A write that may have taken effect is never
+//!   retried: if its connection breaks, the error says that the outcome is unknown.
 //! - Only streams wait without a timeout. Everything that is buffered in memory has a size limit.
-//! - An HTTPS endpoint needs `Endpoint::secured`. Its credentials are sent only to servers that it trusts.
-//! - A `Watch` resumes at any endpoint without losing or repeating events. It fails if the cluster was restored or
-//!   replaced.
+//! - An HTTPS endpoint needs `Endpoint::secured`. Its credentials are sent only to servers that it
+//!   trusts.
+//! - A `Watch` resumes at any endpoint without losing or repeating events. It fails if the cluster
+//!   was restored or replaced.
 //!
 //! The callers interpret the messages, print output and choose exit codes.
 

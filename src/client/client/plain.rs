@@ -1,12 +1,14 @@
-//! Sends a single HTTP request outside the v3 API, on a dedicated connection. Discovery services need this, because
-//! they use etcd's v2 protocol.
+//! Sends a single HTTP request outside the v3 API, on a dedicated connection. Discovery services
+//! need this, because they use etcd's v2 protocol.
 
-use std::{io, time::Duration};
+use std::io;
+use std::time::Duration;
 
 use solder_base::signal::within;
 
 use super::connection::{Connection, Request};
-use super::{Endpoint, Keepalive, core::reason};
+use super::core::reason;
+use super::{Endpoint, Keepalive};
 
 /// The largest response.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
@@ -27,8 +29,8 @@ pub struct PlainAnswer {
     pub body: Vec<u8>,
 }
 
-/// Sends the request and reads the response. `timeout` includes connecting. An error is one line that names the
-/// endpoint and the problem.
+/// Sends the request and reads the response. `timeout` includes connecting. An error is one line
+/// that names the endpoint and the problem.
 pub async fn ask_plain(
     endpoint: &Endpoint,
     request: PlainRequest<'_>,

@@ -1,6 +1,8 @@
 //! Reads a streaming response, which has one JSON document per line.
 
-use super::{ClientError, connection::Connection, core::to_client_error};
+use super::ClientError;
+use super::connection::Connection;
+use super::core::to_client_error;
 use crate::rpc::{self, Kind, Message, StreamMessage, Value};
 
 /// An open streaming call. Dropping it ends the call.
@@ -29,8 +31,12 @@ impl Stream {
         }
     }
 
-    /// Like `next`, for a stream that should never end. If it does, returns an error with the text `end`.
-    pub(super) async fn next_or_fail<M: Message + Value>(&mut self, end: &str) -> Result<M, ClientError> {
+    /// Like `next`, for a stream that should never end. If it does, returns an error with the text
+    /// `end`.
+    pub(super) async fn next_or_fail<M: Message + Value>(
+        &mut self,
+        end: &str,
+    ) -> Result<M, ClientError> {
         self.next().await?.ok_or_else(|| self.broken(end))
     }
 

@@ -1,12 +1,17 @@
 //! The client's transport, plain TCP or TLS, and its HTTPS settings.
 
+use std::io;
+use std::net::TcpStream;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::{io, net::TcpStream, pin::Pin, sync::Arc};
 
 use async_io::Async;
 use futures_lite::{AsyncRead, AsyncWrite};
-use futures_rustls::{TlsConnector, client::TlsStream};
-use rustls::{CertificateError, ClientConfig, pki_types::ServerName};
+use futures_rustls::TlsConnector;
+use futures_rustls::client::TlsStream;
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
 use solder_base::tls::{ClientCertificate, Trust, UNKNOWN_BOARD_ERROR};
 
 /// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
@@ -20,7 +25,8 @@ pub struct Security {
 }
 
 impl Security {
-    /// `authorization` is sent only over HTTPS. Fails if the client certificate does not match its key.
+    /// `authorization` is sent only over HTTPS. Fails if the client certificate does not match its
+    /// key.
     pub fn new(
         trust: &Trust,
         client_cert: Option<ClientCertificate>,
@@ -90,7 +96,9 @@ impl Transport {
                 peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
             }
             // TLS control messages do not count as data, so read through the TLS layer.
-            Transport::Tls(stream) => Pin::new(stream).poll_read(&mut context, &mut [0]).is_pending(),
+            Transport::Tls(stream) => {
+                Pin::new(stream).poll_read(&mut context, &mut [0]).is_pending()
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The client side of locks and elections: queues a key under a name and waits until it is the oldest.
+//! The client side of locks and elections: queues a key under a name and waits until it is the
+//! oldest.
 //!
 //! ```text
 //!   lease --> key NAME/LEASE --> is there an older key? --no--> acquired
@@ -6,12 +7,13 @@
 //!                                 +------+  watch it until it is deleted
 //! ```
 //!
-//! Every step can be retried at another endpoint, because the lease preserves the key and its position in the queue.
-//! `lost` renews the lease, so it detects a server that accepts connections but no longer responds. `wait` then
-//! switches to the endpoint that renewed the lease.
+//! Every step can be retried at another endpoint, because the lease preserves the key and its
+//! position in the queue. `lost` renews the lease, so it detects a server that accepts connections
+//! but no longer responds. `wait` then switches to the endpoint that renewed the lease.
 //!
-//! The caller polls `lost` and `wait` concurrently, and calls `end` to release the lock. `Client::moves` counts
-//! failovers. Passing its earlier value to `fail_over` keeps concurrent calls from failing over twice.
+//! The caller polls `lost` and `wait` concurrently, and calls `end` to release the lock.
+//! `Client::moves` counts failovers. Passing its earlier value to `fail_over` keeps concurrent
+//! calls from failing over twice.
 
 use std::time::{Duration, Instant};
 
@@ -23,13 +25,19 @@ use solder_base::types::{Bytes, KeyRange};
 use super::{Client, ClientError, KeepAlive};
 use crate::rpc::{
     Compare, CompareOperand, CompareResult, CompareTarget, EventType, FilterType, KeyValue,
-    LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseOp,
-    SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
+    LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    ResponseOp, SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
 };
 
 /// Builds a transaction condition that requires the `target` of `key` to equal `operand`.
 pub fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Compare {
-    Compare { result: CompareResult::Equal, target, key: key.clone(), operand, range_end: Bytes::new() }
+    Compare {
+        result: CompareResult::Equal,
+        target,
+        key: key.clone(),
+        operand,
+        range_end: Bytes::new(),
+    }
 }
 
 /// The delay before trying another endpoint.
@@ -50,26 +58,41 @@ pub struct Turn<'a> {
 }
 
 impl Client {
-    /// Grants a dedicated lease of `ttl_s` seconds, and returns a `Turn` with which to queue for a lock or an election.
-    /// The key is not created until `Turn::wait` is called.
-    pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Result<Turn<'_>, ClientError> {
+    /// Grants a dedicated lease of `ttl_s` seconds, and returns a `Turn` with which to queue for a
+    /// lock or an election. The key is not created until `Turn::wait` is called.
+    pub async fn turn(
+        &self,
+        name: &[u8],
+        value: Bytes,
+        ttl_s: i64,
+    ) -> Result<Turn<'_>, ClientError> {
         let requested = Instant::now();
         let granted = self.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
         let (lease, ttl) = (granted.id, Duration::from_secs(granted.ttl.unsigned_abs()));
         let queue = KeyRange::prefix(&[name, b"/"].concat());
         let key = [&queue.key[..], format!("{lease:x}").as_bytes()].concat().into();
-        Ok(Turn { client: self, lease, ttl, requested, queue, key, value, failed_over: Signal::new() })
+        Ok(Turn {
+            client: self,
+            lease,
+            ttl,
+            requested,
+            queue,
+            key,
+            value,
+            failed_over: Signal::new(),
+        })
     }
 }
 
 impl Turn<'_> {
-    /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired or was revoked, or
-    /// is about to expire because it could not be renewed.
+    /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired
+    /// or was revoked, or is about to expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {
         let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.requested, self.ttl);
         let mut last_failovers = self.client.moves();
         loop {
-            // Give up a tenth of the TTL early, so that the holder can stop before the next holder starts.
+            // Give up a tenth of the TTL early, so that the holder can stop before the next holder
+            // starts.
             let deadline = keep_alive.ends().unwrap_or(self.requested) - self.ttl / 10;
             let timeout = returning(Timer::at(deadline), Ok(None));
             match or(keep_alive.next(), timeout).await {
@@ -85,7 +108,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Waits until the key is first in the queue. Returns a linearizable read of the key, with its create revision.
+    /// Waits until the key is first in the queue. Returns a linearizable read of the key, with its
+    /// create revision.
     pub async fn wait(&self) -> Result<RangeResponse, ClientError> {
         loop {
             let failovers = self.client.moves();
@@ -103,7 +127,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Queues the key and waits for all older keys. Returns `None` if the key was deleted in the meantime.
+    /// Queues the key and waits for all older keys. Returns `None` if the key was deleted in the
+    /// meantime.
     async fn attempt(&self) -> Result<Option<RangeResponse>, ClientError> {
         let created = self.enqueue().await?;
         while let Some((ahead, revision)) = self.predecessor(created).await? {
@@ -119,15 +144,21 @@ impl Turn<'_> {
     async fn enqueue(&self) -> Result<i64, ClientError> {
         let key = self.key.clone();
         let value = self.value.clone();
-        let put = PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
+        let put =
+            PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
         let is_absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
         let get = RequestOp::Range(RangeRequest { key, ..RangeRequest::default() });
-        let txn =
-            TxnRequest { compare: vec![is_absent], success: vec![RequestOp::Put(put)], failure: vec![get] };
+        let txn = TxnRequest {
+            compare: vec![is_absent],
+            success: vec![RequestOp::Put(put)],
+            failure: vec![get],
+        };
         let response = self.client.txn(&txn).await?;
         let revision = response.header.map_or(0, |header| header.revision);
         Ok(match response.responses.into_iter().next() {
-            Some(ResponseOp::Range(found)) => found.kvs.first().map_or(revision, |kv| kv.create_revision),
+            Some(ResponseOp::Range(found)) => {
+                found.kvs.first().map_or(revision, |kv| kv.create_revision)
+            }
             _ => revision,
         })
     }
@@ -159,11 +190,16 @@ impl Turn<'_> {
         });
         loop {
             let response = match watch.next().await {
-                Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => return Ok(()),
+                Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, .. }) => {
+                    return Ok(());
+                }
                 response => response?,
             };
-            // The watch is canceled if its history was compacted. The caller then reads the queue again.
-            if response.canceled || response.events.iter().any(|event| event.kind == EventType::Delete) {
+            // The watch is canceled if its history was compacted. The caller then reads the queue
+            // again.
+            if response.canceled
+                || response.events.iter().any(|event| event.kind == EventType::Delete)
+            {
                 return Ok(());
             }
         }
@@ -176,7 +212,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Revokes the lease, which deletes the key. Retries for at most one TTL, after which the lease expires anyway.
+    /// Revokes the lease, which deletes the key. Retries for at most one TTL, after which the lease
+    /// expires anyway.
     pub async fn end(&self) -> Result<(), ClientError> {
         within(self.ttl, self.revoke()).await.ok_or(ClientError::DeadlineExceeded)?
     }

@@ -1,4 +1,5 @@
-//! Messages for access tokens, with which other machines use the store. These calls are a Solder extension.
+//! Messages for access tokens, with which other machines use the store. These calls are a Solder
+//! extension.
 
 use solder_base::types::Bytes;
 
@@ -59,8 +60,9 @@ message! {
 
     /// Revokes an access token.
     ///
-    /// The current form of `AccessRevokeRequest`. It is a separate type, because adding a field would break programs
-    /// that name every field of the old type. `AccessEndResponse` exists for the same reason.
+    /// The current form of `AccessRevokeRequest`. It is a separate type, because adding a field
+    /// would break programs that name every field of the old type. `AccessEndResponse` exists for
+    /// the same reason.
     pub struct AccessEndRequest {
         name: String = 1,
         /// Remove the wires that the response lists.
@@ -69,8 +71,8 @@ message! {
 
     pub struct AccessEndResponse {
         header: Option<ResponseHeader> = 1,
-        /// The wires to outputs that the token could control, regardless of which client created them. They keep
-        /// working unless the request set `wires`.
+        /// The wires to outputs that the token could control, regardless of which client created
+        /// them. They keep working unless the request set `wires`.
         wires: Vec<WireEnds> = 2,
         /// Boards that are offline or out of date. They accept the token until they catch up.
         unaware: Vec<String> = 3,
@@ -87,7 +89,8 @@ message! {
 
     pub struct AccessOwnResponse {
         header: Option<ResponseHeader> = 1,
-        /// A login URL like `AccessNewResponse::url`. Empty if the other boards do not serve clients over HTTPS.
+        /// A login URL like `AccessNewResponse::url`. Empty if the other boards do not serve
+        /// clients over HTTPS.
         url: String = 2,
     }
 }

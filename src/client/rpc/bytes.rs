@@ -1,11 +1,9 @@
 //! Encodes and decodes `bytes` fields, which are base64 strings in JSON.
 
-use ::base64::{
-    Engine,
-    alphabet::{Alphabet, STANDARD, URL_SAFE},
-    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
-};
-use solder_base::{collections::pad_to, types::Bytes};
+use ::base64::Engine;
+use ::base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
+use ::base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use solder_base::types::Bytes;
 
 use super::Form;
 use super::proto::{Malformed, Wire};
@@ -25,8 +23,8 @@ static URL_UNPADDED: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::Requi
 impl Scalar for Bytes {
     const KIND: &'static str = "bytes";
 
-    /// Decodes as protobuf-go does. It uses the URL-safe alphabet if `-` or `_` occurs, and expects no padding if the
-    /// length is not a multiple of four. Like Go's decoder, it skips newlines.
+    /// Decodes as protobuf-go does. It uses the URL-safe alphabet if `-` or `_` occurs, and expects
+    /// no padding if the length is not a multiple of four. Like Go's decoder, it skips newlines.
     fn from_text(text: &str) -> Option<Bytes> {
         let bytes = text.as_bytes();
         // Nearly all clients send this form. Trying it first saves two passes over the text.
@@ -76,12 +74,13 @@ pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = ::base64::encoded_len(bytes.len(), true).expect("the base64 length fits in usize");
     out.push(b'"');
     let start = out.len();
-    pad_to(start + len, out);
+    out.resize(start + len, 0);
     PADDED.encode_slice(bytes, &mut out[start..]).expect("the buffer is large enough");
     out.push(b'"');
 }
 
-/// The input bytes per chunk in `base64_pieces`. It is a multiple of three, so that only the last chunk is padded.
+/// The input bytes per chunk in `base64_pieces`. It is a multiple of three, so that only the last
+/// chunk is padded.
 const CHUNK_BYTES: usize = 48 << 10;
 
 /// Encodes a large value as base64 in chunks, without quotes.
@@ -112,7 +111,8 @@ mod tests {
         for (text, bytes) in good {
             assert_eq!(Bytes::from_text(text), Some(bytes.into()), "{text:?}");
         }
-        let bad = ["+_8=", "+/8==", "+\n/8=", " +/8=", "+/8= ", "***", "A", "AB=C", "YQ=", "====", "é"];
+        let bad =
+            ["+_8=", "+/8==", "+\n/8=", " +/8=", "+/8= ", "***", "A", "AB=C", "YQ=", "====", "é"];
         for text in bad {
             assert_eq!(Bytes::from_text(text), None, "{text:?}");
         }
@@ -122,7 +122,8 @@ mod tests {
     fn pieces_are_one_string() {
         for len in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES + 2] {
             let bytes: Vec<u8> = (0..len).map(|index| (index * 7) as u8).collect();
-            let (mut whole, pieces) = (Vec::new(), base64_pieces(&bytes).collect::<Vec<_>>().concat());
+            let (mut whole, pieces) =
+                (Vec::new(), base64_pieces(&bytes).collect::<Vec<_>>().concat());
             base64(&mut whole, &bytes);
             assert!(pieces == whole[1..whole.len() - 1], "{len}");
         }

@@ -1,4 +1,5 @@
-//! Describes each API call for both client and server: its HTTP path, its gRPC name, and its response type.
+//! Describes each API call for both client and server: its HTTP path, its gRPC name, and its
+//! response type.
 
 use super::{Message, Value};
 

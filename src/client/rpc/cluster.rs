@@ -27,15 +27,16 @@ message! {
 
     /// A member of the cluster.
     ///
-    /// The current form of `Member` in `/v3/cluster/member/list`. It is a separate type, because adding a field would
-    /// break programs that name every field of `Member`.
+    /// The current form of `Member` in `/v3/cluster/member/list`. It is a separate type, because
+    /// adding a field would break programs that name every field of `Member`.
     pub struct KnownMember {
         id: u64 = 1 "ID",
         name: String = 2,
         peer_urls: Vec<String> = 3 "peerURLs",
         client_urls: Vec<String> = 4 "clientURLs",
         is_learner: bool = 5 "isLearner",
-        /// The SHA-256 of the board's public key for HTTPS clients, in hexadecimal. Empty if unknown.
+        /// The SHA-256 of the board's public key for HTTPS clients, in hexadecimal. Empty if
+        /// unknown.
         https_key: String = 1001 "httpsKey",
     }
 
@@ -67,17 +68,20 @@ message! {
 
     /// Removes a member from the cluster.
     ///
-    /// The current form of `MemberRemoveRequest`. It is a separate type for the same reason as `KnownMember`.
+    /// The current form of `MemberRemoveRequest`. It is a separate type for the same reason as
+    /// `KnownMember`.
     pub struct MemberEndRequest {
         id: u64 = 1 "ID",
-        /// Set if the board's SD card was stolen. Also revokes all invitations. The member may already be removed.
+        /// Set if the board's SD card was stolen. Also revokes all invitations. The member may
+        /// already be removed.
         stolen: bool = 1001,
     }
 
     pub struct MemberEndResponse {
         header: Option<ResponseHeader> = 1,
         members: Vec<Member> = 2,
-        /// The invitations with which the removed board could join again. If `stolen` was set, they are now revoked.
+        /// The invitations with which the removed board could join again. If `stolen` was set, they
+        /// are now revoked.
         invitations: Vec<String> = 1001,
         /// True if the server acted on `stolen`. Version 0.1 ignores that field.
         is_shut_out: bool = 1002 "isShutOut",
@@ -130,18 +134,21 @@ message! {
         key: String = 2,
     }
 
-    /// Reads the cluster-wide settings. Solder extension: in etcd, each member has its own settings.
+    /// Reads the cluster-wide settings. Solder extension: in etcd, each member has its own
+    /// settings.
     pub struct ClusterSettingsRequest {}
 
-    /// Changes the cluster-wide settings. 0 leaves a setting unchanged. `heartbeat_interval` and `election_timeout` are
-    /// in milliseconds, and `replace_after` is in seconds. A negative `voters` lets operators choose the voters.
+    /// Changes the cluster-wide settings. 0 leaves a setting unchanged. `heartbeat_interval` and
+    /// `election_timeout` are in milliseconds, and `replace_after` is in seconds. A negative
+    /// `voters` lets operators choose the voters.
     pub struct ClusterSetRequest {
         heartbeat_interval: u32 = 1 "heartbeatInterval",
         election_timeout: u32 = 2 "electionTimeout",
         voters: i32 = 3,
         replace_after: u32 = 4 "replaceAfter",
         max_learners: u32 = 5 "maxLearners",
-        /// For a new cluster that is still waiting for boards: the number of boards to form it with.
+        /// For a new cluster that is still waiting for boards: the number of boards to form it
+        /// with.
         size: u32 = 6,
     }
 
@@ -149,8 +156,8 @@ message! {
         header: Option<ResponseHeader> = 1,
         heartbeat_interval: u32 = 2 "heartbeatInterval",
         election_timeout: u32 = 3 "electionTimeout",
-        /// The most voters that the cluster chooses automatically. If 0, operators choose the voters and
-        /// `replace_after` has no effect.
+        /// The most voters that the cluster chooses automatically. If 0, operators choose the
+        /// voters and `replace_after` has no effect.
         voters: u32 = 4,
         /// In seconds.
         replace_after: u32 = 5 "replaceAfter",
@@ -158,7 +165,8 @@ message! {
         max_learners: u32 = 6 "maxLearners",
     }
 
-    /// Asks why each member has its role, in a cluster that chooses its voters automatically. Solder extension.
+    /// Asks why each member has its role, in a cluster that chooses its voters automatically.
+    /// Solder extension.
     pub struct ClusterRolesRequest {}
 
     pub struct ClusterRolesResponse {
@@ -174,7 +182,8 @@ message! {
 
     pub struct ClusterPositionsResponse {
         header: Option<ResponseHeader> = 1,
-        /// Every member except the leader. Empty if there is no leader, or if the leader runs version 0.1.
+        /// Every member except the leader. Empty if there is no leader, or if the leader runs
+        /// version 0.1.
         positions: Vec<MemberPosition> = 2,
     }
 
@@ -182,7 +191,8 @@ message! {
         id: u64 = 1 "ID",
         /// The member that sends entries to this member.
         source: u64 = 2,
-        /// The number of committed entries that this member lacks. -1 if it has not reported to the current leader.
+        /// The number of committed entries that this member lacks. -1 if it has not reported to the
+        /// current leader.
         behind: i64 = 3,
         /// The age of this information in seconds.
         age: u64 = 4,

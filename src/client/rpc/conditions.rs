@@ -1,6 +1,8 @@
-//! Conditions: structured reports of cluster health. `solder status`, the web UI and `/metrics` all display them.
+//! Conditions: structured reports of cluster health. `solder status`, the web UI and `/metrics` all
+//! display them.
 //!
-//! Codes are stable, and `docs/operate/troubleshooting.md` has an entry for each. The texts are for people and may change.
+//! Codes are stable, and `docs/operate/troubleshooting.md` has an entry for each. The texts are for
+//! people and may change.
 
 use std::fmt;
 
@@ -14,7 +16,8 @@ calls! {
 }
 
 message! {
-    /// Asks a member for the conditions that it knows of locally. It responds immediately, with or without a leader.
+    /// Asks a member for the conditions that it knows of locally. It responds immediately, with or
+    /// without a leader.
     #[non_exhaustive]
     pub struct ConditionsRequest {}
 
@@ -126,7 +129,8 @@ impl ConditionsResponse {
 impl Code {
     /// Creates a condition whose subject is the cluster.
     pub fn with(self, details: impl Into<String>, fix: impl Into<String>) -> Condition {
-        let [code, severity, subject, member] = [self.name, self.severity, "cluster", ""].map(str::to_owned);
+        let [code, severity, subject, member] =
+            [self.name, self.severity, "cluster", ""].map(str::to_owned);
         Condition { code, severity, subject, member, details: details.into(), fix: fix.into() }
     }
 }
@@ -149,7 +153,9 @@ impl Condition {
 
     /// Tells whether the board misses changes although it is online.
     pub fn makes_stale(&self) -> bool {
-        [DISK_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK].iter().any(|code| self.is(*code))
+        [DISK_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK]
+            .iter()
+            .any(|code| self.is(*code))
     }
 
     #[doc(hidden)]
@@ -175,6 +181,12 @@ impl Condition {
 /// One line for logs, error messages and the `notes` of a status.
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}{}", self.details, if self.fix.is_empty() { "" } else { ". Fix: " }, self.fix)
+        write!(
+            f,
+            "{}{}{}",
+            self.details,
+            if self.fix.is_empty() { "" } else { ". Fix: " },
+            self.fix
+        )
     }
 }

@@ -1,10 +1,12 @@
 //! The enums of the API. In JSON they are written as names, and read as names or numbers.
 
+use super::Form;
 use super::proto::{Malformed, Wire};
 use super::scalar::{self, Number, Scalar};
-use super::{Form, schema::Schema};
+use super::schema::Schema;
 
-/// Declares API enums. An unknown number is kept as `Unknown`, and the receiver of the message decides what it means.
+/// Declares API enums. An unknown number is kept as `Unknown`, and the receiver of the message
+/// decides what it means.
 macro_rules! enumeration {
     ($(
         $(#[$doc:meta])*

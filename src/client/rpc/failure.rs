@@ -5,8 +5,8 @@ use super::message::{Field, Form, Message, SeenFields};
 use super::slot::{self, Slot};
 
 message! {
-    /// The body of an error response. etcd's current gateway sends `code` and `message`. Its previous gateway also sent
-    /// `error`, which some clients still read.
+    /// The body of an error response. etcd's current gateway sends `code` and `message`. Its
+    /// previous gateway also sent `error`, which some clients still read.
     pub struct Failure {
         error: String = 1,
         /// The gRPC code.

@@ -25,14 +25,16 @@ message! {
         id: String = 3,
         /// The granted lifetime in seconds.
         ttl: i64 = 4 "TTL",
-        /// A variant of `url` for boards on the local network, which find this member by mDNS. Empty if mDNS is off.
+        /// A variant of `url` for boards on the local network, which find this member by mDNS.
+        /// Empty if mDNS is off.
         near_url: String = 5 "nearURL",
     }
 
     /// Lists the invitations.
     pub struct InviteListRequest {}
 
-    /// An invitation that is still valid. Its secret is returned only when the invitation is created.
+    /// An invitation that is still valid. Its secret is returned only when the invitation is
+    /// created.
     pub struct InviteStatus {
         id: String = 1,
         replica: bool = 2,

@@ -36,7 +36,8 @@ message! {
     }
 }
 
-/// A `KeyValue` that borrows its bytes, for encoding only. Its JSON and protobuf forms match those of `KeyValue`.
+/// A `KeyValue` that borrows its bytes, for encoding only. Its JSON and protobuf forms match those
+/// of `KeyValue`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyValueAt<'a> {
     pub key: &'a [u8],
@@ -87,7 +88,8 @@ impl<'a> KeyValueAt<'a> {
         }
     }
 
-    /// Like `write`, but yields the JSON in chunks, to avoid a full copy of a large value. The value must not be empty.
+    /// Like `write`, but yields the JSON in chunks, to avoid a full copy of a large value. The
+    /// value must not be empty.
     pub fn pieces(self) -> impl Iterator<Item = Vec<u8>> + 'a {
         let (mut before, mut after) = (Vec::new(), vec![b'"']);
         self.write_before_value(&mut before);
@@ -109,7 +111,8 @@ message! {
     /// Reads a key or a range of keys.
     pub struct RangeRequest {
         key: Bytes = 1,
-        /// The end of the range, exclusive. Empty selects only `key`. One zero byte selects all keys from `key` on.
+        /// The end of the range, exclusive. Empty selects only `key`. One zero byte selects all
+        /// keys from `key` on.
         range_end: Bytes = 2,
         /// The maximum number of keys to return. 0 means no limit.
         limit: i64 = 3,
@@ -191,7 +194,8 @@ oneof! {
 }
 
 message! {
-    /// Runs a transaction: the operations in `success` if all comparisons hold, and otherwise those in `failure`.
+    /// Runs a transaction: the operations in `success` if all comparisons hold, and otherwise those
+    /// in `failure`.
     pub struct TxnRequest {
         compare: Vec<Compare> = 1,
         success: Vec<RequestOp> = 2,

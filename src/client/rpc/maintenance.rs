@@ -2,7 +2,8 @@
 
 use solder_base::types::Bytes;
 
-use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader, conditions::FORMING};
+use super::conditions::FORMING;
+use super::{AlarmAction, AlarmType, Condition, DowngradeAction, ResponseHeader};
 
 calls! {
     "/v3/maintenance/alarm" = Write MAINTENANCE.Alarm: AlarmRequest => AlarmResponse;
@@ -50,9 +51,11 @@ message! {
         errors: Vec<String> = 8,
         db_size_in_use: i64 = 9 "dbSizeInUse",
         is_learner: bool = 10 "isLearner",
-        /// The member's conditions as sentences, for clients of early 0.2.0 or earlier. Solder extension.
+        /// The member's conditions as sentences, for clients of early 0.2.0 or earlier. Solder
+        /// extension.
         notes: Vec<String> = 1001,
-        /// How much the board writes to its SD card. Absent until it has run long enough to measure. Solder extension.
+        /// How much the board writes to its SD card. Absent until it has run long enough to
+        /// measure. Solder extension.
         wear: Option<Wear> = 1002,
     }
 
@@ -64,9 +67,13 @@ message! {
 }
 
 impl StatusResponse {
-    /// The note that says why the cluster commits nothing. New programs should use `Client::conditions`.
+    /// The note that says why the cluster commits nothing. New programs should use
+    /// `Client::conditions`.
     pub fn undecided(&self) -> Option<&str> {
-        self.notes.iter().map(String::as_str).find(|note| Condition::from_note(note).blocks_writes())
+        self.notes
+            .iter()
+            .map(String::as_str)
+            .find(|note| Condition::from_note(note).blocks_writes())
     }
 
     /// The note that says how many boards a new cluster still waits for.
@@ -106,8 +113,8 @@ message! {
 
     /// Downloads a snapshot of the store.
     ///
-    /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority` is a valid proof from
-    /// `CaBackup::proof`. Solder extension.
+    /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority`
+    /// is a valid proof from `CaBackup::proof`. Solder extension.
     pub struct FullSnapshotRequest {
         authority: Bytes = 1001,
     }

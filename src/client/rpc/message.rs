@@ -1,9 +1,11 @@
-//! The traits and macros that encode and decode API messages. The `message!` macro takes a struct with numbered fields,
-//! and generates its JSON and protobuf codecs. The macros wrap their impls in `const _`, to keep their imports local.
+//! The traits and macros that encode and decode API messages. The `message!` macro takes a struct
+//! with numbered fields, and generates its JSON and protobuf codecs. The macros wrap their impls in
+//! `const _`, to keep their imports local.
 
 use std::cell::Cell;
 
-use serde::{Deserializer, de::Error};
+use serde::Deserializer;
+use serde::de::Error;
 
 use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
 use super::schema::Schema;
@@ -75,10 +77,12 @@ pub trait Value: Sized {
         self.put::<Gateway>(out);
     }
 
-    /// True if the protobuf form is a varint, so that a list of such values can be packed into one field.
+    /// True if the protobuf form is a varint, so that a list of such values can be packed into one
+    /// field.
     const IS_NUMBER: bool = false;
 
-    /// Merges a protobuf field into this value. If a field repeats, a scalar keeps the last value and a list appends.
+    /// Merges a protobuf field into this value. If a field repeats, a scalar keeps the last value
+    /// and a list appends.
     fn merge(&mut self, _wire: Wire<'_>) -> Result<(), Malformed> {
         Err(Malformed::WrongType)
     }
@@ -104,7 +108,8 @@ pub(crate) trait Field {
     /// `key` is the name with quotes and colon.
     fn put_named<F: Form>(&self, key: &str, out: &mut Vec<u8>);
 
-    /// Merges `wire` if `number` identifies this field, whose number is `own`. Returns true if it does.
+    /// Merges `wire` if `number` identifies this field, whose number is `own`. Returns true if it
+    /// does.
     fn merge_numbered(&mut self, own: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed>;
 
     fn put_numbered(&self, own: u32, out: &mut Writer);
@@ -112,8 +117,8 @@ pub(crate) trait Field {
     fn field_schema() -> Schema;
 }
 
-/// Looks for the field that a JSON member names, and detects duplicates. Each name is compared with the fields in the
-/// same order, so a field's position in that order selects its bit.
+/// Looks for the field that a JSON member names, and detects duplicates. Each name is compared with
+/// the fields in the same order, so a field's position in that order selects its bit.
 #[derive(Default)]
 pub struct SeenFields<'a> {
     pub(super) name: &'a str,
@@ -125,7 +130,8 @@ pub struct SeenFields<'a> {
 }
 
 impl SeenFields<'_> {
-    /// Marks the field `proto` as read if it has the name. Returns true if it also has a value to read.
+    /// Marks the field `proto` as read if it has the name. Returns true if it also has a value to
+    /// read.
     pub(super) fn matches(&mut self, proto: &str) -> bool {
         self.position += 1;
         assert!(self.position < u64::BITS, "a message with more fields than bits: {proto}");
@@ -227,8 +233,8 @@ impl<M: Message + Value> Value for Option<M> {
 }
 
 thread_local! {
-    /// How many more list items may be decoded. `None`: the limit was exceeded. serde has no way to pass state to
-    /// nested values.
+    /// How many more list items may be decoded. `None`: the limit was exceeded. serde has no way to
+    /// pass state to nested values.
     static ITEMS_LEFT: Cell<Option<usize>> = const { Cell::new(Some(usize::MAX)) };
 }
 
@@ -241,7 +247,8 @@ pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Optio
 }
 
 pub(super) fn count_item() -> Option<usize> {
-    ITEMS_LEFT.set(ITEMS_LEFT.get().and_then(|left| left.checked_sub(usize::from(left < usize::MAX))));
+    ITEMS_LEFT
+        .set(ITEMS_LEFT.get().and_then(|left| left.checked_sub(usize::from(left < usize::MAX))));
     ITEMS_LEFT.get()
 }
 
@@ -291,7 +298,9 @@ impl<T: Value + Default> Value for Vec<T> {
 
     fn put_wire(&self, number: u32, out: &mut Writer) {
         if T::IS_NUMBER {
-            return out.nested(number, &|out| self.iter().for_each(|item| item.put_wire(PACKED_ITEM, out)));
+            return out.nested(number, &|out| {
+                self.iter().for_each(|item| item.put_wire(PACKED_ITEM, out))
+            });
         }
         self.iter().for_each(|item| item.put_wire(number, out));
     }
@@ -337,7 +346,9 @@ macro_rules! message_value {
             use $crate::rpc::slot::{self, Slot};
 
             impl Value for $Name {
-                fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+                fn read<'de, D: Deserializer<'de>>(
+                    deserializer: D,
+                ) -> Result<Option<Self>, D::Error> {
                     slot::read(deserializer)
                 }
 
@@ -382,10 +393,10 @@ macro_rules! proto_name {
     };
 }
 
-/// Declares message structs. Each field has its protobuf number, followed by its proto name if that differs from the
-/// Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered from 1001. A oneof field has the
-/// number 0, because its variants have their own numbers. The first paragraph of each doc comment appears in
-/// `docs/openapi.json`.
+/// Declares message structs. Each field has its protobuf number, followed by its proto name if that
+/// differs from the Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered
+/// from 1001. A oneof field has the number 0, because its variants have their own numbers. The
+/// first paragraph of each doc comment appears in `docs/openapi.json`.
 macro_rules! message {
     ($(
         $(#[$($doc:tt)*])*
@@ -429,8 +440,9 @@ macro_rules! message {
     )*};
 }
 
-/// Declares a protobuf oneof as an enum. Its variants are encoded as fields of the enclosing message. Use `message` if
-/// the oneof is the whole message, and `part` if it is one field among others.
+/// Declares a protobuf oneof as an enum. Its variants are encoded as fields of the enclosing
+/// message. Use `message` if the oneof is the whole message, and `part` if it is one field among
+/// others.
 macro_rules! oneof {
     (
         $(#[$($doc:tt)*])*

@@ -1,4 +1,5 @@
-//! The messages of etcd's v3 API as plain structs, and their JSON form as etcd's gateway reads and writes it.
+//! The messages of etcd's v3 API as plain structs, and their JSON form as etcd's gateway reads and
+//! writes it.
 //!
 //! ```text
 //!   {"key":"Zm9v","limit":"10"}  --decode-->  RangeRequest { key: b"foo", limit: 10, .. }
@@ -13,13 +14,14 @@
 //! | names of fields | as in etcd's rpc.proto | these, or in lowerCamelCase |
 //! | zero or empty values | not written, except for a member of a oneof | as if absent; so is `null` |
 //!
-//! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is given twice is
-//! refused. Decoding never recurses deeper than serde_json's limit of 128 levels.
+//! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is
+//! given twice is refused. Decoding never recurses deeper than serde_json's limit of 128 levels.
 //!
-//! Each file of messages starts by declaring its calls, with their routes and their request and response types (see
-//! `call`). `proto` implements the protobuf form, for gRPC.
+//! Each file of messages starts by declaring its calls, with their routes and their request and
+//! response types (see `call`). `proto` implements the protobuf form, for gRPC.
 //!
-//! This module only encodes and decodes. It does no I/O, and does not interpret messages or define the store's errors.
+//! This module only encodes and decodes. It does no I/O, and does not interpret messages or define
+//! the store's errors.
 
 // These two come first, because the other modules use their macros.
 #[macro_use]

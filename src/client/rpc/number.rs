@@ -4,8 +4,8 @@ use super::proto::{Malformed, Wire};
 use super::scalar::{self, Number, Scalar};
 use super::{Form, write};
 
-/// Parses a JSON number that has an integer value: `10`, `1e1`, `10.0`, `-0`. Rejects a plus sign, a leading zero and
-/// whitespace.
+/// Parses a JSON number that has an integer value: `10`, `1e1`, `10.0`, `-0`. Rejects a plus sign,
+/// a leading zero and whitespace.
 fn parse(text: &str) -> Option<i128> {
     let (negative, digits) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
     let (mantissa, exponent) = match digits.split_once(['e', 'E']) {
@@ -22,8 +22,10 @@ fn parse(text: &str) -> Option<i128> {
     if integer.is_empty() || leading_zero || !all_digits(integer) || !all_digits(fraction) {
         return None;
     }
-    let magnitude =
-        scale(&[integer, fraction].concat(), exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?)?;
+    let magnitude = scale(
+        &[integer, fraction].concat(),
+        exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?,
+    )?;
     Some(if negative { -magnitude } else { magnitude })
 }
 
@@ -118,8 +120,8 @@ mod tests {
             assert_eq!(parse(text), Some(number), "{text}");
         }
         let bad = [
-            "", " 1", "1 ", "abc", "0x10", "01", "+1", "1.", ".5", "1.5", "1e", "e1", "1e+", "1e99999",
-            "--1", "1e-1",
+            "", " 1", "1 ", "abc", "0x10", "01", "+1", "1.", ".5", "1.5", "1e", "e1", "1e+",
+            "1e99999", "--1", "1e-1",
         ];
         for text in bad {
             assert_eq!(parse(text), None, "{text}");

@@ -3,9 +3,11 @@
 use std::marker::PhantomData;
 
 use serde::de::{Deserializer as _, IgnoredAny};
-use serde_json::{Deserializer, error::Category};
+use serde_json::Deserializer;
+use serde_json::error::Category;
 
-use super::{Message, Value, slot::Slot};
+use super::slot::Slot;
+use super::{Message, Value};
 
 /// Why a document is not a message. The text is close to protobuf-go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +22,9 @@ impl ParseError {
         ParseError(match error.classify() {
             Category::Eof => "unexpected EOF".to_owned(),
             Category::Data => format!("proto: (line {line}:{column}): {text}"),
-            Category::Syntax | Category::Io => format!("proto: syntax error (line {line}:{column}): {text}"),
+            Category::Syntax | Category::Io => {
+                format!("proto: syntax error (line {line}:{column}): {text}")
+            }
         })
     }
 
@@ -30,7 +34,8 @@ impl ParseError {
     }
 }
 
-/// Decodes a JSON body. An empty body is an empty message. Anything after the first object is ignored.
+/// Decodes a JSON body. An empty body is an empty message. Anything after the first object is
+/// ignored.
 pub fn decode<M: Message + Value>(body: &[u8]) -> Result<M, ParseError> {
     let mut message = M::default();
     decode_into(&mut message, body).map(|()| message)
@@ -42,7 +47,8 @@ pub fn decode_into(message: &mut impl Value, mut body: &[u8]) -> Result<(), Pars
     read_next(&mut body, message.slot()).unwrap_or(Ok(()))
 }
 
-/// Iterates over concatenated JSON messages, which whitespace may separate. Stops after the first error.
+/// Iterates over concatenated JSON messages, which whitespace may separate. Stops after the first
+/// error.
 pub struct Documents<'a, M> {
     rest: &'a [u8],
     message: PhantomData<M>,
@@ -69,7 +75,8 @@ impl<M: Message + Value> Iterator for Documents<'_, M> {
     }
 }
 
-/// Reads the next object. It is not generic, so that it is compiled once. An error leaves `rest` empty.
+/// Reads the next object. It is not generic, so that it is compiled once. An error leaves `rest`
+/// empty.
 fn read_next(rest: &mut &[u8], slot: Slot<'_>) -> Option<Result<(), ParseError>> {
     let text = std::mem::take(rest).trim_ascii_start();
     if *text.first()? != b'{' {

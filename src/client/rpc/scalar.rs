@@ -1,10 +1,12 @@
-//! The `Scalar` trait for values that are a single JSON token, and its implementations for `bool` and `String`.
+//! The `Scalar` trait for values that are a single JSON token, and its implementations for `bool`
+//! and `String`.
 
 use serde::Deserializer;
 
 use super::proto::{Malformed, Wire, Writer};
+use super::schema::Schema;
 use super::slot::{self, Slot};
-use super::{Form, Value, schema::Schema};
+use super::{Form, Value};
 
 /// A JSON number as serde_json reports it.
 #[derive(Clone, Copy, derive_more::Debug)]
@@ -17,7 +19,8 @@ pub enum Number {
     Float(f64),
 }
 
-/// A value that is read from one JSON token. The default `from_` methods reject their kind of token.
+/// A value that is read from one JSON token. The default `from_` methods reject their kind of
+/// token.
 pub(super) trait Scalar: Default + PartialEq {
     /// The protobuf name of the type, for error messages.
     const KIND: &'static str;

@@ -1,5 +1,5 @@
-//! The structure and doc comments of messages, from which the tests generate `docs/openapi.json`. The binary never asks
-//! for a schema, so the linker omits them.
+//! The structure and doc comments of messages, from which the tests generate `docs/openapi.json`.
+//! The binary never asks for a schema, so the linker omits them.
 
 /// The JSON form of a type. A nested type is a function, because messages can be recursive.
 #[derive(Clone, Copy, Debug)]

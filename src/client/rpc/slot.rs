@@ -1,6 +1,8 @@
-//! Reads JSON into messages through trait objects, so that the parser is compiled once and not for each type.
+//! Reads JSON into messages through trait objects, so that the parser is compiled once and not for
+//! each type.
 
-use std::{borrow::Cow, fmt};
+use std::borrow::Cow;
+use std::fmt;
 
 use serde::de::{
     DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
@@ -74,13 +76,16 @@ impl<M: Message> ObjectSlot for M {
 }
 
 /// Implements `Value::read`.
-pub(super) fn read<'de, T: Value + Default, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+pub(super) fn read<'de, T: Value + Default, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
     let mut value = T::default();
     let is_set = Target::Slot(value.slot()).deserialize(from)?;
     Ok(is_set.then_some(value))
 }
 
-/// Finds the slot for a value that may be null. A null must not create an item, a nested message or a oneof's variant.
+/// Finds the slot for a value that may be null. A null must not create an item, a nested message or
+/// a oneof's variant.
 enum Target<'a, 'n> {
     Slot(Slot<'a>),
     Item(&'a mut dyn ListSlot),
@@ -123,7 +128,10 @@ impl<'de> Visitor<'de> for Target<'_, '_> {
                 let slot = object.member(seen);
                 seen.check_unique()?;
                 if let Some(Slot::Refused(reason)) = slot {
-                    return Err(D::Error::custom(format_args!("error parsing {:?}, {reason}", seen.name)));
+                    return Err(D::Error::custom(format_args!(
+                        "error parsing {:?}, {reason}",
+                        seen.name
+                    )));
                 }
                 slot
             }
@@ -144,8 +152,9 @@ impl Slot<'_> {
         let Slot::Scalar(slot) = self else {
             return Err(E::custom(format_args!("unexpected token {token:?}")));
         };
-        slot.set(token)
-            .ok_or_else(|| E::custom(format_args!("invalid value for {} field: {token:?}", slot.kind())))
+        slot.set(token).ok_or_else(|| {
+            E::custom(format_args!("invalid value for {} field: {token:?}", slot.kind()))
+        })
     }
 }
 
@@ -186,7 +195,9 @@ impl<'de> Visitor<'de> for Slot<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let Slot::List(list) = self else { return Err(Error::invalid_type(Unexpected::Seq, &self)) };
+        let Slot::List(list) = self else {
+            return Err(Error::invalid_type(Unexpected::Seq, &self));
+        };
         while let Some(is_set) = items.next_element_seed(Target::Item(list))? {
             is_set.then_some(()).ok_or_else(|| A::Error::custom("unexpected token null"))?;
         }
@@ -194,7 +205,9 @@ impl<'de> Visitor<'de> for Slot<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        let Slot::Object(object) = self else { return Err(Error::invalid_type(Unexpected::Map, &self)) };
+        let Slot::Object(object) = self else {
+            return Err(Error::invalid_type(Unexpected::Map, &self));
+        };
         let mut read_bits = 0;
         while let Some(FieldName(name)) = members.next_key()? {
             let mut seen = SeenFields { name: &name, read_bits, ..SeenFields::default() };

@@ -1,4 +1,5 @@
-//! Tests for encoding and decoding messages. The expected JSON was recorded from etcd 3.5.30's gateway.
+//! Tests for encoding and decoding messages. The expected JSON was recorded from etcd 3.5.30's
+//! gateway.
 
 use arbtest::arbitrary::{Result, Unstructured};
 use solder_base::types::Bytes;
@@ -14,8 +15,12 @@ fn text(message: &impl Value) -> String {
 }
 
 fn header() -> Option<ResponseHeader> {
-    let header =
-        ResponseHeader { cluster_id: 10144879847569953045, member_id: u64::MAX, revision: 2, raft_term: 2 };
+    let header = ResponseHeader {
+        cluster_id: 10144879847569953045,
+        member_id: u64::MAX,
+        revision: 2,
+        raft_term: 2,
+    };
     Some(header)
 }
 
@@ -76,7 +81,10 @@ fn one_message_of_each_kind_is_written_as_etcd_does() {
                 r#""value":"dgA=","lease":"-7"}}"#
             ),
         ),
-        (text(&LeaseTimeToLiveResponse { id: 7, ttl: -1, ..Default::default() }), r#"{"ID":"7","TTL":"-1"}"#),
+        (
+            text(&LeaseTimeToLiveResponse { id: 7, ttl: -1, ..Default::default() }),
+            r#"{"ID":"7","TTL":"-1"}"#,
+        ),
         (
             text(&HashKVResponse { hash: u32::MAX, compact_revision: -1, ..Default::default() }),
             r#"{"hash":4294967295,"compact_revision":"-1"}"#,
@@ -139,7 +147,10 @@ fn what_is_written_is_read_back() {
         ..Default::default()
     });
     // In a list, the zero of an enum has to be written.
-    assert_eq!(text(&watch), r#"{"create_request":{"filters":["NODELETE","NOPUT"],"watch_id":"-1"}}"#);
+    assert_eq!(
+        text(&watch),
+        r#"{"create_request":{"filters":["NODELETE","NOPUT"],"watch_id":"-1"}}"#
+    );
     assert_eq!(decode(&encode(&watch)), Ok(watch));
 }
 
@@ -173,7 +184,10 @@ fn liberties_that_are_taken_with_requests() {
             r#"{"key":"cQ==","sort_order":7}"#,
             RangeRequest { sort_order: SortOrder::Unknown(7), ..plain.clone() },
         ),
-        (r#"{"key":"cQ==","maxCreateRevision":"3"}"#, RangeRequest { max_create_revision: 3, ..plain }),
+        (
+            r#"{"key":"cQ==","maxCreateRevision":"3"}"#,
+            RangeRequest { max_create_revision: 3, ..plain },
+        ),
     ];
     for (body, wanted) in cases {
         assert_eq!(range(body), Ok(wanted), "{body}");
@@ -254,7 +268,11 @@ fn refusals_say_what_and_where() {
         (r#"{"key":"YQ==","key":"YQ=="}"#, "proto: (line 1:20): duplicate field \"key\""),
     ];
     for (body, wanted) in cases {
-        assert_eq!(range(body).map_err(|error| error.to_string()), Err(wanted.to_owned()), "{body}");
+        assert_eq!(
+            range(body).map_err(|error| error.to_string()),
+            Err(wanted.to_owned()),
+            "{body}"
+        );
     }
 }
 
@@ -264,7 +282,10 @@ fn documents_follow_each_other() {
         {} {"ID":true} {"ID":5}"#;
     let read: Vec<_> = Documents::<LeaseKeepAliveRequest>::new(body).collect();
     assert_eq!(read.len(), 4);
-    assert_eq!(read[..2], [Ok(LeaseKeepAliveRequest { id: 1 }), Ok(LeaseKeepAliveRequest { id: 2 })]);
+    assert_eq!(
+        read[..2],
+        [Ok(LeaseKeepAliveRequest { id: 1 }), Ok(LeaseKeepAliveRequest { id: 2 })]
+    );
     assert_eq!(read[2], Ok(LeaseKeepAliveRequest::default()));
     assert!(read[3].is_err());
 }
@@ -278,8 +299,9 @@ fn depth_is_bounded() {
     let deep = format!(r#"{{"key":"cQ==","x":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     assert!(range(&deep).is_ok());
     assert!(range(&format!(r#"{{"x":{}"#, "[{\"a\":".repeat(100_000))).is_err());
-    let txn =
-        |levels| decode::<TxnRequest>(nested(levels, r#""success":[{"request_txn":{"#, "}}]").as_bytes());
+    let txn = |levels| {
+        decode::<TxnRequest>(nested(levels, r#""success":[{"request_txn":{"#, "}}]").as_bytes())
+    };
     assert!(txn(30).is_ok());
     assert!(txn(100_000).is_err());
 }
@@ -314,7 +336,8 @@ fn any_number(u: &mut Unstructured<'_>) -> Result<u32> {
     })
 }
 
-/// Encodes fields with random numbers and values. Nested messages are built the same way, so some fields are valid.
+/// Encodes fields with random numbers and values. Nested messages are built the same way, so some
+/// fields are valid.
 fn any_fields(u: &mut Unstructured<'_>, depth: usize) -> Result<Vec<u8>> {
     let mut out = proto::Writer::default();
     // Generate few fields, because one invalid field makes decoding of the nested message fail.
@@ -335,7 +358,8 @@ fn any<M: Message>(u: &mut Unstructured<'_>) -> Result<M> {
     for _ in 0..u.int_in_range(0..=40)? {
         let field = any_number(u)?;
         let nested = any_fields(u, 3)?;
-        // Ignore errors: a field that is invalid for this message, or for a nested one, is left out.
+        // Ignore errors: a field that is invalid for this message, or for a nested one, is left
+        // out.
         let _ = match u.int_in_range(0..=3)? {
             0 => message.merge_field(field, proto::Wire::Number(u.int_in_range(0..=4)?)),
             1 => message.merge_field(field, proto::Wire::Number(u.arbitrary()?)),
@@ -345,7 +369,9 @@ fn any<M: Message>(u: &mut Unstructured<'_>) -> Result<M> {
     Ok(message)
 }
 
-fn check_forms<M: Message + Value + PartialEq + std::fmt::Debug>(u: &mut Unstructured<'_>) -> Result<usize> {
+fn check_forms<M: Message + Value + PartialEq + std::fmt::Debug>(
+    u: &mut Unstructured<'_>,
+) -> Result<usize> {
     let message: M = any(u)?;
     let (json, bytes) = (encode(&message), proto::encode(&message));
     assert_eq!(decode::<M>(&json).as_ref(), Ok(&message), "{}", String::from_utf8_lossy(&json));
@@ -387,8 +413,13 @@ fn both_forms_have_the_same_messages() {
 /// The expected bytes are what protoc's generated code writes for etcd's protocol.
 #[test]
 fn protobuf_as_other_programs_write_it() {
-    let put =
-        PutRequest { key: b"a".into(), value: b"bc".into(), lease: -1, prev_kv: true, ..Default::default() };
+    let put = PutRequest {
+        key: b"a".into(),
+        value: b"bc".into(),
+        lease: -1,
+        prev_kv: true,
+        ..Default::default()
+    };
     let bytes = b"\x0a\x01a\x12\x02bc\x18\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x20\x01";
     assert_eq!(proto::encode(&put), bytes);
     assert_eq!(proto::decode::<PutRequest>(bytes), Ok(put));
@@ -402,8 +433,10 @@ fn protobuf_as_other_programs_write_it() {
     let bytes = b"\x10\x02\x1a\x01k\x30\x00\x82\x04\x01\x00";
     assert_eq!((proto::encode(&compare), proto::decode(bytes)), (bytes.to_vec(), Ok(compare)));
     // A list of numbers may be packed into one field, or repeated as one field per item.
-    let create =
-        WatchCreateRequest { filters: vec![FilterType::NoPut, FilterType::NoDelete], ..Default::default() };
+    let create = WatchCreateRequest {
+        filters: vec![FilterType::NoPut, FilterType::NoDelete],
+        ..Default::default()
+    };
     assert_eq!(proto::encode(&create), b"\x2a\x02\x00\x01");
     for bytes in [&b"\x2a\x02\x00\x01"[..], b"\x28\x00\x28\x01", b"\x2a\x01\x00\x28\x01"] {
         assert_eq!(proto::decode(bytes), Ok(create.clone()));

@@ -12,7 +12,8 @@ const EXCERPT_CHARS_MAX: usize = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Action {
     Level(Level),
-    /// Keep the level for this time. Then the output goes off, unless a threshold or a schedule wants it on.
+    /// Keep the level for this time. Then the output goes off, unless a threshold or a schedule
+    /// wants it on.
     #[display("{_0} for {}", input::write_duration(*_1))]
     Timed(Level, Duration),
     /// Trigger a momentary output.
@@ -25,15 +26,21 @@ impl Action {
     pub fn parse(raw: &str) -> Result<Action, String> {
         let text = input::unquote(raw).to_ascii_lowercase();
         let Some((level, duration)) = text.split_once(" for") else {
-            return if text == "pulse" { Ok(Action::Pulse) } else { parse_level(raw).map(Action::Level) };
+            return if text == "pulse" {
+                Ok(Action::Pulse)
+            } else {
+                parse_level(raw).map(Action::Level)
+            };
         };
-        let duration =
-            input::parse_duration(duration, input::SECOND).map_err(|error| truncated(&error, 160))?;
+        let duration = input::parse_duration(duration, input::SECOND)
+            .map_err(|error| truncated(&error, 160))?;
         match level {
             "pulse" | "toggle" => {
                 Err("only a level can have a duration: write for example on for 10min".into())
             }
-            _ if duration.is_zero() => Err("the duration is zero: write for example on for 10min".to_owned()),
+            _ if duration.is_zero() => {
+                Err("the duration is zero: write for example on for 10min".to_owned())
+            }
             level => Ok(Action::Timed(parse_level(level)?, duration)),
         }
     }
@@ -89,7 +96,8 @@ impl Bias {
     }
 }
 
-/// Shortens a client's value for an error message, because such messages are stored with the device's state.
+/// Shortens a client's value for an error message, because such messages are stored with the
+/// device's state.
 pub(super) fn excerpt(text: &str) -> String {
     truncated(text, EXCERPT_CHARS_MAX)
 }

@@ -1,4 +1,5 @@
-//! Automations: everything that switches an output without a command. Each is one key below its output.
+//! Automations: everything that switches an output without a command. Each is one key below its
+//! output.
 //!
 //! | key | value |
 //! |---|---|
@@ -6,14 +7,17 @@
 //! | `wire/attic/temp` | `above 28 until 26 min-on 5m if-unknown on while attic/window off` |
 //! | `schedule` | `06:00 to 07:30 on mon-fri; sunset-30m to 23:00` |
 //!
-//! `paused` comes before all of these. `while` comes last, because a device's name may contain spaces.
+//! `paused` comes before all of these. `while` comes last, because a device's name may contain
+//! spaces.
 
-use std::{fmt, time::Duration};
+use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 
-use super::{DeviceName, IfUnknown, KeyPart, Window, Wire, action::excerpt, parse_level};
+use super::action::excerpt;
+use super::{DeviceName, IfUnknown, KeyPart, Window, Wire, parse_level};
 
 /// Limits the work of finding the next change.
 const WINDOWS_MAX: usize = 24;
@@ -33,7 +37,8 @@ pub enum Rule {
     Schedule(Vec<Window>),
 }
 
-/// Switches the output on when a sensor's value passes `start`, and off again when the value returns to `end`.
+/// Switches the output on when a sensor's value passes `start`, and off again when the value
+/// returns to `end`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Threshold {
     pub is_below: bool,
@@ -71,9 +76,12 @@ impl Automation {
             Some(at) => (&lower[..at], Some(Gate::parse(&text[at + " while ".len()..])?)),
             None => (&*lower, None),
         };
-        let (is_paused, rule) = rule.strip_prefix("paused").map_or((false, rule), |rest| (true, rest.trim()));
+        let (is_paused, rule) =
+            rule.strip_prefix("paused").map_or((false, rule), |rest| (true, rest.trim()));
         let rule = if *part == KeyPart::Schedule {
-            Rule::Schedule(input::unquote(rule).split(';').map(Window::parse).collect::<Result<_, _>>()?)
+            Rule::Schedule(
+                input::unquote(rule).split(';').map(Window::parse).collect::<Result<_, _>>()?,
+            )
         } else if rule.starts_with("below") || rule.starts_with("above") {
             Rule::Threshold(Threshold::parse(rule)?)
         } else {
@@ -116,7 +124,10 @@ impl Gate {
     pub fn parse(raw: &str) -> Result<Gate, String> {
         let gate = input::unquote(raw).rsplit_once([' ', '=']).and_then(|(name, level)| {
             let level = parse_level(level).ok().filter(|level| *level == level.is_on().into())?;
-            Some(Gate { device: DeviceName::parse(name.trim_end_matches([' ', '=']))?, is_on: level.is_on() })
+            Some(Gate {
+                device: DeviceName::parse(name.trim_end_matches([' ', '=']))?,
+                is_on: level.is_on(),
+            })
         });
         gate.ok_or_else(|| {
             format!("{:?} is not a condition: write for example 'attic/window off'", excerpt(raw))
@@ -130,23 +141,26 @@ impl Threshold {
         let digits = input::unquote(raw).replace('−', "-");
         // "1,000" may mean a thousand.
         let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
-        let number = digits.replace(',', ".").parse().ok().filter(|number: &f64| number.abs() < 1e15);
-        let invalid = || format!("{:?} is not a number: write for example 20 or 20.5", excerpt(raw));
+        let number =
+            digits.replace(',', ".").parse().ok().filter(|number: &f64| number.abs() < 1e15);
+        let invalid =
+            || format!("{:?} is not a number: write for example 20 or 20.5", excerpt(raw));
         number.filter(|_| !is_ambiguous).ok_or_else(invalid)
     }
 
     /// Checks that there is a hysteresis, and that it points the right way.
     pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, String> {
-        let (word, side, step) = if is_below { ("below", "above", 1.0) } else { ("above", "below", -1.0) };
+        let (word, side, step) =
+            if is_below { ("below", "above", 1.0) } else { ("above", "below", -1.0) };
         let example = format!("for example {word} {start} until {}", (start + step).round());
         let (min_on, min_off, if_unknown) = (Duration::ZERO, Duration::ZERO, IfUnknown::Off);
         match end {
             Some(end) if (end - start) * step > 0.0 => {
                 Ok(Threshold { is_below, start, end, min_on, min_off, if_unknown })
             }
-            Some(end) => {
-                Err(format!("the output goes off at {end}, which must be {side} {start}: write {example}"))
-            }
+            Some(end) => Err(format!(
+                "the output goes off at {end}, which must be {side} {start}: write {example}"
+            )),
             None => Err(format!(
                 "a threshold needs the value at which the output goes off again: write {example}"
             )),
@@ -155,21 +169,26 @@ impl Threshold {
 
     fn parse(text: &str) -> Result<Threshold, String> {
         let words: Vec<&str> = text.split_whitespace().collect();
-        let is_known = |name| ["below", "above", "until", "min-on", "min-off", "if-unknown"].contains(&name);
+        let is_known =
+            |name| ["below", "above", "until", "min-on", "min-off", "if-unknown"].contains(&name);
         if let Some(invalid) = words.chunks(2).find(|pair| pair.len() < 2 || !is_known(pair[0])) {
             return Err(format!(
                 "{:?} is not valid in a threshold: write for example below 20 until 21",
                 excerpt(invalid[0])
             ));
         }
-        let value = |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| excerpt(pair[1]));
-        let time =
-            |name| value(name).map_or(Ok(Duration::ZERO), |text| input::parse_duration(&text, input::SECOND));
+        let value =
+            |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| excerpt(pair[1]));
+        let time = |name| {
+            value(name)
+                .map_or(Ok(Duration::ZERO), |text| input::parse_duration(&text, input::SECOND))
+        };
         let end = value("until").map(|text| Threshold::parse_limit(&text)).transpose()?;
         Ok(Threshold {
             min_on: time("min-on")?,
             min_off: time("min-off")?,
-            if_unknown: value("if-unknown").map_or(Ok(IfUnknown::Off), |text| IfUnknown::parse(&text))?,
+            if_unknown: value("if-unknown")
+                .map_or(Ok(IfUnknown::Off), |text| IfUnknown::parse(&text))?,
             ..Threshold::new(words[0] == "below", Threshold::parse_limit(words[1])?, end)?
         })
     }
@@ -183,12 +202,22 @@ impl Threshold {
 
 impl fmt::Display for Threshold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} until {}", if self.is_below { "below" } else { "above" }, self.start, self.end)?;
+        write!(
+            f,
+            "{} {} until {}",
+            if self.is_below { "below" } else { "above" },
+            self.start,
+            self.end
+        )?;
         for (name, time) in [("min-on", self.min_on), ("min-off", self.min_off)] {
             if !time.is_zero() {
                 write!(f, " {name} {}", input::write_duration(time))?;
             }
         }
-        if self.if_unknown == IfUnknown::Off { Ok(()) } else { write!(f, " if-unknown {}", self.if_unknown) }
+        if self.if_unknown == IfUnknown::Off {
+            Ok(())
+        } else {
+            write!(f, " if-unknown {}", self.if_unknown)
+        }
     }
 }

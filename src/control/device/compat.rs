@@ -8,8 +8,9 @@ impl ListedLine {
 }
 
 impl BoardList {
-    /// Returns the devices in a list of version 0.1, each with its line. That version names a device only as the
-    /// consumer of a line, so a name may be truncated. Returns nothing for the list of a later version.
+    /// Returns the devices in a list of version 0.1, each with its line. That version names a
+    /// device only as the consumer of a line, so a name may be truncated. Returns nothing for the
+    /// list of a later version.
     pub fn v0_1_devices(&self) -> impl Iterator<Item = (&str, &ListedLine)> {
         let lines = self.lines.iter().filter(|_| self.devices.is_none());
         let devices = lines.filter_map(|line| Some((line.consumer.strip_prefix("solder ")?, line)));

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// A level in millionths. A relay is only off or on. A dimmer or servo can have any level in between.
+/// A level in millionths. A relay is only off or on. A dimmer or servo can have any level in
+/// between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(u32);
 

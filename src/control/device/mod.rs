@@ -1,4 +1,5 @@
-//! Devices without I/O: their keys and values, the controller of one board, and the registry of all boards.
+//! Devices without I/O: their keys and values, the controller of one board, and the registry of all
+//! boards.
 //!
 //! | key | value | written by |
 //! |---|---|---|
@@ -12,8 +13,9 @@
 //! | `devices/kitchen/lamp/schedule` | an [`Automation`] | clients |
 //! | `devices/kitchen` | a [`BoardList`] | the board |
 //!
-//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board.
-//! [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI, the web UI and MQTT show.
+//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another
+//! board. [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI,
+//! the web UI and MQTT show.
 
 mod action;
 mod automation;

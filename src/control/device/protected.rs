@@ -1,7 +1,7 @@
 //! Protects the keys below `devices/` that only boards may write.
 //!
-//! Solder trusts a protected key to hold what a board has reported, so clients with limited permissions may not
-//! change it.
+//! Solder trusts a protected key to hold what a board has reported, so clients with limited
+//! permissions may not change it.
 //!
 //! | key | written by |
 //! |---|---|
@@ -14,8 +14,8 @@ use super::{DEVICES, DeviceName, KeyPart};
 
 /// Returns the part of the range that a limited client may not write.
 ///
-/// Unless the range is a single key, all of `devices/` is protected. A lock, for example, creates a key in its range
-/// whose name is not known in advance.
+/// Unless the range is a single key, all of `devices/` is protected. A lock, for example, creates a
+/// key in its range whose name is not known in advance.
 pub fn protected_from_write(range: &KeyRange) -> Option<KeyRange> {
     if range.is_single() {
         protected_from_delete(range)
@@ -24,14 +24,21 @@ pub fn protected_from_write(range: &KeyRange) -> Option<KeyRange> {
     }
 }
 
-/// Returns the part of the range that a limited client may not delete. The result may also cover keys that are not
-/// protected.
+/// Returns the part of the range that a limited client may not delete. The result may also cover
+/// keys that are not protected.
 pub fn protected_from_delete(range: &KeyRange) -> Option<KeyRange> {
     let part = range.intersection(&KeyRange::prefix(DEVICES.as_bytes()))?;
     let is_writable = if part.is_single() {
         matches!(
             DeviceName::from_key(&part.key),
-            Some((_, KeyPart::Set | KeyPart::Press | KeyPart::Label | KeyPart::Schedule | KeyPart::Wire(_)))
+            Some((
+                _,
+                KeyPart::Set
+                    | KeyPart::Press
+                    | KeyPart::Label
+                    | KeyPart::Schedule
+                    | KeyPart::Wire(_)
+            ))
         )
     } else {
         wires(&part.key).is_some_and(|wires| part.intersection(&wires).as_ref() == Some(&part))
@@ -41,7 +48,8 @@ pub fn protected_from_delete(range: &KeyRange) -> Option<KeyRange> {
 
 /// Returns the range of all wires of the key's output, or `None` if the key is not below `wire/`.
 fn wires(key: &[u8]) -> Option<KeyRange> {
-    let mut slashes = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(index, _)| index);
+    let mut slashes =
+        key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(index, _)| index);
     let parent = &key[..=slashes.nth(3)?];
     parent.ends_with(b"/wire/").then(|| KeyRange::prefix(parent))
 }
@@ -83,8 +91,14 @@ mod tests {
         let all = Some(KeyRange::prefix(b"devices/"));
         assert_eq!([prefix(""), prefix("dev")], [all.clone(), all]);
         assert_eq!(prefix("devices/kitchen/"), Some(KeyRange::prefix(b"devices/kitchen/")));
-        assert_eq!(prefix("devices/kitchen/lamp/wire"), Some(KeyRange::prefix(b"devices/kitchen/lamp/wire")));
-        assert_eq!([prefix("devices/kitchen/lamp/wire/"), prefix("e"), prefix("hall/")], [None, None, None]);
+        assert_eq!(
+            prefix("devices/kitchen/lamp/wire"),
+            Some(KeyRange::prefix(b"devices/kitchen/lamp/wire"))
+        );
+        assert_eq!(
+            [prefix("devices/kitchen/lamp/wire/"), prefix("e"), prefix("hall/")],
+            [None, None, None]
+        );
         let beyond = KeyRange::new("devices/kitchen/lamp/wire/a", "devices/kitchen/lamp/wirf");
         assert_eq!(protected_from_delete(&beyond), Some(beyond));
         let wires = KeyRange::prefix(b"devices/kitchen/lamp/wire/");

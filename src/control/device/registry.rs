@@ -9,32 +9,32 @@
 //! | is from version 0.1 | missing, but the board has other reports | removed |
 //! | is from a board that is not a member | | removed |
 //!
-//! A command is pending until a report or the key `reason` has caught up with the revision of `set`.
+//! A command is pending until a report or the key `reason` has caught up with the revision of
+//! `set`.
 //!
-//! A board's *list* is the key `devices/<board>`, which has no lease. A device's *report* is its key `info`, which
-//! expires when the board goes offline. Clients write commands to `set`, and the board acknowledges them in `reason`. A
-//! *wire* is a rule that lets an input switch an output.
+//! A board's *list* is the key `devices/<board>`, which has no lease. A device's *report* is its
+//! key `info`, which expires when the board goes offline. Clients write commands to `set`, and the
+//! board acknowledges them in `reason`. A *wire* is a rule that lets an input switch an output.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::collections::{Gather, VecMap};
 use solder_base::types::{AlarmKind, Revision};
 use solder_core::store::RevRecord;
 
 use super::{
-    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, Label, Level, ListedDevice,
-    PendingLevel, Report, UNKNOWN,
+    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, Label, Level,
+    ListedDevice, PendingLevel, Report, UNKNOWN,
 };
 
 /// An in-memory registry of all boards and their devices.
 #[derive(Clone, Debug, Default)]
 pub struct DeviceRegistry {
-    boards: VecMap<String, BoardEntry>,
+    boards: BTreeMap<String, BoardEntry>,
     /// This server's board. Its devices are known even without the cluster.
     local_board: Option<String>,
-    /// The names of the cluster's members, by ID in the format of `BoardList::member`. Empty if the members are
-    /// unknown.
-    members: VecMap<String, String>,
+    /// The names of the cluster's members, by ID in the format of `BoardList::member`. Empty if the
+    /// members are unknown.
+    members: BTreeMap<String, String>,
     /// This server has no quorum, so it receives no updates from other boards.
     is_cut_off: bool,
     /// The most severe alarm of the cluster.
@@ -42,7 +42,8 @@ pub struct DeviceRegistry {
     changed: ChangeSet,
 }
 
-/// The devices and boards that have changed. It holds only names, so its size is bounded by the number of devices.
+/// The devices and boards that have changed. It holds only names, so its size is bounded by the
+/// number of devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangeSet {
     /// Devices whose state may have changed.
@@ -67,7 +68,7 @@ struct BoardEntry {
     list: Option<BoardList>,
     /// The board had a list before `DeviceRegistry::reset`.
     had_list: bool,
-    devices: VecMap<String, DeviceEntry>,
+    devices: BTreeMap<String, DeviceEntry>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -80,17 +81,18 @@ struct DeviceEntry {
     asked: Option<(Revision, String)>,
     reason: Revision,
     label: Option<Label>,
-    wires: VecMap<String, String>,
+    wires: BTreeMap<String, String>,
     schedule: Option<String>,
 }
 
 impl BoardEntry {
     /// Returns the devices in the board's list. Version 0.1 does not list its devices.
-    fn listed(&self) -> Option<&VecMap<String, ListedDevice>> {
+    fn listed(&self) -> Option<&BTreeMap<String, ListedDevice>> {
         self.list.as_ref()?.devices.as_ref()
     }
 
-    /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user of a line.
+    /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user
+    /// of a line.
     fn v0_1_device(&self, name: &str) -> Option<ListedDevice> {
         let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
         let (line, direction) = (line.name.clone(), line.direction.clone());
@@ -99,11 +101,11 @@ impl BoardEntry {
 
     /// Returns all devices that may exist on this board. `board` is the board's name.
     fn device_names(&self, board: &str) -> Vec<DeviceName> {
-        let listed = self.listed().into_iter().flat_map(VecMap::keys).map(String::as_str);
+        let listed = self.listed().into_iter().flat_map(BTreeMap::keys).map(String::as_str);
         let from_v0_1 = self.list.iter().flat_map(BoardList::v0_1_devices).map(|(name, _)| name);
         let entry = self.devices.keys().map(String::as_str);
         let from_v0_1 = from_v0_1.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
-        let names: BTreeSet<&str> = entry.chain(listed).chain(from_v0_1).gather();
+        let names: BTreeSet<&str> = entry.chain(listed).chain(from_v0_1).collect();
         names.into_iter().map(|name| DeviceName::new(board, name)).collect()
     }
 
@@ -115,18 +117,22 @@ impl BoardEntry {
 }
 
 impl DeviceRegistry {
-    /// `local_board` is this server's board, if its reports are passed in directly through `set_local_reports`.
+    /// `local_board` is this server's board, if its reports are passed in directly through
+    /// `set_local_reports`.
     pub fn new(local_board: Option<&str>) -> DeviceRegistry {
         DeviceRegistry { local_board: local_board.map(str::to_owned), ..DeviceRegistry::default() }
     }
 
-    /// Clears everything that came from keys, before all keys are applied again. Keeps the last seen report of each
-    /// device.
+    /// Clears everything that came from keys, before all keys are applied again. Keeps the last
+    /// seen report of each device.
     pub fn reset(mut self) -> DeviceRegistry {
         for board in self.boards.values_mut() {
             board.had_list = board.list.take().is_some();
             for device in board.devices.values_mut() {
-                *device = DeviceEntry { last_report: device.last_report.take(), ..DeviceEntry::default() };
+                *device = DeviceEntry {
+                    last_report: device.last_report.take(),
+                    ..DeviceEntry::default()
+                };
             }
         }
         DeviceRegistry { is_cut_off: false, changed: ChangeSet::default(), ..self }
@@ -162,7 +168,8 @@ impl DeviceRegistry {
         part: KeyPart,
         value: Option<&[u8]>,
     ) {
-        // `info` includes the state. For this server's own board, `set_local_reports` is more current than the keys.
+        // `info` includes the state. For this server's own board, `set_local_reports` is more
+        // current than the keys.
         let is_local_report = part == KeyPart::Info && self.is_local(&device.board);
         if is_local_report || matches!(part, KeyPart::State | KeyPart::Press | KeyPart::Saved) {
             return;
@@ -176,7 +183,9 @@ impl DeviceRegistry {
             (KeyPart::Asked, text) => entry.asked = text.map(|text| (revision, text.into())),
             (KeyPart::Label, text) => entry.label = text.as_deref().and_then(Label::parse),
             (KeyPart::Schedule, text) => entry.schedule = text.map(String::from),
-            (KeyPart::Wire(input), Some(text)) => drop(entry.wires.insert(input.to_string(), text.into())),
+            (KeyPart::Wire(input), Some(text)) => {
+                drop(entry.wires.insert(input.to_string(), text.into()))
+            }
             (KeyPart::Wire(input), None) => drop(entry.wires.remove(&input.to_string())),
             // Only `KeyPart::Reason` is left.
             _ => entry.reason = revision,
@@ -188,7 +197,7 @@ impl DeviceRegistry {
     }
 
     /// Replaces the reports of all devices of this server's board.
-    pub fn set_local_reports(&mut self, reports: VecMap<String, Report>) {
+    pub fn set_local_reports(&mut self, reports: BTreeMap<String, Report>) {
         let Some(own) = self.local_board.clone() else { return };
         let board = self.boards.entry(own.clone()).or_default();
         for name in reports.keys() {
@@ -223,7 +232,8 @@ impl DeviceRegistry {
             AlarmKind::Corrupt => Some("the cluster has a CORRUPT alarm"),
             AlarmKind::NoSpace => {
                 let uses_reserve = board.list.as_ref().is_some_and(BoardList::reports_when_full);
-                let is_current = !state.is_known() || uses_reserve && state.kind == DeviceKind::Output;
+                let is_current =
+                    !state.is_known() || uses_reserve && state.kind == DeviceKind::Output;
                 (!is_current).then_some("the store is full")
             }
         }
@@ -235,8 +245,9 @@ impl DeviceRegistry {
         listed.and_then(|listed| Level::parse(&listed.safe)).unwrap_or(Level::OFF)
     }
 
-    /// Sets the cluster's members. Other boards are hidden, because a removed board leaves its keys behind.
-    pub fn set_members(&mut self, members: VecMap<String, String>) {
+    /// Sets the cluster's members. Other boards are hidden, because a removed board leaves its keys
+    /// behind.
+    pub fn set_members(&mut self, members: BTreeMap<String, String>) {
         if self.members != members {
             self.members = members;
             self.changed.devices.extend(self.device_names());
@@ -244,14 +255,15 @@ impl DeviceRegistry {
         }
     }
 
-    /// Tells whether a board belongs to the cluster: by the member ID in its list, or else by its name. While the
-    /// members are unknown, every board does.
+    /// Tells whether a board belongs to the cluster: by the member ID in its list, or else by its
+    /// name. While the members are unknown, every board does.
     fn is_member(&self, name: &str, board: &BoardEntry) -> bool {
         let id = board.list.as_ref().map_or("", |list| &list.member);
         // A member publishes its name soon after its start.
         let is_named = || self.members.values().any(|member| member == name || member.is_empty());
         // Version 0.1 does not write its member ID.
-        self.members.is_empty() || if id.is_empty() { is_named() } else { self.members.contains_key(id) }
+        self.members.is_empty()
+            || if id.is_empty() { is_named() } else { self.members.contains_key(id) }
     }
 
     fn mark_board_changed(&mut self, board: &str) {
@@ -285,8 +297,8 @@ impl DeviceRegistry {
         })
     }
 
-    /// Tells whether the board writes `reason` for each command that it has seen, and restores its level after a
-    /// command has ended. Version 0.1 does neither.
+    /// Tells whether the board writes `reason` for each command that it has seen, and restores its
+    /// level after a command has ended. Version 0.1 does neither.
     pub fn acknowledges(&self, board: &str) -> bool {
         self.is_local(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
     }
@@ -302,26 +314,31 @@ impl DeviceRegistry {
         self.local_board.as_deref() == Some(board)
     }
 
-    /// Tells whether the board is known to be online. Another board without devices sends no reports, so it never is.
+    /// Tells whether the board is known to be online. Another board without devices sends no
+    /// reports, so it never is.
     pub fn is_online(&self, board: &str) -> bool {
         self.is_local(board)
             || !self.is_cut_off && self.boards.get(board).is_some_and(BoardEntry::has_reports)
     }
 
     pub fn devices(&self) -> impl Iterator<Item = (DeviceName, DeviceState)> {
-        self.device_names().into_iter().filter_map(|name| self.state(&name).map(|state| (name, state)))
+        self.device_names()
+            .into_iter()
+            .filter_map(|name| self.state(&name).map(|state| (name, state)))
     }
 
     /// Returns `None` if the device does not exist or was removed.
     pub fn state(&self, name: &DeviceName) -> Option<DeviceState> {
-        let board = self.boards.get(&name.board).filter(|board| self.is_member(&name.board, board))?;
+        let board =
+            self.boards.get(&name.board).filter(|board| self.is_member(&name.board, board))?;
         let is_local = self.is_local(&name.board);
         let empty = DeviceEntry::default();
         let device = board.devices.get(&name.name).unwrap_or(&empty);
         // A report without a line only carries the error about an unknown device name.
         let report = device.report.as_ref().filter(|report| !report.device.line.is_empty());
         let last = device.last_report.as_ref().filter(|report| !report.device.line.is_empty());
-        // `None`: there is no list that names devices. `Some(None)`: the list does not include this device.
+        // `None`: there is no list that names devices. `Some(None)`: the list does not include this
+        // device.
         let listed = board.listed().map(|listed| listed.get(&name.name));
         let from_v0_1 = board.v0_1_device(&name.name);
         let exists = match listed {
@@ -330,7 +347,8 @@ impl DeviceRegistry {
             None if from_v0_1.is_some() => true,
             // The list was deleted, so a report that was seen earlier proves nothing.
             None if board.had_list && board.list.is_none() => report.is_some(),
-            // If all reports of the board are missing, it is offline. If only this one is, the device was removed.
+            // If all reports of the board are missing, it is offline. If only this one is, the
+            // device was removed.
             None => report.is_some() || last.is_some() && !board.has_reports(),
         };
         if !exists {
@@ -338,12 +356,16 @@ impl DeviceRegistry {
         }
         let mut state = match (report.or(last), listed.flatten()) {
             (Some(report), _) => state_from_report(report),
-            (None, listed) => DeviceState::from_listed(&listed.cloned().or(from_v0_1).unwrap_or_default()),
+            (None, listed) => {
+                DeviceState::from_listed(&listed.cloned().or(from_v0_1).unwrap_or_default())
+            }
         };
         if !is_local && self.is_cut_off {
-            (state.health, state.reason) = (Health::Away, "this server is cut off from the cluster".into());
+            (state.health, state.reason) =
+                (Health::Away, "this server is cut off from the cluster".into());
         } else if !is_local && report.is_none() {
-            let alternative = if self.alarm.is_some() { ", or cannot publish during the alarm" } else { "" };
+            let alternative =
+                if self.alarm.is_some() { ", or cannot publish during the alarm" } else { "" };
             state.health = Health::Away;
             state.reason = format!("{} is offline{alternative}", name.board);
         } else if !is_local && let Some(obstacle) = self.publishing_obstacle(board, &state) {
@@ -372,12 +394,14 @@ impl DeviceEntry {
         self.report = report;
     }
 
-    /// Returns the command that the board has not processed yet, and its client. `acknowledges` says whether the board
-    /// writes `reason` for each command.
+    /// Returns the command that the board has not processed yet, and its client. `acknowledges`
+    /// says whether the board writes `reason` for each command.
     fn pending_command(&self, acknowledges: bool) -> Option<(Action, String)> {
         let (revision, value) = self.set.as_ref()?;
-        let seen =
-            self.last_report.as_ref().map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
+        let seen = self
+            .last_report
+            .as_ref()
+            .map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
         let is_seen = seen.is_some_and(|seen| seen >= *revision) || self.reason >= *revision;
         let is_certain = acknowledges || seen.is_some();
         let level = Action::parse(value).ok().filter(|_| is_certain && !is_seen)?;
@@ -387,9 +411,13 @@ impl DeviceEntry {
 }
 
 fn state_from_report(report: &Report) -> DeviceState {
-    let error_or = |other: &String| if report.error.is_empty() { other } else { &report.error }.clone();
-    let wanted =
-        PendingLevel { level: report.wanted.clone(), why: error_or(&report.why), ..PendingLevel::default() };
+    let error_or =
+        |other: &String| if report.error.is_empty() { other } else { &report.error }.clone();
+    let wanted = PendingLevel {
+        level: report.wanted.clone(),
+        why: error_or(&report.why),
+        ..PendingLevel::default()
+    };
     DeviceState {
         throttled: report.throttled,
         state: report.state.clone(),
@@ -408,12 +436,26 @@ impl DeviceState {
     pub fn from_listed(listed: &ListedDevice) -> DeviceState {
         let ListedDevice { unit, direction, kind, dims, momentary, counter, class, line, .. } =
             listed.clone();
-        // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
-        let input =
-            if kind == "sensor" || line.starts_with('/') { DeviceKind::Sensor } else { DeviceKind::Input };
+        // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a
+        // line.
+        let input = if kind == "sensor" || line.starts_with('/') {
+            DeviceKind::Sensor
+        } else {
+            DeviceKind::Input
+        };
         let kind = if direction == "output" { DeviceKind::Output } else { input };
         let state = UNKNOWN.to_owned();
-        DeviceState { kind, dims, momentary, counter, class, line, unit, state, ..DeviceState::default() }
+        DeviceState {
+            kind,
+            dims,
+            momentary,
+            counter,
+            class,
+            line,
+            unit,
+            state,
+            ..DeviceState::default()
+        }
     }
 }
 
@@ -426,12 +468,16 @@ mod tests {
     }
 
     fn report(state: &str, set: u64) -> Vec<u8> {
-        format!(r#"{{"state":"{state}","direction":"output","line":"GPIO17","set":{set}}}"#).into_bytes()
+        format!(r#"{{"state":"{state}","direction":"output","line":"GPIO17","set":{set}}}"#)
+            .into_bytes()
     }
 
     fn list(devices: &[&str]) -> Option<BoardList> {
-        let listed =
-            ListedDevice { line: "GPIO17".into(), direction: "output".into(), ..ListedDevice::default() };
+        let listed = ListedDevice {
+            line: "GPIO17".into(),
+            direction: "output".into(),
+            ..ListedDevice::default()
+        };
         let devices = devices.iter().map(|name| ((*name).to_owned(), listed.clone())).collect();
         Some(BoardList { devices: Some(devices), ..BoardList::default() })
     }
@@ -439,8 +485,9 @@ mod tests {
     /// Formats the health, the state and the pending command.
     fn seen(registry: &DeviceRegistry, name: &DeviceName) -> String {
         let Some(state) = registry.state(name) else { return "none".into() };
-        let waits =
-            state.wanted.map_or(String::new(), |wanted| format!(", {} waits by {}", wanted.level, wanted.by));
+        let waits = state
+            .wanted
+            .map_or(String::new(), |wanted| format!(", {} waits by {}", wanted.level, wanted.by));
         format!("{:?} {}{waits}", state.health, state.state)
     }
 
@@ -459,8 +506,8 @@ mod tests {
         assert!(registry.take_changed().devices.contains(&lamp()));
     }
 
-    /// When a board's lease expires, all of its reports disappear together. When a device is removed, only its report
-    /// does.
+    /// When a board's lease expires, all of its reports disappear together. When a device is
+    /// removed, only its report does.
     #[test]
     fn boards_of_released_builds() {
         let fan = DeviceName::new("kitchen", "fan");
@@ -509,7 +556,9 @@ mod tests {
         registry.apply_key(&fan, Revision(5), KeyPart::Info, Some(&report("on", 0)));
         registry.apply_key(&fan, Revision(6), KeyPart::Info, None);
         let members = |all: &[(&str, &str)]| {
-            all.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect::<VecMap<_, _>>()
+            all.iter()
+                .map(|(id, name)| ((*id).to_owned(), (*name).to_owned()))
+                .collect::<BTreeMap<_, _>>()
         };
         registry.set_members(members(&[("7", "kitchen"), ("8", "attic")]));
         assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["Away unknown", "Away on"]);
@@ -550,23 +599,29 @@ mod tests {
         registry.apply_key(&bell, Revision(5), KeyPart::Info, Some(&report("on", 0)));
         let own = Report::parse(&report("off", 0)).expect("a report");
         registry.set_local_reports([("bell".to_owned(), own)].into());
-        assert_eq!([seen(&registry, &lamp()), seen(&registry, &bell)], ["Healthy on", "Healthy off"]);
+        assert_eq!(
+            [seen(&registry, &lamp()), seen(&registry, &bell)],
+            ["Healthy on", "Healthy off"]
+        );
         registry.take_changed();
         registry.set_cut_off(true);
         assert_eq!([seen(&registry, &lamp()), seen(&registry, &bell)], ["Away on", "Healthy off"]);
         assert!(registry.take_changed().devices.contains(&lamp()));
         assert!(!registry.is_online("kitchen") && registry.is_online("hall"));
-        registry.set_local_reports(VecMap::new());
+        registry.set_local_reports(BTreeMap::new());
         assert_eq!(seen(&registry, &bell), "none");
     }
 
     #[test]
     fn a_sensor_is_one_whatever_it_measures() {
         let mut registry = DeviceRegistry::new(None);
-        for (at, (kind, line, state)) in
-            [("sensor", "/bin/count", "1"), ("", "/sys/w1/28-0/temperature", "0"), ("", "GPIO5", "on")]
-                .into_iter()
-                .enumerate()
+        for (at, (kind, line, state)) in [
+            ("sensor", "/bin/count", "1"),
+            ("", "/sys/w1/28-0/temperature", "0"),
+            ("", "GPIO5", "on"),
+        ]
+        .into_iter()
+        .enumerate()
         {
             let name = DeviceName::new("kitchen", &at.to_string());
             let report = format!(r#"{{"state":"{state}","kind":"{kind}","line":"{line}"}}"#);

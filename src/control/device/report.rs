@@ -1,10 +1,11 @@
 //! The JSON values that a board publishes about its devices.
 //!
-//! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1. Fields marked
-//! "After early 0.2.0" are unknown to early 0.2.0 too.
+//! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1.
+//! Fields marked "After early 0.2.0" are unknown to early 0.2.0 too.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_base::types::Bytes;
 
 use super::{AutomationStatus, DEVICES};
@@ -12,7 +13,8 @@ use super::{AutomationStatus, DEVICES};
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
 
-/// The value of `devices/<board>/<name>/info`. The key is on a lease that expires when the board goes offline.
+/// The value of `devices/<board>/<name>/info`. The key is on a lease that expires when the board
+/// goes offline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Report {
@@ -23,28 +25,31 @@ pub struct Report {
     /// How often an input has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
-    /// After early 0.2.0: counts the reports whose presses were old when they were published. Wires do not act on such
-    /// presses.
+    /// After early 0.2.0: counts the reports whose presses were old when they were published. Wires
+    /// do not act on such presses.
     #[serde(skip_serializing_if = "is_zero")]
     pub late: u64,
-    /// After early 0.2.0: how many short, long and double presses there were. They are counted only while a wire uses
-    /// one of them.
+    /// After early 0.2.0: how many short, long and double presses there were. They are counted only
+    /// while a wire uses one of them.
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
-    /// After early 0.2.0: the thresholds and the schedule of an output, by `KeyPart::automation_id`.
-    #[serde(skip_serializing_if = "VecMap::is_empty")]
-    pub progress: VecMap<String, AutomationStatus>,
+    /// After early 0.2.0: the thresholds and the schedule of an output, by
+    /// `KeyPart::automation_id`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub progress: BTreeMap<String, AutomationStatus>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
-    /// After early 0.2.0: the results of commands, by their revision. Each result appears in at least one report.
-    #[serde(skip_serializing_if = "VecMap::is_empty")]
-    pub answers: VecMap<u64, Outcome>,
+    /// After early 0.2.0: the results of commands, by their revision. Each result appears in at
+    /// least one report.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers: BTreeMap<u64, Outcome>,
     /// Since 0.2.0: the requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
-    /// Since 0.2.0: why the hardware does not have the requested level, unless the reason is an error.
+    /// Since 0.2.0: why the hardware does not have the requested level, unless the reason is an
+    /// error.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub why: String,
     /// Since 0.2.0: when the hardware entered this state, if the board knows the time.
@@ -84,7 +89,8 @@ pub enum Outcome {
     Failed(String),
     /// The command may have taken effect, or may still do so.
     Unknown(String),
-    /// The board cannot tell how old the command is, so it has dropped it. A client that still waits can send it again.
+    /// The board cannot tell how old the command is, so it has dropped it. A client that still
+    /// waits can send it again.
     Late,
 }
 
@@ -117,12 +123,13 @@ pub struct BoardList {
     /// Since 0.3.0: the random ID of the board's data directory, in hexadecimal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
-    /// Since 0.2.0: the current hostname, if the board was named after its host and the host has been renamed since.
+    /// Since 0.2.0: the current hostname, if the board was named after its host and the host has
+    /// been renamed since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     /// Since 0.2.0. `None` means that the board runs version 0.1, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub devices: Option<VecMap<String, ListedDevice>>,
+    pub devices: Option<BTreeMap<String, ListedDevice>>,
     /// After early 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
@@ -135,9 +142,9 @@ pub struct BoardList {
 }
 
 impl BoardList {
-    /// 1: the board claims and answers commands, and supports timed commands, pulses and `if-unknown`.
-    /// 2: it supports thresholds, schedules, gestures and pausing.
-    /// 3: it lists safe levels, and reports its outputs while the store is full.
+    /// 1: the board claims and answers commands, and supports timed commands, pulses and
+    /// `if-unknown`. 2: it supports thresholds, schedules, gestures and pausing. 3: it lists safe
+    /// levels, and reports its outputs while the store is full.
     pub const PROTOCOL: u64 = 3;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
@@ -196,7 +203,8 @@ pub struct ListedDevice {
     /// Since 0.3.0: the safe level of an output, unless that is "off".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub safe: String,
-    /// In a report, an empty line means that the device does not exist. The report's `error` then explains why.
+    /// In a report, an empty line means that the device does not exist. The report's `error` then
+    /// explains why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub line: String,
 }

@@ -15,8 +15,8 @@ pub struct OutputRules {
     /// The output goes off after this time.
     pub longest_on: Option<Duration>,
     pub interlock: Option<Interlock>,
-    /// While the board is cut off, the output rejects commands from other machines. Their permissions may have been
-    /// revoked.
+    /// While the board is cut off, the output rejects commands from other machines. Their
+    /// permissions may have been revoked.
     pub wires_only_when_cut_off: bool,
     /// The output is momentary: "on" is a pulse of this length.
     pub pulse: Option<Duration>,
@@ -59,7 +59,8 @@ impl OutputRules {
     pub fn validate(&self) -> Result<(), &'static str> {
         let (fails_on, starts_on) = (self.safe_level().is_on(), self.initial.is_on());
         Err(match (self.longest_on, &self.interlock, self.pulse) {
-            // `longest-on` would switch the output off and the failsafe would switch it on again, forever.
+            // `longest-on` would switch the output off and the failsafe would switch it on again,
+            // forever.
             (Some(_), ..) if fails_on => {
                 "an output with `longest-on` cannot have 'on' as its `failsafe` level"
             }
@@ -73,7 +74,9 @@ impl OutputRules {
             (.., Some(_)) if fails_on || starts_on => {
                 "an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level"
             }
-            (Some(longest), _, Some(pulse)) if pulse > longest => "`pulse` is longer than `longest-on`",
+            (Some(longest), _, Some(pulse)) if pulse > longest => {
+                "`pulse` is longer than `longest-on`"
+            }
             _ => return Ok(()),
         })
     }
@@ -82,14 +85,18 @@ impl OutputRules {
         self.failsafe.map_or(Level::OFF, |failsafe| failsafe.level)
     }
 
-    /// Tells whether the output's safety always depends on a running process. It then goes to its safe level when
-    /// Solder stops.
+    /// Tells whether the output's safety always depends on a running process. It then goes to its
+    /// safe level when Solder stops.
     pub fn needs_supervision(&self) -> bool {
         self.failsafe.is_some() || self.longest_on.is_some() || self.pulse.is_some()
     }
 
-    /// Tells whether the output resumes its level after a restart. Other outputs never switch on by catching up.
+    /// Tells whether the output resumes its level after a restart. Other outputs never switch on by
+    /// catching up.
     pub(super) fn resumes_level(&self) -> bool {
-        self.is_restored && self.longest_on.is_none() && self.interlock.is_none() && self.pulse.is_none()
+        self.is_restored
+            && self.longest_on.is_none()
+            && self.interlock.is_none()
+            && self.pulse.is_none()
     }
 }

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use jiff::Timestamp;
+use jiff::civil::Date;
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Timestamp, civil::Date};
-use solder_base::collections::CompactSort as _;
 use solder_base::input;
 
-use super::{Location, SunEvent, action::excerpt};
+use super::action::excerpt;
+use super::{Location, SunEvent};
 
 const HOUR_S: i64 = 3600;
 const NOON_S: i64 = 12 * HOUR_S;
@@ -22,7 +23,8 @@ const OFFSET_MAX_S: i64 = 6 * HOUR_S;
 /// Near the poles, the next change can be months away.
 const SEARCH_DAYS: usize = 380;
 
-const DAY_NAMES: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+const DAY_NAMES: [&str; 7] =
+    ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
 /// What a schedule needs to know about its board.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +60,8 @@ impl TimeOfDay {
         let time = match (text.strip_prefix("sunrise"), text.strip_prefix("sunset")) {
             (Some(offset), _) => parse_offset(offset).map(TimeOfDay::Sunrise),
             (_, Some(offset)) => parse_offset(offset).map(TimeOfDay::Sunset),
-            _ => parse_clock(&text.replace("midnight", "0").replace("noon", "12")).map(TimeOfDay::Clock),
+            _ => parse_clock(&text.replace("midnight", "0").replace("noon", "12"))
+                .map(TimeOfDay::Clock),
         };
         time.ok_or_else(|| {
             let text = excerpt(raw);
@@ -99,7 +102,8 @@ fn parse_clock(text: &str) -> Option<i64> {
     let half_day = text.strip_suffix("am").or(text.strip_suffix("pm"));
     let mut parts = half_day.unwrap_or(text).split([':', '.']);
     let hour = i64::from(parts.next()?.parse::<u8>().ok()?);
-    let base_60 = |part: &str| part.parse::<u8>().ok().filter(|number| *number < 60 && part.len() == 2);
+    let base_60 =
+        |part: &str| part.parse::<u8>().ok().filter(|number| *number < 60 && part.len() == 2);
     let after_hour = match parts.map(base_60).collect::<Option<Vec<u8>>>()?[..] {
         [] => 0,
         [minute] => 60 * i64::from(minute),
@@ -107,18 +111,23 @@ fn parse_clock(text: &str) -> Option<i64> {
         _ => return None,
     };
     let hour = match half_day {
-        Some(_) => (1..=12).contains(&hour).then_some(hour % 12 + 12 * i64::from(text.ends_with("pm")))?,
+        Some(_) => {
+            (1..=12).contains(&hour).then_some(hour % 12 + 12 * i64::from(text.ends_with("pm")))?
+        }
         None => hour,
     };
     Some(hour * HOUR_S + after_hour).filter(|seconds| *seconds <= DAY_S)
 }
 
-/// A time that occurs twice means its first occurrence. A time that is skipped means the moment of the jump.
+/// A time that occurs twice means its first occurrence. A time that is skipped means the moment of
+/// the jump.
 fn local_time(date: Date, seconds: i64, zone: &TimeZone) -> Option<i64> {
     let civil = date.at(0, 0, 0, 0).checked_add(jiff::SignedDuration::from_secs(seconds)).ok()?;
     let ambiguous = zone.to_ambiguous_timestamp(civil);
     let time = match ambiguous.offset() {
-        AmbiguousOffset::Gap { .. } => zone.following(ambiguous.earlier().ok()?).next()?.timestamp(),
+        AmbiguousOffset::Gap { .. } => {
+            zone.following(ambiguous.earlier().ok()?).next()?.timestamp()
+        }
         _ => ambiguous.earlier().ok()?,
     };
     Some(time.as_second())
@@ -127,8 +136,12 @@ fn local_time(date: Date, seconds: i64, zone: &TimeZone) -> Option<i64> {
 impl fmt::Display for TimeOfDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, offset_s) = match *self {
-            TimeOfDay::Clock(s) if s % 60 == 0 => return write!(f, "{:02}:{:02}", s / HOUR_S, s / 60 % 60),
-            TimeOfDay::Clock(s) => return write!(f, "{}:{:02}", TimeOfDay::Clock(s - s % 60), s % 60),
+            TimeOfDay::Clock(s) if s % 60 == 0 => {
+                return write!(f, "{:02}:{:02}", s / HOUR_S, s / 60 % 60);
+            }
+            TimeOfDay::Clock(s) => {
+                return write!(f, "{}:{:02}", TimeOfDay::Clock(s - s % 60), s % 60);
+            }
             TimeOfDay::Sunrise(offset_s) => ("sunrise", offset_s),
             TimeOfDay::Sunset(offset_s) => ("sunset", offset_s),
         };
@@ -145,10 +158,15 @@ impl Days {
 
     /// Parses `mon-fri`, `sat,sun`, `weekends` or `daily`.
     pub fn parse(raw: &str) -> Result<Days, String> {
-        let invalid =
-            || format!("{:?} are not days of the week: write for example mon-fri or sat,sun", excerpt(raw));
+        let invalid = || {
+            format!(
+                "{:?} are not days of the week: write for example mon-fri or sat,sun",
+                excerpt(raw)
+            )
+        };
         let text = input::unquote(raw).to_ascii_lowercase().replace('–', "-").replace(" - ", "-");
-        let number = |name: &str| DAY_NAMES.iter().position(|day| name.len() >= 2 && day.starts_with(name));
+        let number =
+            |name: &str| DAY_NAMES.iter().position(|day| name.len() >= 2 && day.starts_with(name));
         let mut days = [false; 7];
         for item in text.split([',', ' ']).filter(|item| !item.is_empty()) {
             let (first, last) = match item {
@@ -181,8 +199,12 @@ impl Window {
     pub fn parse(raw: &str) -> Result<Window, String> {
         let text = raw.to_ascii_lowercase();
         let (times, days) = text.split_once(" on ").unwrap_or((&text, "daily"));
-        let invalid =
-            || format!("{:?} is not a window: write for example 18:00 to 23:00 on mon-fri", excerpt(raw));
+        let invalid = || {
+            format!(
+                "{:?} is not a window: write for example 18:00 to 23:00 on mon-fri",
+                excerpt(raw)
+            )
+        };
         let (from, to) = times.split_once(" to ").ok_or_else(invalid)?;
         Window::new(TimeOfDay::parse(from)?, TimeOfDay::parse(to)?, Days::parse(days)?)
     }
@@ -190,9 +212,9 @@ impl Window {
     pub fn new(from: TimeOfDay, to: TimeOfDay, days: Days) -> Result<Window, String> {
         use TimeOfDay::{Clock, Sunrise, Sunset};
         match (from, to) {
-            (Clock(start), Clock(end)) if start % DAY_S == end || start == end => {
-                Err(format!("the window starts and ends at {to}: for the whole day, write 00:00 to 24:00"))
-            }
+            (Clock(start), Clock(end)) if start % DAY_S == end || start == end => Err(format!(
+                "the window starts and ends at {to}: for the whole day, write 00:00 to 24:00"
+            )),
             (Sunrise(start), Sunrise(end)) | (Sunset(start), Sunset(end)) if start >= end => {
                 Err(format!("{to} is not after {from}: write for example sunset to sunset+2h"))
             }
@@ -206,7 +228,8 @@ impl Window {
 
     /// The start and end of the window that starts on this date.
     fn span_on(&self, date: Date, calendar: &Calendar) -> Option<(i64, i64)> {
-        // "sunset to 21:00" must stay closed on a summer evening, instead of running until the next one.
+        // "sunset to 21:00" must stay closed on a summer evening, instead of running until the next
+        // one.
         let crosses_midnight = match (self.from, self.to) {
             (TimeOfDay::Clock(start), TimeOfDay::Clock(end)) => end < start,
             (TimeOfDay::Sunrise(_), TimeOfDay::Clock(end)) => end < NIGHT_END_S,
@@ -214,8 +237,10 @@ impl Window {
         };
         let end_date = if crosses_midnight { date.tomorrow().ok()? } else { date };
         let is_listed = self.days.0[date.weekday().to_monday_zero_offset() as usize];
-        let times =
-            self.from.unix_time_on(date, calendar, true).zip(self.to.unix_time_on(end_date, calendar, false));
+        let times = self
+            .from
+            .unix_time_on(date, calendar, true)
+            .zip(self.to.unix_time_on(end_date, calendar, false));
         times.filter(|(start, end)| is_listed && start < end)
     }
 }
@@ -228,22 +253,24 @@ impl fmt::Display for Window {
 }
 
 impl Calendar {
-    /// Tells whether one of the windows is open at this Unix time, and when that changes. Windows that touch count as
-    /// one.
+    /// Tells whether one of the windows is open at this Unix time, and when that changes. Windows
+    /// that touch count as one.
     pub fn state_at(&self, windows: &[Window], now_s: i64) -> (bool, Option<i64>) {
-        // A window that is open now may have started on an earlier date. Dates are added until the next change is
-        // certain.
+        // A window that is open now may have started on an earlier date. Dates are added until the
+        // next change is certain.
         let Ok(first) = Timestamp::from_second(now_s - 2 * DAY_S) else { return (false, None) };
         let mut spans = Vec::new();
         let mut state = (false, None);
-        let dates =
-            std::iter::successors(Some(self.zone.to_datetime(first).date()), |date| date.tomorrow().ok());
+        let dates = std::iter::successors(Some(self.zone.to_datetime(first).date()), |date| {
+            date.tomorrow().ok()
+        });
         for (day_index, date) in dates.take(SEARCH_DAYS).enumerate() {
             spans.extend(windows.iter().filter_map(|window| window.span_on(date, self)));
-            spans.compact_sort();
-            // Follow the spans that overlap or touch, from now on. If that gets beyond now, a window is open until
-            // `end`.
-            let extend = |end: i64, span: &(i64, i64)| if span.0 <= end { end.max(span.1) } else { end };
+            spans.sort();
+            // Follow the spans that overlap or touch, from now on. If that gets beyond now, a
+            // window is open until `end`.
+            let extend =
+                |end: i64, span: &(i64, i64)| if span.0 <= end { end.max(span.1) } else { end };
             let end = spans.iter().fold(now_s, extend);
             let next_start = spans.iter().map(|span| span.0).find(|start| *start > now_s);
             state = if end > now_s { (true, Some(end)) } else { (false, next_start) };
@@ -257,7 +284,8 @@ impl Calendar {
 
     /// Formats a Unix time as `2026-12-24T18:00:00+01:00`.
     pub fn format(&self, unix_s: i64) -> String {
-        let local = |time: Timestamp| time.display_with_offset(self.zone.to_offset(time)).to_string();
+        let local =
+            |time: Timestamp| time.display_with_offset(self.zone.to_offset(time)).to_string();
         Timestamp::from_second(unix_s).map(local).unwrap_or_default()
     }
 }

@@ -1,14 +1,18 @@
 //! The current state of one device, as the CLI, the web UI, MQTT and the pigpio server read it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 
-use super::{AutomationStatus, Level, report::UNKNOWN};
+use super::report::UNKNOWN;
+use super::{AutomationStatus, Level};
 
-/// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps the full text.
+/// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps
+/// the full text.
 const LABEL_CHARS_MAX: usize = 80;
 
-/// A device as users see it: its report, combined with its label, its automations and any pending command.
+/// A device as users see it: its report, combined with its label, its automations and any pending
+/// command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct DeviceState {
@@ -29,13 +33,14 @@ pub struct DeviceState {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
     pub line: String,
-    /// The state of the hardware: `on`, `off`, `40%`, a sensor's number, or `unknown`. If the board is offline, this is
-    /// the last state that this server has seen, if any.
+    /// The state of the hardware: `on`, `off`, `40%`, a sensor's number, or `unknown`. If the board
+    /// is offline, this is the last state that this server has seen, if any.
     pub state: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unit: String,
     pub health: Health,
-    /// Why the device has failed or is offline. It may also describe another problem, such as a command that failed.
+    /// Why the device has failed or is offline. It may also describe another problem, such as a
+    /// command that failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// A requested level that the device does not have yet.
@@ -51,13 +56,13 @@ pub struct DeviceState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<Label>,
     /// The wires and thresholds that switch this output, in text form, by input.
-    #[serde(skip_serializing_if = "VecMap::is_empty")]
-    pub wires: VecMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub wires: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
     /// What its thresholds and its schedule are doing, by `KeyPart::automation_id`.
-    #[serde(skip_serializing_if = "VecMap::is_empty")]
-    pub progress: VecMap<String, AutomationStatus>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub progress: BTreeMap<String, AutomationStatus>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -99,8 +104,9 @@ pub struct PendingLevel {
 
 /// A device's display name and location, stored in `devices/<board>/<name>/label`.
 ///
-/// Users own this key. It has no lease, and a board changes it only to move it when the device is renamed. The key is
-/// below the device's prefix, so an access token that is limited to that device can read it too.
+/// Users own this key. It has no lease, and a board changes it only to move it when the device is
+/// renamed. The key is below the device's prefix, so an access token that is limited to that device
+/// can read it too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Label {
@@ -141,7 +147,8 @@ impl DeviceState {
         self.state != UNKNOWN
     }
 
-    /// Returns the state that `toggle` inverts. A pending command takes precedence over the current level.
+    /// Returns the state that `toggle` inverts. A pending command takes precedence over the current
+    /// level.
     pub fn is_wanted_on(&self) -> Option<bool> {
         let wanted = self.wanted.as_ref().and_then(|wanted| Level::parse(&wanted.level));
         wanted.or_else(|| self.level()).map(Level::is_on)

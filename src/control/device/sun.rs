@@ -1,4 +1,5 @@
-//! The times of sunrise and sunset, from the low-precision solar coordinates of the Astronomical Almanac.
+//! The times of sunrise and sunset, from the low-precision solar coordinates of the Astronomical
+//! Almanac.
 
 use solder_base::input;
 
@@ -7,7 +8,8 @@ const DAY_S: f64 = 86_400.0;
 /// Noon on 2000-01-01 in Unix time.
 const EPOCH_S: f64 = 946_728_000.0;
 
-/// The altitude of the sun's centre when its upper edge appears on the horizon, including refraction.
+/// The altitude of the sun's centre when its upper edge appears on the horizon, including
+/// refraction.
 const HORIZON_DEGREES: f64 = -0.833;
 
 /// In degrees north and east.
@@ -34,7 +36,8 @@ impl Location {
     /// Parses `52.52, 13.40`.
     pub fn parse(raw: &str) -> Result<Location, String> {
         let text = input::unquote(raw).replace('−', "-");
-        let numbers = text.split([',', ' ', '°']).filter(|word| !word.is_empty()).map(str::parse::<f64>);
+        let numbers =
+            text.split([',', ' ', '°']).filter(|word| !word.is_empty()).map(str::parse::<f64>);
         match numbers.collect::<Result<Vec<_>, _>>().as_deref() {
             Ok(&[latitude, longitude]) if latitude.abs() <= 90.0 && longitude.abs() <= 180.0 => {
                 Ok(Location { latitude, longitude })
@@ -71,7 +74,8 @@ impl Location {
 fn sun_position(days: f64) -> (f64, f64) {
     let mean_longitude = 280.460 + 0.985_647_4 * days;
     let anomaly = (357.528 + 0.985_600_3 * days).to_radians();
-    let longitude = (mean_longitude + 1.915 * anomaly.sin() + 0.020 * (2.0 * anomaly).sin()).to_radians();
+    let longitude =
+        (mean_longitude + 1.915 * anomaly.sin() + 0.020 * (2.0 * anomaly).sin()).to_radians();
     let obliquity = (23.439 - 0.000_000_4 * days).to_radians();
     let ascension = (obliquity.cos() * longitude.sin()).atan2(longitude.cos()).to_degrees();
     let declination = (obliquity.sin() * longitude.sin()).asin();

@@ -1,8 +1,8 @@
 //! Helpers for building transactions on device keys.
 
 use solder_base::types::{
-    Bytes, Compare, CompareResult, CompareValue, DeleteRangeRequest, KeyRange, LeaseId, PutRequest, Revision,
-    TxnOp, TxnRequest,
+    Bytes, Compare, CompareResult, CompareValue, DeleteRangeRequest, KeyRange, LeaseId, PutRequest,
+    Revision, TxnOp, TxnRequest,
 };
 
 pub fn put(key: Bytes, value: impl Into<Bytes>, lease: LeaseId) -> TxnOp {
@@ -13,7 +13,8 @@ pub fn delete(range: KeyRange) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
 }
 
-/// Runs `success` only if the key still has this mod revision. Revision 0 means that the key must not exist.
+/// Runs `success` only if the key still has this mod revision. Revision 0 means that the key must
+/// not exist.
 pub fn if_unchanged(key: Bytes, revision: Revision, success: Vec<TxnOp>) -> TxnRequest {
     let (range, value) = (KeyRange::single(key), CompareValue::Mod(revision));
     let compare = Compare { range, result: CompareResult::Equal, value };

@@ -1,6 +1,8 @@
-//! A wire: an input on any board that switches an output. Its text form is the value of a `wire/` key.
+//! A wire: an input on any board that switches an output. Its text form is the value of a `wire/`
+//! key.
 
-use std::{fmt, time::Duration};
+use std::fmt;
+use std::time::Duration;
 
 use solder_base::input;
 
@@ -57,7 +59,9 @@ impl Gesture {
         let text = input::unquote(raw).to_ascii_lowercase().replace([' ', '_'], "-");
         let found = GESTURES.iter().find(|(name, _)| *name == text).map(|(_, gesture)| *gesture);
         let names = || GESTURES.map(|(name, _)| name).join(", ");
-        found.ok_or_else(|| format!("a wire cannot act on {:?}: write one of {}", excerpt(raw), names()))
+        found.ok_or_else(|| {
+            format!("a wire cannot act on {:?}: write one of {}", excerpt(raw), names())
+        })
     }
 
     /// Its index in `Report::gestures`, if the input's board has to time it.
@@ -81,14 +85,17 @@ impl IfUnknown {
             "off" => Ok(IfUnknown::Off),
             "on" => Ok(IfUnknown::On),
             "hold" => Ok(IfUnknown::Hold),
-            other => Err(format!("{:?} is not valid for if-unknown: write off, on or hold", excerpt(other))),
+            other => Err(format!(
+                "{:?} is not valid for if-unknown: write off, on or hold",
+                excerpt(other)
+            )),
         }
     }
 }
 
 impl Wire {
-    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`, `debounce 20ms` and
-    /// `if-unknown off`.
+    /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`,
+    /// `debounce 20ms` and `if-unknown off`.
     pub fn parse(raw: &str) -> Result<Wire, String> {
         let text = input::unquote(raw).to_ascii_lowercase();
         let mut wire = Wire::default();
@@ -105,7 +112,9 @@ impl Wire {
                 "on" => wire.gesture = Gesture::parse(words.next().unwrap_or_default())?,
                 "invert" => wire.inverts = true,
                 "debounce" => wire.debounce = time()?,
-                "if-unknown" => wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?),
+                "if-unknown" => {
+                    wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?)
+                }
                 other => {
                     return Err(format!(
                         "unknown wire option {:?}: write follow, toggle or hold 30s, optionally with invert, \
@@ -116,7 +125,9 @@ impl Wire {
             }
         }
         if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
-            return Err("a toggle wire acts only on presses: write it without if-unknown".to_owned());
+            return Err(
+                "a toggle wire acts only on presses: write it without if-unknown".to_owned()
+            );
         }
         if wire.gesture != Gesture::Press && (wire.trigger != Trigger::Toggle || wire.inverts) {
             return Err(
@@ -131,7 +142,8 @@ impl Wire {
 impl fmt::Display for Wire {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.trigger)?;
-        if let Some((name, _)) = GESTURES[1..].iter().find(|(_, gesture)| *gesture == self.gesture) {
+        if let Some((name, _)) = GESTURES[1..].iter().find(|(_, gesture)| *gesture == self.gesture)
+        {
             write!(f, " on {name}")?;
         }
         if self.inverts {
@@ -150,12 +162,16 @@ mod tests {
 
     #[test]
     fn text_form() {
-        for text in ["follow", "toggle invert", "hold 1m30s invert debounce 20ms", "follow if-unknown off"] {
+        for text in
+            ["follow", "toggle invert", "hold 1m30s invert debounce 20ms", "follow if-unknown off"]
+        {
             assert_eq!(Wire::parse(text).map(|wire| wire.to_string()).as_deref(), Ok(text));
         }
         assert_eq!(Wire::parse("Toggle, debounce 1"), Wire::parse("toggle debounce 1s"));
         assert_eq!(Wire::parse(""), Ok(Wire::default()));
-        for text in ["blink", "hold", "hold x", "toggle debounce", "if-unknown", "toggle if-unknown off"] {
+        for text in
+            ["blink", "hold", "hold x", "toggle debounce", "if-unknown", "toggle if-unknown off"]
+        {
             assert!(Wire::parse(text).is_err_and(|error| error.contains("write")), "{text}");
         }
     }

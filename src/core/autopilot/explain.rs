@@ -1,15 +1,17 @@
 //! Explains each member's role, and each change, in a sentence for users.
 //!
-//! A role's sentence is `voter: STATE` or `learner: STATE`. In each `match`, the first arm that applies wins, so
-//! problems come before the ordinary reasons. A *dead* voter has been unreachable for `replace_after`. An *eligible*
-//! learner has been reachable and caught up for long enough to be promoted.
+//! A role's sentence is `voter: STATE` or `learner: STATE`. In each `match`, the first arm that
+//! applies wins, so problems come before the ordinary reasons. A *dead* voter has been unreachable
+//! for `replace_after`. An *eligible* learner has been reachable and caught up for long enough to
+//! be promoted.
 
 use std::time::Duration;
 
 use solder_base::input::{Rounding, format_duration};
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 
-use super::{MemberState, MembershipStep, plan::Planner};
+use super::plan::Planner;
+use super::{MemberState, MembershipStep};
 
 /// Why the change is made.
 pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
@@ -20,15 +22,25 @@ pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
             format!("it has caught up, and makes the number of voters odd ({})", voters + 1)
         }
         MembershipStep::Promote(_) => {
-            format!("it is the first of two caught-up learners to be promoted, for {} voters", voters + 2)
+            format!(
+                "it is the first of two caught-up learners to be promoted, for {} voters",
+                voters + 2
+            )
         }
         MembershipStep::Demote(_) if voters > plan.voters_max() => {
             format!("the cluster has {} voters, but the limit is {}", voters, plan.voters_max())
         }
         MembershipStep::Demote(id) => {
-            match find(id).filter(|member| plan.is_dead(member)).and_then(|member| member.unreachable_for) {
-                Some(time) => format!("it was unreachable for {}, and a learner can replace it", span(time)),
-                None if voters % 2 == 1 => "it cannot reach every voter, and a learner can replace it".into(),
+            match find(id)
+                .filter(|member| plan.is_dead(member))
+                .and_then(|member| member.unreachable_for)
+            {
+                Some(time) => {
+                    format!("it was unreachable for {}, and a learner can replace it", span(time))
+                }
+                None if voters % 2 == 1 => {
+                    "it cannot reach every voter, and a learner can replace it".into()
+                }
                 None => format!(
                     "with {voters} voters the cluster tolerates no more failures than with {}",
                     voters - 1
@@ -52,8 +64,8 @@ pub enum Contact {
 }
 
 impl Contact {
-    /// Parses a sentence from `role_reason` or `as_pending`. Followers receive only these sentences, so their prefixes
-    /// are part of the protocol. No other code parses them.
+    /// Parses a sentence from `role_reason` or `as_pending`. Followers receive only these
+    /// sentences, so their prefixes are part of the protocol. No other code parses them.
     pub fn from_reason(reason: &str) -> Contact {
         match state_of(reason) {
             state if state.starts_with(UNREACHABLE) => Contact::Unreachable,
@@ -87,17 +99,24 @@ fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let voters = plan.voters().count();
     let replace_after = span(plan.settings.replace_after);
     match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(id)) => format!("its board has joined again as member {id}, so this member will be removed"),
+        (_, Some(id)) => {
+            format!("its board has joined again as member {id}, so this member will be removed")
+        }
         (Some(time), _) if !plan.has_quorum() => {
             format!("{UNREACHABLE} for {}, and the cluster has no quorum", span(time))
         }
         (Some(time), _) if plan.is_dead(member) => {
-            format!("{UNREACHABLE} for {}, will be replaced as soon as a learner can vote", span(time))
+            format!(
+                "{UNREACHABLE} for {}, will be replaced as soon as a learner can vote",
+                span(time)
+            )
         }
         (Some(time), _) => {
             format!("{UNREACHABLE} for {}, will be replaced after {replace_after}", span(time))
         }
-        _ if voters > plan.voters_max() => format!("one of {voters}, but the limit is {}", plan.voters_max()),
+        _ if voters > plan.voters_max() => {
+            format!("one of {voters}, but the limit is {}", plan.voters_max())
+        }
         _ if voters.is_multiple_of(2) => {
             format!("one of {voters}, an even number until another member can vote")
         }
@@ -120,7 +139,9 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let all_reachable = plan.voters().all(|voter| voter.unreachable_for.is_none());
     let is_wanted = plan.target_voters() > voters && plan.is_eligible(member) && all_reachable;
     match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(id)) => format!("its board has joined again as member {id}, so this member will be removed"),
+        (_, Some(id)) => {
+            format!("its board has joined again as member {id}, so this member will be removed")
+        }
         (Some(time), _) => format!("{UNREACHABLE} for {}", span(time)),
         _ if member.is_replica => "a replica, which holds the data and never votes".to_owned(),
         _ if !member.is_caught_up => "catching up".to_owned(),
@@ -128,7 +149,9 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
             0 => "learners are promoted in pairs, and the two must reach each other".to_owned(),
             _ => "it must reach every voter before it can vote".to_owned(),
         },
-        _ if is_wanted && (!member.is_tested || plan.may_promote()) => "about to become a voter".to_owned(),
+        _ if is_wanted && (!member.is_tested || plan.may_promote()) => {
+            "about to become a voter".to_owned()
+        }
         _ if voters >= max => format!("the cluster has its maximum of {max} voters"),
         _ if !plan.is_eligible(member) => "caught up, but not for long enough yet".to_owned(),
         _ if !all_reachable => "no voter is added while another voter is unreachable".to_owned(),

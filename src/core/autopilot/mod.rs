@@ -1,23 +1,26 @@
-//! Autopilot decides which members are voters. The leader runs it regularly and proposes the change that it advises.
+//! Autopilot decides which members are voters. The leader runs it regularly and proposes the change
+//! that it advises.
 //!
 //! ```text
 //!   Observation of each member --> Autopilot --MemberState--> Planner --> one membership change, or none
 //!                                  adds durations                '------> the reason for each role, for users
 //! ```
 //!
-//! - The number of voters should be odd. One extra voter tolerates no more failures: a quorum of 2 is 2, and of 4 is 3.
-//!   So learners are promoted in pairs, one after the other, once both are eligible. The number stays even only
-//!   while there is no alternative.
-//! - To replace a voter that has been unreachable for long, autopilot first demotes it and then promotes a learner. The
-//!   demotion shrinks the quorum, so a promotion that goes wrong is safe.
+//! - The number of voters should be odd. One extra voter tolerates no more failures: a quorum of 2
+//!   is 2, and of 4 is 3. So learners are promoted in pairs, one after the other, once both are
+//!   eligible. The number stays even only while there is no alternative.
+//! - To replace a voter that has been unreachable for long, autopilot first demotes it and then
+//!   promotes a learner. The demotion shrinks the quorum, so a promotion that goes wrong is safe.
 //! - A change is advised only if a quorum is reachable both before and after it.
-//! - A learner gets the CA key before it is promoted. Otherwise losing the members that hold the key could prevent new
-//!   boards from ever joining.
-//! - Any voter may become the leader, which cuts off each voter that has no connection to it. So a learner must first
-//!   show that it is connected to all reachable voters and to the other learner of its pair. Otherwise it stays a
-//!   learner. A voter that lacks such a connection for long is replaced, but only by a learner that lacks none.
-//! - Roles do not flap. A board must be healthy for a while before it is promoted, and a demoted board that returns is
-//!   an ordinary learner. If the number of voters is right and all are connected, nothing changes.
+//! - A learner gets the CA key before it is promoted. Otherwise losing the members that hold the
+//!   key could prevent new boards from ever joining.
+//! - Any voter may become the leader, which cuts off each voter that has no connection to it. So a
+//!   learner must first show that it is connected to all reachable voters and to the other learner
+//!   of its pair. Otherwise it stays a learner. A voter that lacks such a connection for long is
+//!   replaced, but only by a learner that lacks none.
+//! - Roles do not flap. A board must be healthy for a while before it is promoted, and a demoted
+//!   board that returns is an ordinary learner. If the number of voters is right and all are
+//!   connected, nothing changes.
 //!
 //! This module does no I/O and does not call Raft. The caller passes in the time.
 
@@ -34,8 +37,8 @@ use solder_base::types::{Bugs, Bytes, MembershipChange, NodeId};
 pub use self::explain::{Contact, as_pending, span};
 pub use self::tracker::Autopilot;
 
-/// How long a learner must be continuously reachable and caught up before it may be promoted. A flapping voter could
-/// cost the cluster its quorum each time it goes offline.
+/// How long a learner must be continuously reachable and caught up before it may be promoted. A
+/// flapping voter could cost the cluster its quorum each time it goes offline.
 pub const STABILIZATION_TIME: Duration = Duration::from_secs(5);
 
 /// The cluster's settings, and what follows from them.
@@ -43,7 +46,8 @@ pub const STABILIZATION_TIME: Duration = Duration::from_secs(5);
 pub struct AutopilotSettings {
     /// The largest number of voters. An even number is rounded down.
     pub voters_max: usize,
-    /// A voter that is unreachable for this long is replaced. So is a voter that has no connection to another voter.
+    /// A voter that is unreachable for this long is replaced. So is a voter that has no connection
+    /// to another voter.
     pub replace_after: Duration,
     /// `STABILIZATION_TIME`, or zero while a cluster is being formed, which no client uses yet.
     pub stabilization: Duration,
@@ -65,10 +69,11 @@ pub struct Observation {
     pub is_reachable: bool,
     /// The member has nearly all that the leader has.
     pub is_caught_up: bool,
-    /// The member has the CA key, which voters need to admit boards, or there is no member that could give it one.
+    /// The member has the CA key, which voters need to admit boards, or there is no member that
+    /// could give it one.
     pub has_ca_key: bool,
-    /// The member has tested its connections to the voters and to the other learners in `Advice::to_test`, or its
-    /// version cannot report that.
+    /// The member has tested its connections to the voters and to the other learners in
+    /// `Advice::to_test`, or its version cannot report that.
     pub is_tested: bool,
     /// Reachable members to which this one has no connection, according to either of the two.
     pub unreachable_peers: Vec<NodeId>,
@@ -101,9 +106,11 @@ pub struct Advice {
     pub reasons: Vec<(NodeId, String)>,
     /// Members that may be promoted soon and first need the CA key. The most urgent comes first.
     pub need_ca_key: Vec<NodeId>,
-    /// Learners that may be promoted soon and must first test their connections to the voters and to each other.
+    /// Learners that may be promoted soon and must first test their connections to the voters and
+    /// to each other.
     pub to_test: Vec<NodeId>,
-    /// Members that report the same hardware ID but are different boards. The caller should clear their hardware IDs.
+    /// Members that report the same hardware ID but are different boards. The caller should clear
+    /// their hardware IDs.
     pub distinct: Vec<NodeId>,
 }
 
@@ -119,7 +126,8 @@ struct MemberState {
     unreachable_peers: Vec<NodeId>,
     /// `None`: it is reachable.
     unreachable_for: Option<Duration>,
-    /// How long this voter has lacked a connection to another voter, while the leader reached both. `None`: it lacks none.
+    /// How long this voter has lacked a connection to another voter, while the leader reached both.
+    /// `None`: it lacks none.
     disconnected_for: Option<Duration>,
     /// How long it has been reachable and caught up without a break. `None`: it is not.
     stable_for: Option<Duration>,

@@ -1,6 +1,8 @@
-//! Scenario tests of autopilot's decisions, and a random test of the rules that hold for any cluster.
+//! Scenario tests of autopilot's decisions, and a random test of the rules that hold for any
+//! cluster.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::*;
 
@@ -17,8 +19,8 @@ fn settings(voters_max: usize) -> AutopilotSettings {
     }
 }
 
-/// Parses a cluster: `1 2 -3 | 4 5~ 6r -7` lists voters, then learners. `-`: unreachable, `~`: catching up, `r`: a
-/// replica, `k`: has no CA key. `=b` after a member gives its hardware ID.
+/// Parses a cluster: `1 2 -3 | 4 5~ 6r -7` lists voters, then learners. `-`: unreachable, `~`:
+/// catching up, `r`: a replica, `k`: has no CA key. `=b` after a member gives its hardware ID.
 fn cluster(text: &str) -> Vec<Observation> {
     let (voters, learners) = text.split_once('|').unwrap_or((text, ""));
     let voters = voters.split_whitespace().map(|word| sighting(word, true));
@@ -79,7 +81,8 @@ impl World {
         match step {
             MembershipStep::Remove(_) => self.members.retain(|member| member.id != id),
             MembershipStep::Promote(_) | MembershipStep::Demote(_) => {
-                let member = self.members.iter_mut().find(|member| member.id == id).expect("a member");
+                let member =
+                    self.members.iter_mut().find(|member| member.id == id).expect("a member");
                 let becomes_voter = matches!(step, MembershipStep::Promote(_));
                 assert_ne!(member.is_voter, becomes_voter, "{step:?}");
                 member.is_voter = becomes_voter;
@@ -87,7 +90,8 @@ impl World {
         }
     }
 
-    /// All changes within the time, as `+4` (promoted), `-3` (demoted), `x3` (removed), with the second of each.
+    /// All changes within the time, as `+4` (promoted), `-3` (demoted), `x3` (removed), with the
+    /// second of each.
     fn story(&mut self, within: Duration) -> String {
         let end = self.now + within;
         let mut story = Vec::new();
@@ -228,7 +232,8 @@ fn an_unsteady_learner_is_never_fit() {
     }
 }
 
-/// Voter 2 may be heard over a link that works in one direction only. Without voter 3, nothing could be committed.
+/// Voter 2 may be heard over a link that works in one direction only. Without voter 3, nothing
+/// could be committed.
 #[test]
 fn no_reachable_voter_is_demoted_until_the_others_have_caught_up() {
     tells(1, "1 2~ 3~", "");
@@ -257,8 +262,8 @@ fn an_even_number_of_voters_ends() {
 
 #[test]
 fn a_board_that_came_back_without_its_data() {
-    // A member that was already present when this leader started may be another board with the same hardware ID, so
-    // the leader waits for the full `replace_after`.
+    // A member that was already present when this leader started may be another board with the same
+    // hardware ID, so the leader waits for the full `replace_after`.
     tells(3, "1 2 -3=b | 4=b", "x3@600 +4@600");
     tells(3, "1 2 3 | -4=b 5=b", "x4@600");
     tells(3, "1 2 -3=b | 4~=b", "");
@@ -278,7 +283,11 @@ fn boards_with_equal_marks() {
     let mut world = World::new(settings(3), "1 2 3 | 4=b 5=b 6=c");
     assert_eq!(world.look().distinct, []);
     assert_eq!(world.story(MINUTE), "");
-    assert_eq!(world.look().distinct, [NodeId(4), NodeId(5)], "what their rows say is to count no more");
+    assert_eq!(
+        world.look().distinct,
+        [NodeId(4), NodeId(5)],
+        "what their rows say is to count no more"
+    );
     world.members[4].is_reachable = false;
     assert_eq!(world.story(60 * MINUTE), "", "this leader knows");
     // Later leaders see member rows without a hardware ID.
@@ -301,7 +310,8 @@ fn a_board_that_returns_quickly_is_one_board() {
     assert_eq!(world.story(MINUTE), "x3@10 +4@10");
 }
 
-/// The old leader lost its data. No message tells the next leader which of the two members joined first.
+/// The old leader lost its data. No message tells the next leader which of the two members joined
+/// first.
 #[test]
 fn a_new_leader_remembers_which_member_was_first() {
     let story = |before: [&str; 2]| {
@@ -309,9 +319,10 @@ fn a_new_leader_remembers_which_member_was_first() {
         for text in before {
             for _ in 0..10 {
                 let members = cluster(text).into_iter();
-                world
-                    .autopilot
-                    .record_members(world.now, members.map(|member| (member.id, member.is_reachable)));
+                world.autopilot.record_members(
+                    world.now,
+                    members.map(|member| (member.id, member.is_reachable)),
+                );
                 world.now += SECOND;
             }
         }
@@ -320,7 +331,11 @@ fn a_new_leader_remembers_which_member_was_first() {
     };
     assert_eq!(story(["1 2 3=b", "1 2 3=b"]), "x3@25 +4@25");
     assert_eq!(story(["1 2 3=b", "1 2 -3=b | 4=b"]), "x3@25 +4@25");
-    assert_eq!(story(["1 2 -3=b", "1 2 -3=b | 4=b"]), "x3@25 +4@25", "this board has never reached it");
+    assert_eq!(
+        story(["1 2 -3=b", "1 2 -3=b | 4=b"]),
+        "x3@25 +4@25",
+        "this board has never reached it"
+    );
     assert_eq!(story(["1 2 | 4=b", "1 2 -3=b | 4=b"]), "x3@620 +4@620", "four is perhaps another");
     assert_eq!(story(["1 2 -3=b | 4=b"; 2]), "x3@620 +4@620", "the join order is unknown");
     assert_eq!(story(["1 2 3=b", "1 2 3=b | 4=b"]), "x3@620 +4@620", "they were there together");
@@ -335,8 +350,18 @@ fn only_a_voter_leads() {
 fn roles_are_explained() {
     let cases = [
         (5, "1", 1, "voter: the only one"),
-        (5, "1 | 2", 2, "learner: with 2 voters the cluster would tolerate no more failures than with 1"),
-        (5, "1 2 3 | 4", 4, "learner: with 4 voters the cluster would tolerate no more failures than with 3"),
+        (
+            5,
+            "1 | 2",
+            2,
+            "learner: with 2 voters the cluster would tolerate no more failures than with 1",
+        ),
+        (
+            5,
+            "1 2 3 | 4",
+            4,
+            "learner: with 4 voters the cluster would tolerate no more failures than with 3",
+        ),
         (5, "1 2 3 | 4 -5", 5, "learner: not reached for 60 s"),
         (5, "1 2 3 | 4r", 4, "learner: a replica, which holds the data and never votes"),
         (5, "1 2 3 | 4~", 4, "learner: catching up"),
@@ -362,7 +387,10 @@ fn roles_are_explained() {
     let mut world = World::new(settings(3), "1 2 -3");
     world.look();
     world.now += 180 * MINUTE;
-    assert_eq!(world.why(3), "voter: not reached for 3 h, will be replaced as soon as a learner can vote");
+    assert_eq!(
+        world.why(3),
+        "voter: not reached for 3 h, will be replaced as soon as a learner can vote"
+    );
 }
 
 #[test]
@@ -423,7 +451,8 @@ fn step(world: &mut World) -> Option<MembershipStep> {
     let before = world.members.clone();
     let (step, _) = world.look().step?;
     assert!(has_majority(&before), "{step:?} could not be committed: {before:?}");
-    let member = before.iter().find(|member| member.id == step.change().node()).expect("of a member");
+    let member =
+        before.iter().find(|member| member.id == step.change().node()).expect("of a member");
     match step {
         MembershipStep::Promote(_) => {
             assert!(member.is_reachable && member.is_caught_up && !member.is_replica, "{member:?}")
@@ -436,14 +465,15 @@ fn step(world: &mut World) -> Option<MembershipStep> {
     Some(step)
 }
 
-/// Once nothing else changes, the changes end. By then the number of voters is odd and within the limit, and a dead
-/// member does not vote if another can.
+/// Once nothing else changes, the changes end. By then the number of voters is odd and within the
+/// limit, and a dead member does not vote if another can.
 fn rests(world: &mut World) {
     let mut known: BTreeSet<String> = BTreeSet::new();
     for _ in 0..200 {
         world.now += MINUTE;
         if step(world).is_some() {
-            let roles: Vec<_> = world.members.iter().map(|member| (member.id, member.is_voter)).collect();
+            let roles: Vec<_> =
+                world.members.iter().map(|member| (member.id, member.is_voter)).collect();
             assert!(known.insert(format!("{roles:?}")), "to and fro: {:?}", world.members);
         }
     }
@@ -452,16 +482,24 @@ fn rests(world: &mut World) {
         return;
     }
     let voters = world.members.iter().filter(|member| member.is_voter).count();
-    assert!(voters % 2 == 1 && voters <= round_down_to_odd(world.settings.voters_max), "{:?}", world.members);
+    assert!(
+        voters % 2 == 1 && voters <= round_down_to_odd(world.settings.voters_max),
+        "{:?}",
+        world.members
+    );
     let fit = |member: &&Observation| !member.is_voter && !member.is_replica && member.is_caught_up;
     let fit = world.members.iter().filter(fit).count();
     let is_one_gone = world.members.iter().any(|member| member.is_voter && !member.is_reachable);
     assert!(!is_one_gone || fit == 0, "{:?}", world.members);
-    assert!(is_one_gone || fit < 2 || voters + 2 > world.settings.voters_max, "{:?}", world.members);
+    assert!(
+        is_one_gone || fit < 2 || voters + 2 > world.settings.voters_max,
+        "{:?}",
+        world.members
+    );
 }
 
-/// Learners are promoted in pairs, and only once both have the CA key. A learner with the key is preferred to one that
-/// joined earlier.
+/// Learners are promoted in pairs, and only once both have the CA key. A learner with the key is
+/// preferred to one that joined earlier.
 #[test]
 fn learners_without_the_ca_key_do_not_vote() {
     let keyless = |text: &str, minutes: u32| {
@@ -504,7 +542,11 @@ fn learners_that_reach_only_the_leader_stay_learners() {
     assert_eq!(story("1 | 2 3 4", &[(2, 3), (2, 4)]), "+3@5 +4@5", "these two reach each other");
     assert_eq!(story("1 | 2 3 4", &[(2, 3)]), "+4@5 +2@5");
     assert_eq!(story("1 2 3 | 4 5", &[(4, 2), (4, 3), (5, 2), (5, 3), (4, 5)]), "");
-    assert_eq!(story("1 2 3 | 4 5", &[(4, 5)]), "", "either could lead, and would cut off the other");
+    assert_eq!(
+        story("1 2 3 | 4 5", &[(4, 5)]),
+        "",
+        "either could lead, and would cut off the other"
+    );
     assert_eq!(story("1 2 3 | 4 5", &[(4, 2)]), "");
     assert_eq!(story("1 2 3 | 4 5 6", &[(4, 5)]), "+6@5 +4@5");
     assert_eq!(story("1 2 3 -4 | 5", &[(4, 5)]), "+5@5", "an offline voter blocks nothing");
@@ -528,7 +570,11 @@ fn a_disconnected_voter_is_replaced_only_by_a_better_learner() {
     assert_eq!(story(3, "1 2 3 | 4", &[(2, 3), (2, 4)]), "-2@600 +4@600", "4 can vote only with 3");
     assert_eq!(story(3, "1 2 3 | 4", &[(2, 3), (2, 4), (3, 4)]), "");
     assert_eq!(story(3, "1 2 3 | 4~ 5r -6 7k", &[(2, 3)]), "");
-    assert_eq!(story(5, "1 2 3 4 5 | 6", &[(2, 3), (2, 4)]), "-2@600 +6@600", "2 lacks the most connections");
+    assert_eq!(
+        story(5, "1 2 3 4 5 | 6", &[(2, 3), (2, 4)]),
+        "-2@600 +6@600",
+        "2 lacks the most connections"
+    );
     assert_eq!(story(3, "1 2 3 4 5", &[(2, 3), (2, 4)]), "-2@0 -5@0");
     assert_eq!(story(5, "1 2 3 4 -5 | 6 7", &[(2, 3)]), "-5@600 +6@600 -3@600 +7@600");
 }
@@ -557,7 +603,10 @@ fn the_reason_for_a_learner_that_reaches_only_the_leader() {
     cut(&mut world, &[(2, 3)]);
     world.look();
     world.now += MINUTE;
-    assert_eq!(world.why(2), "learner: learners are promoted in pairs, and the two must reach each other");
+    assert_eq!(
+        world.why(2),
+        "learner: learners are promoted in pairs, and the two must reach each other"
+    );
     let mut world = World::new(settings(5), "1 2 3 | 4 5");
     cut(&mut world, &[(3, 4)]);
     world.story(MINUTE);
@@ -574,7 +623,10 @@ fn the_reason_for_a_learner_that_reaches_only_the_leader() {
     );
     assert_eq!(world.why(2), "voter: one of 3", "the connection may be back in a moment");
     world.now += MINUTE;
-    assert_eq!(world.why(2), "voter: one of 3, until a learner that reaches every voter can replace it");
+    assert_eq!(
+        world.why(2),
+        "voter: one of 3, until a learner that reaches every voter can replace it"
+    );
 }
 
 #[test]

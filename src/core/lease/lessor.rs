@@ -1,23 +1,26 @@
 //! The lessor tracks all leases, and runs their timers while this member is the leader.
 //!
-//! It changes no data itself. `take_due` returns commands for the caller to propose, and `apply` reports them once they
-//! are applied. There are two kinds, and both are valid only in the leader's term (`only_in`):
+//! It changes no data itself. `take_due` returns commands for the caller to propose, and `apply`
+//! reports them once they are applied. There are two kinds, and both are valid only in the leader's
+//! term (`only_in`):
 //!
 //! - A *revocation* deletes a lease that has expired.
-//! - A *checkpoint* records a long lease's remaining time in the log, so that the next leader counts from there instead
-//!   of from the full TTL.
+//! - A *checkpoint* records a long lease's remaining time in the log, so that the next leader
+//!   counts from there instead of from the full TTL.
 //!
 //! `now` is a monotonic time with any origin.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Term};
 
-use super::{LeaseChange, Options, REVOKE_INTERVAL, queue::DeadlineQueue};
+use super::queue::DeadlineQueue;
+use super::{LeaseChange, Options, REVOKE_INTERVAL};
 
-/// A very long lease is checkpointed only once per hundredth of its TTL, so it may gain that much at a restart. This
-/// saves an idle board from writing every five minutes for a lease that lasts a week.
+/// A very long lease is checkpointed only once per hundredth of its TTL, so it may gain that much
+/// at a restart. This saves an idle board from writing every five minutes for a lease that lasts a
+/// week.
 const CHECKPOINTS_PER_TTL_MAX: u32 = 100;
 
 #[derive(Default)]
@@ -30,7 +33,8 @@ pub struct Lessor {
     expiry_queue: DeadlineQueue,
     /// When each long lease is due for its next checkpoint.
     checkpoint_queue: DeadlineQueue,
-    /// The rate limit for revocations: when its current interval began, and how many were proposed since then.
+    /// The rate limit for revocations: when its current interval began, and how many were proposed
+    /// since then.
     interval_start: Duration,
     interval_revokes: usize,
 }
@@ -38,12 +42,13 @@ pub struct Lessor {
 #[derive(Default)]
 struct LeaseState {
     ttl_s: i64,
-    /// The remaining time at the last checkpoint, from which the next leader would count. `None` means the full TTL.
+    /// The remaining time at the last checkpoint, from which the next leader would count. `None`
+    /// means the full TTL.
     checkpointed_s: Option<i64>,
     /// When the lease expires, by this leader's measure.
     expires_at: Duration,
-    /// Its entry in `expiry_queue`: `expires_at`, or the time to retry a rejected revocation. `None` while a revocation
-    /// is pending, and on a follower.
+    /// Its entry in `expiry_queue`: `expires_at`, or the time to retry a rejected revocation.
+    /// `None` while a revocation is pending, and on a follower.
     revoke_at: Option<Duration>,
     /// Its entry in `checkpoint_queue`, if a checkpoint is scheduled.
     checkpoint_at: Option<Duration>,
@@ -56,11 +61,11 @@ struct LeaseState {
 pub enum Renewal {
     /// Renewed for this many seconds.
     Renewed(i64),
-    /// The lease is renewed for this many seconds once this command is applied. The command resets a checkpoint that is
-    /// below the full TTL.
+    /// The lease is renewed for this many seconds once this command is applied. The command resets
+    /// a checkpoint that is below the full TTL.
     NeedsCheckpoint(i64, Command),
-    /// The lease has expired, but that is final only once its revocation is applied. Wait until it is revoked, or this
-    /// member no longer leads.
+    /// The lease has expired, but that is final only once its revocation is applied. Wait until it
+    /// is revoked, or this member no longer leads.
     Expiring,
     /// There is no such lease.
     NotFound,
@@ -82,7 +87,8 @@ impl Lessor {
         self.options.ttl_min_s = ttl_min_s;
     }
 
-    /// Replaces all leases: id, full TTL, and checkpointed remaining time. Afterwards the member does not lead.
+    /// Replaces all leases: id, full TTL, and checkpointed remaining time. Afterwards the member
+    /// does not lead.
     pub fn restore(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64, Option<i64>)>) {
         self.demote();
         self.leases.clear();
@@ -92,8 +98,8 @@ impl Lessor {
         }
     }
 
-    /// Starts the timers when this member begins to serve as leader. By then, proposals of earlier terms have been
-    /// applied or never will be.
+    /// Starts the timers when this member begins to serve as leader. By then, proposals of earlier
+    /// terms have been applied or never will be.
     pub fn promote(&mut self, term: Term, now: Duration) {
         self.demote();
         self.leader_term = Some(term);
@@ -136,8 +142,10 @@ impl Lessor {
     }
 
     fn on_revoke(&mut self, id: LeaseId) {
-        let lease =
-            self.leases.remove(&id).unwrap_or_else(|| panic!("lease {id} was revoked but does not exist"));
+        let lease = self
+            .leases
+            .remove(&id)
+            .unwrap_or_else(|| panic!("lease {id} was revoked but does not exist"));
         self.expiry_queue.reschedule(id, lease.revoke_at, None);
         self.checkpoint_queue.reschedule(id, lease.checkpoint_at, None);
     }
@@ -152,7 +160,8 @@ impl Lessor {
         }
     }
 
-    /// Starts or restarts the timer of a lease with this much time left, and schedules its next checkpoint.
+    /// Starts or restarts the timer of a lease with this much time left, and schedules its next
+    /// checkpoint.
     fn start_timer(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
         let expires_at = now + seconds(remaining_s);
         let lease = self.leases.get_mut(&id).expect("the lease exists");
@@ -161,18 +170,21 @@ impl Lessor {
         self.schedule_checkpoint(id, now);
     }
 
-    /// Schedules the next checkpoint, if the lease has enough time left. A very long TTL gets a longer interval.
+    /// Schedules the next checkpoint, if the lease has enough time left. A very long TTL gets a
+    /// longer interval.
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Duration) {
         let lease = self.leases.get_mut(&id).expect("the lease exists");
-        let interval = self.options.checkpoint_interval.max(seconds(lease.ttl_s) / CHECKPOINTS_PER_TTL_MAX);
+        let interval =
+            self.options.checkpoint_interval.max(seconds(lease.ttl_s) / CHECKPOINTS_PER_TTL_MAX);
         let due = (lease.expires_at > now + interval).then_some(now + interval);
         self.checkpoint_queue.reschedule(id, std::mem::replace(&mut lease.checkpoint_at, due), due);
     }
 
     /// Renews a lease for its full TTL. Only the leader can.
     ///
-    /// An expired lease cannot be renewed. If a checkpoint is applied or pending, the next leader could count from less
-    /// than the full TTL. The renewal then needs a separate checkpoint to reset that.
+    /// An expired lease cannot be renewed. If a checkpoint is applied or pending, the next leader
+    /// could count from less than the full TTL. The renewal then needs a separate checkpoint to
+    /// reset that.
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
         let Some(term) = self.leader_term else { return Renewal::NotLeader };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::NotFound };
@@ -187,11 +199,14 @@ impl Lessor {
             return Renewal::Renewed(ttl_s);
         }
         let full = LeaseRemaining { id, remaining_s: ttl_s };
-        Renewal::NeedsCheckpoint(ttl_s, Command::LeaseCheckpoint { leases: vec![full], only_in: Some(term) })
+        Renewal::NeedsCheckpoint(
+            ttl_s,
+            Command::LeaseCheckpoint { leases: vec![full], only_in: Some(term) },
+        )
     }
 
-    /// The commands to propose now. Each is proposed only once, unless `on_rejected` reports that it failed. A proposal
-    /// with an unknown outcome is either in the log, or its term is over.
+    /// The commands to propose now. Each is proposed only once, unless `on_rejected` reports that
+    /// it failed. A proposal with an unknown outcome is either in the log, or its term is over.
     pub fn take_due(&mut self, now: Duration) -> Vec<Command> {
         let Some(term) = self.leader_term else { return Vec::new() };
         let mut commands = self.take_due_revokes(term, now);
@@ -215,12 +230,14 @@ impl Lessor {
         expired.into_iter().map(|id| Command::LeaseRevoke { id, only_in: Some(term) }).collect()
     }
 
-    /// Once one checkpoint is due, checkpoints all leases that are due within the checkpoint window.
+    /// Once one checkpoint is due, checkpoints all leases that are due within the checkpoint
+    /// window.
     fn take_due_checkpoints(&mut self, term: Term, now: Duration) -> Vec<Command> {
         if self.checkpoint_queue.first().is_none_or(|(due, _)| due > now) {
             return Vec::new();
         }
-        let due_ids: Vec<_> = self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
+        let due_ids: Vec<_> =
+            self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
         let mut remaining = Vec::with_capacity(due_ids.len());
         for id in due_ids {
             let lease = self.leases.get_mut(&id).expect("the lease exists");
@@ -228,12 +245,13 @@ impl Lessor {
             lease.pending_checkpoints += 1;
             remaining.push(LeaseRemaining { id, remaining_s: lease.remaining_s_ceil(now) });
         }
-        let batches = remaining.chunks(self.options.checkpoint_leases_max).map(|batch| batch.to_vec());
+        let batches =
+            remaining.chunks(self.options.checkpoint_leases_max).map(|batch| batch.to_vec());
         batches.map(|leases| Command::LeaseCheckpoint { leases, only_in: Some(term) }).collect()
     }
 
-    /// Reports that a command from `take_due` or `keep_alive` was certainly rejected. If it is still needed, it is
-    /// retried at the time `retry_at`.
+    /// Reports that a command from `take_due` or `keep_alive` was certainly rejected. If it is
+    /// still needed, it is retried at the time `retry_at`.
     pub fn on_rejected(&mut self, command: &Command, retry_at: Duration) {
         let Some(term) = self.leader_term else { return };
         match command {
@@ -250,12 +268,15 @@ impl Lessor {
     }
 
     fn retry_revoke(&mut self, id: LeaseId, retry_at: Duration) {
-        let Some(lease) = self.leases.get_mut(&id).filter(|lease| lease.revoke_at.is_none()) else { return };
+        let Some(lease) = self.leases.get_mut(&id).filter(|lease| lease.revoke_at.is_none()) else {
+            return;
+        };
         lease.revoke_at = Some(retry_at);
         self.expiry_queue.reschedule(id, None, lease.revoke_at);
     }
 
-    /// Schedules a rejected checkpoint again, unless the lease was renewed since or is being revoked.
+    /// Schedules a rejected checkpoint again, unless the lease was renewed since or is being
+    /// revoked.
     fn retry_checkpoint(&mut self, checkpoint: &LeaseRemaining, retry_at: Duration) {
         let Some(lease) = self.leases.get_mut(&checkpoint.id) else { return };
         lease.pending_checkpoints = lease.pending_checkpoints.saturating_sub(1);
@@ -269,7 +290,8 @@ impl Lessor {
     /// When `take_due` must be called next.
     pub fn deadline(&self) -> Option<Duration> {
         let is_throttled = self.interval_revokes >= self.options.revoke_rate_max;
-        let not_before = if is_throttled { self.interval_start + REVOKE_INTERVAL } else { Duration::ZERO };
+        let not_before =
+            if is_throttled { self.interval_start + REVOKE_INTERVAL } else { Duration::ZERO };
         let revoke = self.expiry_queue.first().map(|(at, _)| at.max(not_before));
         let checkpoint = self.checkpoint_queue.first().map(|(at, _)| at);
         revoke.into_iter().chain(checkpoint).min()
@@ -282,7 +304,8 @@ impl Lessor {
 
     /// Tells whether the lease has expired but still exists.
     pub fn is_expiring(&self, id: LeaseId, now: Duration) -> bool {
-        self.leader_term.is_some() && self.leases.get(&id).is_some_and(|lease| lease.is_expired(now))
+        self.leader_term.is_some()
+            && self.leases.get(&id).is_some_and(|lease| lease.is_expired(now))
     }
 
     pub fn len(&self) -> usize {
@@ -293,7 +316,8 @@ impl Lessor {
         self.leases.is_empty()
     }
 
-    /// The remaining time of a lease, and its full TTL in seconds. Only a leader knows the remaining time.
+    /// The remaining time of a lease, and its full TTL in seconds. Only a leader knows the
+    /// remaining time.
     pub fn time_to_live(&self, id: LeaseId, now: Duration) -> Option<(Duration, i64)> {
         let lease = self.leases.get(&id)?;
         Some((lease.expires_at.saturating_sub(now), lease.ttl_s))
@@ -301,8 +325,9 @@ impl Lessor {
 
     /// All leases, in order of expiry.
     pub fn ids(&self) -> Vec<LeaseId> {
-        let mut all: Vec<_> = self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
-        all.compact_sort();
+        let mut all: Vec<_> =
+            self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
+        all.sort();
         all.into_iter().map(|(_, id)| id).collect()
     }
 }

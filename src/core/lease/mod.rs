@@ -1,4 +1,5 @@
-//! Lease expiry: tracks when each lease expires, and which revocations and checkpoints the leader must propose.
+//! Lease expiry: tracks when each lease expires, and which revocations and checkpoints the leader
+//! must propose.
 //!
 //! ```text
 //!   log --applied grants, revokes, checkpoints--> Lessor --due: revoke, checkpoint--> log
@@ -6,17 +7,22 @@
 //!   keep-alives: in memory only --------------------+
 //! ```
 //!
-//! A lease exists from its applied grant to its applied revocation, regardless of the time. Only the leader measures
-//! time. When a lease expires, the leader proposes a revocation that is valid only in its own term. A *checkpoint*
-//! records a lease's remaining time in the log. A new leader restarts each lease from its last checkpoint, or from the
-//! full TTL if there is none. Time without a leader does not count.
+//! A lease exists from its applied grant to its applied revocation, regardless of the time. Only
+//! the leader measures time. When a lease expires, the leader proposes a revocation that is valid
+//! only in its own term. A *checkpoint* records a lease's remaining time in the log. A new leader
+//! restarts each lease from its last checkpoint, or from the full TTL if there is none. Time
+//! without a leader does not count.
 //!
-//! - A lease is never revoked early. The TTL of its last grant or renewal must have passed on the leader.
-//! - A renewal normally writes nothing. The exception is a lease with an applied or pending checkpoint below the full
-//!   TTL, which a new leader would count from. The full TTL is then checkpointed before the renewal is answered.
-//! - Short leases are never checkpointed. A long lease gains at most one checkpoint interval at a leader change.
+//! - A lease is never revoked early. The TTL of its last grant or renewal must have passed on the
+//!   leader.
+//! - A renewal normally writes nothing. The exception is a lease with an applied or pending
+//!   checkpoint below the full TTL, which a new leader would count from. The full TTL is then
+//!   checkpointed before the renewal is answered.
+//! - Short leases are never checkpointed. A long lease gains at most one checkpoint interval at a
+//!   leader change.
 //!
-//! The caller passes in a monotonic time. The keys that are attached to leases are not handled here.
+//! The caller passes in a monotonic time. The keys that are attached to leases are not handled
+//! here.
 
 mod lessor;
 mod queue;
@@ -24,7 +30,6 @@ mod queue;
 use std::time::Duration;
 
 pub use lessor::{Lessor, Renewal};
-
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome};
 
 #[derive(Clone, Copy, Debug)]
@@ -33,17 +38,19 @@ pub struct Options {
     pub ttl_min_s: i64,
     /// The interval between checkpoints. Leases with less time left than this are not checkpointed.
     pub checkpoint_interval: Duration,
-    /// A checkpoint also includes the leases that are due within this time, so that many share one log entry.
+    /// A checkpoint also includes the leases that are due within this time, so that many share one
+    /// log entry.
     pub checkpoint_window: Duration,
     /// The most leases in one checkpoint entry, as in etcd.
     pub checkpoint_leases_max: usize,
-    /// The most revocations proposed per `REVOKE_INTERVAL`. The default matches etcd's 1000 per second. When a site
-    /// loses power, thousands of leases expire together, and they must not block other clients' writes.
+    /// The most revocations proposed per `REVOKE_INTERVAL`. The default matches etcd's 1000 per
+    /// second. When a site loses power, thousands of leases expire together, and they must not
+    /// block other clients' writes.
     pub revoke_rate_max: usize,
 }
 
-/// The minimum TTL. As in etcd, it is 1.5 election timeouts, rounded up, because a client may be unable to renew during
-/// a leader change.
+/// The minimum TTL. As in etcd, it is 1.5 election timeouts, rounded up, because a client may be
+/// unable to renew during a leader change.
 pub fn ttl_min_s(election: Duration) -> i64 {
     i64::try_from((election * 3 / 2).as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
 }
@@ -75,11 +82,15 @@ impl LeaseChange {
     /// The effect of an encoded command with this outcome. Only commands about leases are decoded.
     pub fn from_applied(data: &[u8], outcome: &Outcome) -> Option<LeaseChange> {
         match outcome {
-            Outcome::LeaseGranted { id, ttl_s, .. } => Some(LeaseChange::Granted { id: *id, ttl_s: *ttl_s }),
+            Outcome::LeaseGranted { id, ttl_s, .. } => {
+                Some(LeaseChange::Granted { id: *id, ttl_s: *ttl_s })
+            }
             Outcome::LeaseRevoked { .. } | Outcome::LeasesCheckpointed { .. } => {
                 match Command::decode(data) {
                     Ok(Command::LeaseRevoke { id, .. }) => Some(LeaseChange::Revoked { id }),
-                    Ok(Command::LeaseCheckpoint { leases, .. }) => Some(LeaseChange::Checkpointed(leases)),
+                    Ok(Command::LeaseCheckpoint { leases, .. }) => {
+                        Some(LeaseChange::Checkpointed(leases))
+                    }
                     other => panic!("unexpected outcome {outcome:?} for {other:?}"),
                 }
             }

@@ -1,6 +1,7 @@
 //! A queue of leases, ordered by a deadline.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use solder_base::types::LeaseId;
 

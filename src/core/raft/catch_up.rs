@@ -1,5 +1,6 @@
-//! Catch-up, the equivalent of Raft's snapshot installation. A peer that needs entries older than the in-memory log
-//! receives a copy of the store. This module handles only the start and the end of that transfer.
+//! Catch-up, the equivalent of Raft's snapshot installation. A peer that needs entries older than
+//! the in-memory log receives a copy of the store. This module handles only the start and the end
+//! of that transfer.
 //!
 //! ```text
 //!   leader                                              the peer
@@ -9,17 +10,21 @@
 //!     probes it  <---------------------------------  finish_catch_up(S)
 //! ```
 //!
-//! The peer keeps its log until the transfer ends, because its votes depend on the log: an entry may have been
-//! committed because this node acknowledged it. At the end, if the log has the entry at S, the later entries may still
-//! be valid and are kept. Otherwise the log diverges from the committed log at or before S. It then has no committed
-//! entry that the store lacks, and is discarded.
+//! The peer keeps its log until the transfer ends, because its votes depend on the log: an entry
+//! may have been committed because this node acknowledged it. At the end, if the log has the entry
+//! at S, the later entries may still be valid and are kept. Otherwise the log diverges from the
+//! committed log at or before S. It then has no committed entry that the store lacks, and is
+//! discarded.
 
 use solder_base::types::{EntryId, Index, Membership, NodeId};
 
-use super::{Node, membership::MembershipTracker, node::RoleState};
+use super::Node;
+use super::membership::MembershipTracker;
+use super::node::RoleState;
 
 impl Node {
-    /// Must be called when a transfer starts to fill the store. Panics on a leader, since no member is ahead of it.
+    /// Must be called when a transfer starts to fill the store. Panics on a leader, since no member
+    /// is ahead of it.
     pub fn begin_catch_up(&mut self) {
         assert!(!matches!(self.state, RoleState::Leader(_)), "a leader cannot be caught up");
         if matches!(self.state, RoleState::Candidate(_)) {
@@ -29,25 +34,29 @@ impl Node {
         self.relay.defers_writes = false;
     }
 
-    /// Returns whether a store at index `at` would be ahead of this node. If the node does not know its cluster yet,
-    /// even an empty store is. A restarted leader that has not learned the commit index has nothing else to offer, and
-    /// may need this node's acknowledgement to learn it.
+    /// Returns whether a store at index `at` would be ahead of this node. If the node does not know
+    /// its cluster yet, even an empty store is. A restarted leader that has not learned the commit
+    /// index has nothing else to offer, and may need this node's acknowledgement to learn it.
     pub fn would_advance_to(&self, at: Index) -> bool {
         at > self.log.applied() || self.members.latest().is_unknown()
     }
 
-    /// Ends a catch-up. The store is durable at `at`, which must be ahead of this node. `membership` is the membership
-    /// as of `at`.
+    /// Ends a catch-up. The store is durable at `at`, which must be ahead of this node.
+    /// `membership` is the membership as of `at`.
     pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership) {
         let applied = self.log.applied();
         assert!(self.catching_up, "a catch-up ends at {at} that never began");
-        assert!(self.would_advance_to(at.index), "a catch-up ends at {at}, {applied} was applied before");
+        assert!(
+            self.would_advance_to(at.index),
+            "a catch-up ends at {at}, {applied} was applied before"
+        );
         if self.log.contains(at) {
             self.log.skip_to(at);
         } else {
             self.log.restart_after(at);
         }
-        self.members = MembershipTracker::new(membership, &self.log.slice(at.index.next(), u64::MAX));
+        self.members =
+            MembershipTracker::new(membership, &self.log.slice(at.index.next(), u64::MAX));
         self.members.committed_to(self.log.commit());
         if at.term > self.hard_state.term {
             self.become_follower(at.term, None);
@@ -59,11 +68,13 @@ impl Node {
 
     /// Leader: handles a peer's report that this entry is committed.
     ///
-    /// The peer may know more than the leader, if an earlier leader sent it that state. It acknowledges nothing while
-    /// it catches up, so without this call the two could deadlock. A leader has every committed entry (thesis 3.6.3),
-    /// so an ID that is not in its log is ignored.
+    /// The peer may know more than the leader, if an earlier leader sent it that state. It
+    /// acknowledges nothing while it catches up, so without this call the two could deadlock. A
+    /// leader has every committed entry (thesis 3.6.3), so an ID that is not in its log is ignored.
     pub fn learn_committed(&mut self, id: EntryId) {
-        if matches!(self.state, RoleState::Leader(_)) && id.index > self.log.commit() && self.log.contains(id)
+        if matches!(self.state, RoleState::Leader(_))
+            && id.index > self.log.commit()
+            && self.log.contains(id)
         {
             self.commit_to(id.index);
             self.serve_reads();
@@ -71,17 +82,17 @@ impl Node {
         }
     }
 
-    /// Leader: keeps the entries after `from` in memory for a peer whose transfer will end at `from`. They are released
-    /// when the peer acknowledges `from` or is removed, or the leader changes. This costs at most `tail_bytes_max`
-    /// extra.
+    /// Leader: keeps the entries after `from` in memory for a peer whose transfer will end at
+    /// `from`. They are released when the peer acknowledges `from` or is removed, or the leader
+    /// changes. This costs at most `tail_bytes_max` extra.
     pub fn pin_log_for(&mut self, peer: NodeId, from: Index) {
         if let Some(peer) = self.state.peer_mut(peer) {
             peer.pinned = Some(from);
         }
     }
 
-    /// Leader: the transfer to this peer has ended, successfully or not. If the peer still needs one, `Ready::catch_up`
-    /// names it again.
+    /// Leader: the transfer to this peer has ended, successfully or not. If the peer still needs
+    /// one, `Ready::catch_up` names it again.
     pub fn catch_up_ended(&mut self, peer: NodeId) {
         if let Some(peer) = self.state.peer_mut(peer) {
             peer.leave_catch_up(&self.log);

@@ -1,5 +1,6 @@
-//! Handles members whose disk is nearly full. While a quorum of the voters has free space, the cluster continues
-//! without them, as if they were offline. A member that the leader sends no entries for this reason is *paused*.
+//! Handles members whose disk is nearly full. While a quorum of the voters has free space, the
+//! cluster continues without them, as if they were offline. A member that the leader sends no
+//! entries for this reason is *paused*.
 //!
 //! ```text
 //!   member with a full disk                         leader
@@ -7,27 +8,28 @@
 //!      HeartbeatAck with `has_room`       ------->  sends it what it lacks
 //! ```
 //!
-//! A paused member keeps the space that it has reserved for deletes and compactions. If the voters with free space are
-//! not a quorum, the leader sends entries to all voters. It then lists the full ones in [`Node::needed_despite_full`],
-//! and the caller makes the cluster reject puts.
+//! A paused member keeps the space that it has reserved for deletes and compactions. If the voters
+//! with free space are not a quorum, the leader sends entries to all voters. It then lists the full
+//! ones in [`Node::needed_despite_full`], and the caller makes the cluster reject puts.
 //!
-//! The leader keeps its log for a paused voter, up to `lag_bytes_max`. A voter that is further behind needs a copy of
-//! the store, for which it may have no space. If the quorum depends on such a voter, the leader rejects all proposals
-//! instead of letting them time out.
+//! The leader keeps its log for a paused voter, up to `lag_bytes_max`. A voter that is further
+//! behind needs a copy of the store, for which it may have no space. If the quorum depends on such
+//! a voter, the leader rejects all proposals instead of letting them time out.
 //!
-//! A leader whose own disk is nearly full transfers leadership, if other voters with free space form a quorum (see
-//! `transfer`).
+//! A leader whose own disk is nearly full transfers leadership, if other voters with free space
+//! form a quorum (see `transfer`).
 //!
-//! A leader that runs version 0.1 ignores the message and keeps sending entries. The member with the full disk
-//! then lists itself in [`Node::needed_despite_full`].
+//! A leader that runs version 0.1 ignores the message and keeps sending entries. The member with
+//! the full disk then lists itself in [`Node::needed_despite_full`].
 
 use solder_base::types::{EntryId, Index, NodeId};
 
+use super::node::RoleState;
 use super::progress::{Progress, ProgressState};
-use super::{Message, Node, node::RoleState, quorum};
+use super::{Message, Node, quorum};
 
-/// A member rejects an Append with this `prev` to report that its disk is nearly full. A real rejection never has this
-/// value, since all logs match at index 0.
+/// A member rejects an Append with this `prev` to report that its disk is nearly full. A real
+/// rejection never has this value, since all logs match at index 0.
 pub(super) const DISK_FULL_INDEX: Index = Index(0);
 
 /// The state of this member while its disk is nearly full.
@@ -40,31 +42,35 @@ pub(super) struct DiskFull {
 }
 
 impl Node {
-    /// Must be called when free disk space drops to the reserve for deletes and compactions, and when it rises again.
+    /// Must be called when free disk space drops to the reserve for deletes and compactions, and
+    /// when it rises again.
     pub fn set_has_space(&mut self, has_space: bool) {
         if has_space == self.disk_full.is_none() {
             return;
         }
         self.disk_full = (!has_space).then(DiskFull::default);
         if let RoleState::Leader(leader) = &mut self.state {
-            // Skip the usual wait, so that a voter that has long had free space can take over immediately.
+            // Skip the usual wait, so that a voter that has long had free space can take over
+            // immediately.
             leader.no_space_ticks = self.options.election_ticks;
         }
         self.update_paused_peers();
     }
 
-    /// The members that receive entries despite a nearly full disk, because the quorum needs them. A leader knows this
-    /// for all voters. Any other member knows it only for itself.
+    /// The members that receive entries despite a nearly full disk, because the quorum needs them.
+    /// A leader knows this for all voters. Any other member knows it only for itself.
     pub fn needed_despite_full(&self) -> Vec<NodeId> {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &self.state else {
             let is_recent = |ticks: u32| ticks < self.options.election_ticks;
-            let receiving = self.disk_full.iter().filter(|full| full.appended_ticks.is_some_and(is_recent));
+            let receiving =
+                self.disk_full.iter().filter(|full| full.appended_ticks.is_some_and(is_recent));
             return receiving.map(|_| own_id).collect();
         };
         let voters = &self.members.latest().voters;
         // A new leader has to hear from the others first.
-        let is_new = leader.age_ticks < self.options.election_ticks && voters.iter().any(|id| *id != own_id);
+        let is_new =
+            leader.age_ticks < self.options.election_ticks && voters.iter().any(|id| *id != own_id);
         if leader.quorum_has_space || is_new {
             return Vec::new();
         }
@@ -79,9 +85,11 @@ impl Node {
     pub fn is_blocked_by_full_disk(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         let voters = &self.members.latest().voters;
-        let needs_store = |peer: &Progress| peer.is_disk_full && peer.stage == ProgressState::CatchUp;
+        let needs_store =
+            |peer: &Progress| peer.is_disk_full && peer.stage == ProgressState::CatchUp;
         let is_stuck = |id: NodeId| leader.peers.get(&id).is_some_and(needs_store);
-        let can_ack = |id: NodeId| id == self.options.id || (self.is_responsive(id) && !is_stuck(id));
+        let can_ack =
+            |id: NodeId| id == self.options.id || (self.is_responsive(id) && !is_stuck(id));
         let has_stuck_voter = voters.iter().any(|id| is_stuck(*id));
         !leader.quorum_has_space && has_stuck_voter && !quorum::has_quorum(voters, can_ack)
     }
@@ -93,8 +101,8 @@ impl Node {
 
     /// Leader: decides which peers are paused.
     ///
-    /// A learner with a full disk is always paused. A voter with a full disk is paused only if the responsive voters
-    /// with free space form a quorum.
+    /// A learner with a full disk is always paused. A voter with a full disk is paused only if the
+    /// responsive voters with free space form a quorum.
     pub(super) fn update_paused_peers(&mut self) {
         let (own_id, own_has_space) = (self.options.id, self.disk_full.is_none());
         let timeout_ticks = self.options.election_ticks.saturating_mul(2);
@@ -102,7 +110,9 @@ impl Node {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let has_space = |id| match leader.peers.get(&id) {
             _ if id == own_id => own_has_space,
-            Some(peer) => !peer.is_disk_full && peer.silent_ticks.is_some_and(|ticks| ticks <= timeout_ticks),
+            Some(peer) => {
+                !peer.is_disk_full && peer.silent_ticks.is_some_and(|ticks| ticks <= timeout_ticks)
+            }
             None => false,
         };
         leader.quorum_has_space = quorum::has_quorum(voters, has_space);
@@ -126,11 +136,14 @@ impl Node {
         let Some(full) = &mut self.disk_full else { return };
         full.reported_ticks.get_or_insert(0);
         let hint = EntryId::default();
-        self.send(leader, Message::AppendRejected { prev: DISK_FULL_INDEX, hint, catching_up: false });
+        self.send(
+            leader,
+            Message::AppendRejected { prev: DISK_FULL_INDEX, hint, catching_up: false },
+        );
     }
 
-    /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after notifying the leader
-    /// do not count, since they may already have been in flight.
+    /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after
+    /// notifying the leader do not count, since they may already have been in flight.
     pub(super) fn record_append_while_full(&mut self) {
         let timeout_ticks = self.options.election_ticks.saturating_mul(2);
         if let Some(full) = &mut self.disk_full
@@ -148,7 +161,8 @@ impl Node {
         }
     }
 
-    /// Resets the full-disk timers when the leader changes, since a new leader has not been told yet.
+    /// Resets the full-disk timers when the leader changes, since a new leader has not been told
+    /// yet.
     pub(super) fn reset_disk_full_timers(&mut self) {
         self.disk_full = self.disk_full.take().map(|_| DiskFull::default());
     }

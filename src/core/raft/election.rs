@@ -6,38 +6,45 @@
 //!       '---------------- TimeoutNow ---------------^
 //! ```
 //!
-//! - A pre-vote changes no member's term or vote, so a node that cannot win does not disrupt the cluster.
-//! - A leader, or a node that hears from one, ignores vote requests unless they are part of a leadership transfer. A
-//!   leader without a quorum steps down (see `leader`), so requests are not ignored forever. A vote request from the
-//!   current leader shows that it has restarted or stepped down.
+//! - A pre-vote changes no member's term or vote, so a node that cannot win does not disrupt the
+//!   cluster.
+//! - A leader, or a node that hears from one, ignores vote requests unless they are part of a
+//!   leadership transfer. A leader without a quorum steps down (see `leader`), so requests are not
+//!   ignored forever. A vote request from the current leader shows that it has restarted or stepped
+//!   down.
 //! - A node sends its vote only after the vote is durable.
-//! - A candidate *requests* votes only after its own term and vote are durable. Otherwise it could be elected, crash,
-//!   be elected again in the same term by the same votes, and write a different entry at an index it had already used.
-//! - A node judges a candidate only by comparing logs. It votes even while it is catching up, or if it believes that it
-//!   is a learner or removed, since its membership may be older than the candidate's.
-//! - A learner does not campaign, with one exception. A candidate may count it as a voter because of a promotion that a
-//!   later leader has replaced. If the learner has the later leader's entries, it must reject that candidate, and the
-//!   candidate's log may in turn block all other voters. The learner then campaigns, commits one entry, and hands
-//!   leadership to a voter.
+//! - A candidate *requests* votes only after its own term and vote are durable. Otherwise it could
+//!   be elected, crash, be elected again in the same term by the same votes, and write a different
+//!   entry at an index it had already used.
+//! - A node judges a candidate only by comparing logs. It votes even while it is catching up, or if
+//!   it believes that it is a learner or removed, since its membership may be older than the
+//!   candidate's.
+//! - A learner does not campaign, with one exception. A candidate may count it as a voter because
+//!   of a promotion that a later leader has replaced. If the learner has the later leader's
+//!   entries, it must reject that candidate, and the candidate's log may in turn block all other
+//!   voters. The learner then campaigns, commits one entry, and hands leadership to a voter.
 //!
-//! A node is *catching up* while it receives a copy of the store (Raft's snapshot). After a restart its storage is
-//! *unchecked*, and then *trusted* once the peers' handshakes show no loss of synced data. Only a node with trusted
-//! storage campaigns (see `rollback`).
+//! A node is *catching up* while it receives a copy of the store (Raft's snapshot). After a restart
+//! its storage is *unchecked*, and then *trusted* once the peers' handshakes show no loss of synced
+//! data. Only a node with trusted storage campaigns (see `rollback`).
 
-use solder_base::collections::VecMap;
+use std::collections::BTreeMap;
+
 use solder_base::types::{Bug, EntryId, HardState, NodeId, Payload, Term};
 
-use super::{Envelope, Message, Node, leader::Leader, node::RoleState, quorum};
+use super::leader::Leader;
+use super::node::RoleState;
+use super::{Envelope, Message, Node, quorum};
 
-/// A learner campaigns after it has rejected this many candidates without hearing from a leader. Ordinary elections end
-/// sooner.
+/// A learner campaigns after it has rejected this many candidates without hearing from a leader.
+/// Ordinary elections end sooner.
 const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Candidacy {
     pub(super) pre: bool,
     /// The voters' answers.
-    votes: VecMap<NodeId, bool>,
+    votes: BTreeMap<NodeId, bool>,
 }
 
 impl Node {
@@ -46,11 +53,12 @@ impl Node {
             return;
         }
         let may_campaign = self.may_campaign();
-        // Learners hear from the leader less often. So a node that cannot campaign waits longer: until halfway
-        // between its own timeout and the longest possible one.
+        // Learners hear from the leader less often. So a node that cannot campaign waits longer:
+        // until halfway between its own timeout and the longest possible one.
         let longest_timeout = self.options.election_ticks.saturating_mul(2);
-        let learner_timeout =
-            self.timeout_ticks.saturating_add(longest_timeout.saturating_sub(self.timeout_ticks) / 2);
+        let learner_timeout = self
+            .timeout_ticks
+            .saturating_add(longest_timeout.saturating_sub(self.timeout_ticks) / 2);
         if self.elapsed_ticks >= if may_campaign { self.timeout_ticks } else { learner_timeout } {
             self.reset_election_timer();
             self.leader = None;
@@ -63,9 +71,9 @@ impl Node {
 
     /// Reports that a peer's process has ended, according to the peer's operating system.
     ///
-    /// If the peer was the leader, its followers need not wait for their election timeout. Members that got the same
-    /// report grant pre-votes immediately, so a quorum of them can elect a new leader. If the report is wrong, the
-    /// pre-vote fails and the leader stays.
+    /// If the peer was the leader, its followers need not wait for their election timeout. Members
+    /// that got the same report grant pre-votes immediately, so a quorum of them can elect a new
+    /// leader. If the report is wrong, the pre-vote fails and the leader stays.
     pub fn peer_lost(&mut self, id: NodeId) {
         self.peer_disconnected(id);
         self.relay_on_peer_lost(id);
@@ -76,8 +84,8 @@ impl Node {
         self.schedule_campaign(Some(id));
     }
 
-    /// Shortens the time until this node campaigns. Voters take turns in ID order, far enough apart for one election.
-    /// If all campaigned simultaneously, each would vote for itself.
+    /// Shortens the time until this node campaigns. Voters take turns in ID order, far enough apart
+    /// for one election. If all campaigned simultaneously, each would vote for itself.
     pub(super) fn schedule_campaign(&mut self, lost: Option<NodeId>) {
         let can_campaign = |voter: NodeId| Some(voter) != lost && !self.has_stale_log(voter);
         let before = |voter: &&NodeId| **voter < self.options.id && can_campaign(**voter);
@@ -86,9 +94,10 @@ impl Node {
         self.timeout_ticks = self.timeout_ticks.min(self.elapsed_ticks.saturating_add(wait_ticks));
     }
 
-    /// Returns whether this node may campaign. A node that is catching up could not lead, and a learner normally does
-    /// not campaign. But a node must campaign while its removal or demotion is not known to be committed, because it
-    /// may have the only log that can win (thesis 4.2.2, figure 4.6). Its own vote does not count then.
+    /// Returns whether this node may campaign. A node that is catching up could not lead, and a
+    /// learner normally does not campaign. But a node must campaign while its removal or demotion
+    /// is not known to be committed, because it may have the only log that can win (thesis 4.2.2,
+    /// figure 4.6). Its own vote does not count then.
     fn may_campaign(&self) -> bool {
         !self.catching_up
             && self.is_storage_trusted()
@@ -109,14 +118,14 @@ impl Node {
         }
     }
 
-    /// Requests votes for the next term, or only pre-votes if `pre` is set. `transfer` marks a leadership transfer, in
-    /// which voters respond even if they hear from a leader.
+    /// Requests votes for the next term, or only pre-votes if `pre` is set. `transfer` marks a
+    /// leadership transfer, in which voters respond even if they hear from a leader.
     fn campaign(&mut self, pre: bool, transfer: bool) {
         let own_id = self.options.id;
         let term = self.hard_state.term.next();
         self.leader = None;
         // A node grants itself the pre-vote immediately. Its real vote counts once that is durable.
-        let votes = VecMap::from([(own_id, true)]);
+        let votes = BTreeMap::from([(own_id, true)]);
         self.state = RoleState::Candidate(Candidacy { pre, votes });
         if !pre {
             self.connected_voters = None;
@@ -134,11 +143,13 @@ impl Node {
         self.count_votes();
     }
 
-    /// Responds to a candidate whose log ends at `last`. A request for a later term is ignored while a leader is heard
-    /// from, except in a transfer. Otherwise it is granted if the log is up to date and:
+    /// Responds to a candidate whose log ends at `last`. A request for a later term is ignored
+    /// while a leader is heard from, except in a transfer. Otherwise it is granted if the log is up
+    /// to date and:
     ///
     /// - for a pre-vote, the term is later than this node's;
-    /// - for a vote, this node has already voted for that candidate, or has neither a vote nor a leader in the term.
+    /// - for a vote, this node has already voted for that candidate, or has neither a vote nor a
+    ///   leader in the term.
     pub(super) fn on_vote_request(
         &mut self,
         from: NodeId,
@@ -164,7 +175,8 @@ impl Node {
             term > self.hard_state.term
         } else {
             let vote = self.hard_state.vote;
-            term == self.hard_state.term && (vote == Some(from) || (vote.is_none() && self.leader.is_none()))
+            term == self.hard_state.term
+                && (vote == Some(from) || (vote.is_none() && self.leader.is_none()))
         };
         // Thesis 3.6.1: the candidate's log must hold everything that may be committed.
         if can_vote && self.is_log_up_to_date(last) {
@@ -179,8 +191,9 @@ impl Node {
         }
     }
 
-    /// Sends a pre-vote request to a member with a shorter log, if this node could be elected. That member may be
-    /// waiting for this node to campaign, and the request keeps it waiting (see `rollback`).
+    /// Sends a pre-vote request to a member with a shorter log, if this node could be elected. That
+    /// member may be waiting for this node to campaign, and the request keeps it waiting (see
+    /// `rollback`).
     fn announce_candidacy(&mut self, peer: NodeId) {
         if !self.has_live_leader() && self.may_campaign() {
             self.send_pre_vote_request(peer);
@@ -236,12 +249,13 @@ impl Node {
         }
     }
 
-    /// A won pre-vote starts the election. A won election makes this node the leader, once its own vote is durable. If
-    /// a quorum has refused, the node becomes a follower again.
+    /// A won pre-vote starts the election. A won election makes this node the leader, once its own
+    /// vote is durable. If a quorum has refused, the node becomes a follower again.
     pub(super) fn count_votes(&mut self) {
         let RoleState::Candidate(candidacy) = &self.state else { return };
         let voters = &self.members.latest().voters;
-        let has_quorum = |answer| quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&answer));
+        let has_quorum =
+            |answer| quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&answer));
         let (has_won, has_lost) = (has_quorum(true), has_quorum(false));
         match (has_won, has_lost, candidacy.pre) {
             (true, _, true) => {
@@ -279,7 +293,9 @@ impl Node {
             self.connected_voters = None;
         }
         self.reset_election_timer();
-        if let RoleState::Leader(old_leader) = std::mem::replace(&mut self.state, RoleState::Follower) {
+        if let RoleState::Leader(old_leader) =
+            std::mem::replace(&mut self.state, RoleState::Follower)
+        {
             self.on_step_down(*old_leader);
         }
     }

@@ -1,12 +1,13 @@
 //! Speeds up the first election after startup.
 //!
-//! The election timeout gives an existing leader time to make contact. When all boards have just powered on, there is
-//! no leader to wait for. So if a node is connected to a quorum and has not heard of a leader or candidate, it
-//! campaigns early. The nodes take turns.
+//! The election timeout gives an existing leader time to make contact. When all boards have just
+//! powered on, there is no leader to wait for. So if a node is connected to a quorum and has not
+//! heard of a leader or candidate, it campaigns early. The nodes take turns.
 //!
-//! Wrong, late or missing connection reports are harmless. They only make a node request pre-votes earlier, and nodes
-//! that hear from a leader ignore those. This phase ends once any member has led or campaigned. After that, new
-//! connections have no effect, because an unstable link must not cause elections.
+//! Wrong, late or missing connection reports are harmless. They only make a node request pre-votes
+//! earlier, and nodes that hear from a leader ignore those. This phase ends once any member has led
+//! or campaigned. After that, new connections have no effect, because an unstable link must not
+//! cause elections.
 
 use std::collections::BTreeSet;
 

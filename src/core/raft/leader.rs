@@ -1,15 +1,17 @@
-//! The leader appends entries, sends them and counts acknowledgements (Raft thesis 3.5, 3.6.2, 6.2).
+//! The leader appends entries, sends them and counts acknowledgements (Raft thesis 3.5, 3.6.2,
+//! 6.2).
 //!
-//! The leader's disk counts towards a quorum like that of any voter, and is not required. Appends are sent before the
-//! leader's own sync, and a quorum of other members can commit without it. A single voter follows the same rules, so it
-//! commits only when its own disk has the entry.
+//! The leader's disk counts towards a quorum like that of any voter, and is not required. Appends
+//! are sent before the leader's own sync, and a quorum of other members can commit without it. A
+//! single voter follows the same rules, so it commits only when its own disk has the entry.
 //!
-//! The leader also sends heartbeats, and steps down when a quorum stops responding. Heartbeats go out in numbered
-//! *rounds*, and a round that a quorum has answered confirms the reads that waited for it (see `reads`). A learner with
-//! a *source* gets its entries from that member instead of the leader (see `relay`). A *paused* peer gets no entries,
-//! because its disk is nearly full.
+//! The leader also sends heartbeats, and steps down when a quorum stops responding. Heartbeats go
+//! out in numbered *rounds*, and a round that a quorum has answered confirms the reads that waited
+//! for it (see `reads`). A learner with a *source* gets its entries from that member instead of the
+//! leader (see `relay`). A *paused* peer gets no entries, because its disk is nearly full.
 
-use solder_base::collections::VecMap;
+use std::collections::BTreeMap;
+
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload};
 
 use super::disk_space::DISK_FULL_INDEX;
@@ -24,16 +26,16 @@ use super::{Message, Node, Notice, Options, RejectReason, quorum};
 #[derive(Debug, Default)]
 pub(super) struct Leader {
     /// All other members, except the learners that `tree` has given a source.
-    pub(super) peers: VecMap<NodeId, Progress>,
+    pub(super) peers: BTreeMap<NodeId, Progress>,
     pub(super) tree: RelayTree,
     pub(super) reads: ReadQueue,
     pub(super) proposals: SeenProposals,
-    /// The index of the first entry of this term. Once it is committed, so is everything that earlier leaders
-    /// committed.
+    /// The index of the first entry of this term. Once it is committed, so is everything that
+    /// earlier leaders committed.
     pub(super) term_start: Index,
     pub(super) transfer: Option<LeaderTransfer>,
-    /// Ticks for which this board has had no space for proposals. Reset at each attempt to transfer leadership for that
-    /// reason.
+    /// Ticks for which this board has had no space for proposals. Reset at each attempt to transfer
+    /// leadership for that reason.
     pub(super) no_space_ticks: u32,
     /// Ticks since it was elected.
     pub(super) age_ticks: u32,
@@ -73,7 +75,8 @@ impl Node {
         Ok(())
     }
 
-    /// Checks both memory limits. Each admits an entry of any size if nothing else counts against it.
+    /// Checks both memory limits. Each admits an entry of any size if nothing else counts against
+    /// it.
     fn fits_in_memory(&self, bytes: u64) -> bool {
         let fits = |used: u64, max| used == 0 || used.saturating_add(bytes) <= max;
         fits(self.log.uncommitted_bytes(), self.options.uncommitted_bytes_max)
@@ -110,16 +113,17 @@ impl Node {
         self.tick_learners();
     }
 
-    /// The quorum check of thesis 6.2. Returns whether a quorum responded in the last election timeout, and starts the
-    /// next period.
+    /// The quorum check of thesis 6.2. Returns whether a quorum responded in the last election
+    /// timeout, and starts the next period.
     ///
-    /// A peer that is reported as lost (`peer_lost`) still counts for the current period. Its link may only have
-    /// dropped briefly, and the leader would step down needlessly. A leader without a quorum is harmless for one
-    /// timeout: it commits nothing and confirms no reads.
+    /// A peer that is reported as lost (`peer_lost`) still counts for the current period. Its link
+    /// may only have dropped briefly, and the leader would step down needlessly. A leader without a
+    /// quorum is harmless for one timeout: it commits nothing and confirms no reads.
     fn check_quorum(&mut self) -> bool {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &mut self.state else { return false };
-        let is_active = |id| id == own_id || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
+        let is_active =
+            |id| id == own_id || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
         let has_quorum = quorum::has_quorum(&self.members.latest().voters, is_active);
         for peer in leader.peers.values_mut() {
             peer.has_space &= peer.is_active;
@@ -134,20 +138,23 @@ impl Node {
         }
     }
 
-    /// Starts a round of heartbeats. It goes to the voters only, since other responses do not count.
+    /// Starts a round of heartbeats. It goes to the voters only, since other responses do not
+    /// count.
     ///
-    /// Responses cause most of an idle leader's wake-ups. So an idle voter that has answered the previous round gets
-    /// round 0, which needs no response. It must answer all later rounds until a response arrives. This still leaves
-    /// at least five responses for each quorum check.
+    /// Responses cause most of an idle leader's wake-ups. So an idle voter that has answered the
+    /// previous round gets round 0, which needs no response. It must answer all later rounds until
+    /// a response arrives. This still leaves at least five responses for each quorum check.
     fn start_round(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.heartbeat_elapsed_ticks = 0;
         let round = leader.reads.start_round();
         let Options { election_ticks, heartbeat_ticks, .. } = self.options;
-        let is_settled = leader.age_ticks > election_ticks && election_ticks / heartbeat_ticks >= 10;
+        let is_settled =
+            leader.age_ticks > election_ticks && election_ticks / heartbeat_ticks >= 10;
         let may_skip = is_settled && leader.reads.len() == 0;
-        let is_idle =
-            |peer: &Progress| peer.round + 1 == round && peer.has_space && peer.is_up_to_date(&self.log);
+        let is_idle = |peer: &Progress| {
+            peer.round + 1 == round && peer.has_space && peer.is_up_to_date(&self.log)
+        };
         let voters = &self.members.latest().voters;
         let others = leader.peers.iter_mut().filter(|(id, _)| voters.contains(id));
         let heartbeats: Vec<(NodeId, Message)> = others
@@ -158,11 +165,12 @@ impl Node {
         heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
-    /// Sends heartbeats to learners. An up-to-date learner only needs to know the leader, so it gets one per half
-    /// election timeout. At the full rate, a hundred learners would dominate idle traffic. These heartbeats reuse the
-    /// number of the latest round.
+    /// Sends heartbeats to learners. An up-to-date learner only needs to know the leader, so it
+    /// gets one per half election timeout. At the full rate, a hundred learners would dominate idle
+    /// traffic. These heartbeats reuse the number of the latest round.
     fn tick_learners(&mut self) {
-        let (interval, idle_interval) = (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
+        let (interval, idle_interval) =
+            (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
         let RoleState::Leader(leader) = &mut self.state else { return };
         let round = leader.reads.round();
         let voters = &self.members.latest().voters;
@@ -178,16 +186,16 @@ impl Node {
         heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
-    /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it learns of the leader
-    /// immediately.
+    /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it
+    /// learns of the leader immediately.
     pub(super) fn schedule_heartbeat(&mut self, id: NodeId) {
         if let Some(peer) = self.state.peer_mut(id) {
             peer.heartbeat_elapsed = u32::MAX;
         }
     }
 
-    /// Sends each peer the entries that its window allows, or just the new commit index. Reports peers that need a copy
-    /// of the store.
+    /// Sends each peer the entries that its window allows, or just the new commit index. Reports
+    /// peers that need a copy of the store.
     pub(super) fn replicate(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let mut messages = Vec::new();
@@ -227,10 +235,16 @@ impl Node {
         }
     }
 
-    /// Handles a rejected Append. Two values of `prev` are reports instead: `DISK_FULL_INDEX` means that the peer's
-    /// disk is nearly full, and `INDEX_MAX` that its storage was rolled back (it lost synced data). With `catching_up`,
-    /// the peer asks for a copy of the store.
-    pub(super) fn on_append_rejected(&mut self, from: NodeId, prev: Index, hint: EntryId, catching_up: bool) {
+    /// Handles a rejected Append. Two values of `prev` are reports instead: `DISK_FULL_INDEX` means
+    /// that the peer's disk is nearly full, and `INDEX_MAX` that its storage was rolled back (it
+    /// lost synced data). With `catching_up`, the peer asks for a copy of the store.
+    pub(super) fn on_append_rejected(
+        &mut self,
+        from: NodeId,
+        prev: Index,
+        hint: EntryId,
+        catching_up: bool,
+    ) {
         if prev == DISK_FULL_INDEX && !catching_up {
             let has_space = false;
             return self.on_disk_space_report(from, has_space);
@@ -253,8 +267,9 @@ impl Node {
         self.out.notices.extend(lost.map(|acknowledged| Notice::PeerIsOld { peer, acknowledged }));
     }
 
-    /// Any response shows that the peer is running. Only a response to a round that this leader has started also
-    /// confirms reads, reports disk space, and shows that the peer counts towards a quorum.
+    /// Any response shows that the peer is running. Only a response to a round that this leader has
+    /// started also confirms reads, reports disk space, and shows that the peer counts towards a
+    /// quorum.
     pub(super) fn on_heartbeat_ack(&mut self, from: NodeId, round: u64, has_space: bool) {
         let RoleState::Leader(leader) = &self.state else { return };
         let started = leader.reads.round();
@@ -277,12 +292,19 @@ impl Node {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &self.state else { return };
         let durable = self.log.durable();
-        let matched =
-            |id| if id == own_id { durable } else { leader.peers.get(&id).map_or(Index(0), |p| p.matched) };
-        let reached = quorum::quorum_value(&self.members.latest().voters, matched).unwrap_or_default();
-        // Thesis 3.6.2: only entries of the leader's own term are committed by counting copies, and with them all
-        // earlier ones.
-        let is_own_term = reached >= leader.term_start || self.options.bugs.has(Bug::CommitOlderTerm);
+        let matched = |id| {
+            if id == own_id {
+                durable
+            } else {
+                leader.peers.get(&id).map_or(Index(0), |p| p.matched)
+            }
+        };
+        let reached =
+            quorum::quorum_value(&self.members.latest().voters, matched).unwrap_or_default();
+        // Thesis 3.6.2: only entries of the leader's own term are committed by counting copies, and
+        // with them all earlier ones.
+        let is_own_term =
+            reached >= leader.term_start || self.options.bugs.has(Bug::CommitOlderTerm);
         if reached > self.log.commit() && is_own_term {
             self.commit_to(reached);
             self.serve_reads();
@@ -290,8 +312,8 @@ impl Node {
         }
     }
 
-    /// Cleans up after losing leadership, and rejects the waiting reads. Proposals in the log get no response, because
-    /// a later leader may still commit them.
+    /// Cleans up after losing leadership, and rejects the waiting reads. Proposals in the log get
+    /// no response, because a later leader may still commit them.
     pub(super) fn on_step_down(&mut self, old_leader: Leader) {
         for (from, id) in old_leader.reads.into_waiting() {
             let is_certain = true;

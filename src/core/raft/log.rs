@@ -1,4 +1,5 @@
-//! The in-memory tail of the Raft log, with the indexes that track what is written, committed and applied.
+//! The in-memory tail of the Raft log, with the indexes that track what is written, committed and
+//! applied.
 //!
 //! ```text
 //!   before |   kept for peers  |  handed out, not  | committed, not  |  not committed |
@@ -12,19 +13,22 @@
 //! - `before <= applied <= applying <= commit <= last` and `durable <= written <= last`.
 //! - Nothing at or below `commit` is ever replaced.
 //! - An entry leaves memory only when it is applied, and durable on this board.
-//! - Each entry between `durable` and `written` belongs to the last write that contained it. A write is forgotten once
-//!   its entries are replaced. So its late completion makes nothing durable, not even an equal entry at the same index.
+//! - Each entry between `durable` and `written` belongs to the last write that contained it. A
+//!   write is forgotten once its entries are replaced. So its late completion makes nothing
+//!   durable, not even an equal entry at the same index.
 //!
 //! `replication` and `leader` decide which entries may be appended.
 //!
-//! To *hand out* an entry is to return it to the caller in a `Ready`, either to be written to the WAL or to be applied
-//! to the store. Each write has a *ticket*, which the caller reports once the write is durable.
+//! To *hand out* an entry is to return it to the caller in a `Ready`, either to be written to the
+//! WAL or to be applied to the store. Each write has a *ticket*, which the caller reports once the
+//! write is durable.
 
 use std::collections::VecDeque;
 
 use solder_base::types::{Bug, Bugs, Entry, EntryId, Index, Term};
 
-use super::{WriteTicket, queue::pop_front_if};
+use super::WriteTicket;
+use super::queue::pop_front_if;
 
 #[derive(Debug)]
 pub(super) struct RaftLog {
@@ -36,7 +40,8 @@ pub(super) struct RaftLog {
     applying: Index,
     durable: Index,
     written: Index,
-    /// Pending writes, in ascending order of ticket and index. Together they cover `durable + 1 ..= written`.
+    /// Pending writes, in ascending order of ticket and index. Together they cover
+    /// `durable + 1 ..= written`.
     writes: VecDeque<LogWrite>,
     /// Set if the log on disk must be dropped and begin after this entry.
     new_start: Option<EntryId>,
@@ -45,7 +50,8 @@ pub(super) struct RaftLog {
 #[derive(Debug)]
 struct LogSlot {
     entry: Entry,
-    /// Bytes of all entries up to and including this one, from an arbitrary origin: only differences are used.
+    /// Bytes of all entries up to and including this one, from an arbitrary origin: only
+    /// differences are used.
     cumulative_bytes: u64,
 }
 
@@ -81,7 +87,11 @@ impl RaftLog {
 
     /// Drops everything. The log, here and on disk, now begins after `at`.
     pub(super) fn restart_after(&mut self, at: EntryId) {
-        assert!(self.commit <= at.index, "committed {} dropped for a start after {at}", self.commit);
+        assert!(
+            self.commit <= at.index,
+            "committed {} dropped for a start after {at}",
+            self.commit
+        );
         *self = RaftLog { new_start: Some(at), ..RaftLog::starting_after(at) };
     }
 
@@ -130,7 +140,10 @@ impl RaftLog {
     fn cumulative_at(&self, index: Index) -> u64 {
         match self.slot(index) {
             Some(slot) => slot.cumulative_bytes,
-            None => self.slots.front().map_or(0, |slot| slot.cumulative_bytes - slot.entry.weight_bytes()),
+            None => self
+                .slots
+                .front()
+                .map_or(0, |slot| slot.cumulative_bytes - slot.entry.weight_bytes()),
         }
     }
 
@@ -147,10 +160,12 @@ impl RaftLog {
         self.bytes_between(self.commit, self.last().index)
     }
 
-    /// The last entry up to `index` with a term that is not above `term`. If another log has an entry of `term` at
-    /// `index`, all later entries here are certain to differ from it. `None` if that entry is no longer in memory.
+    /// The last entry up to `index` with a term that is not above `term`. If another log has an
+    /// entry of `term` at `index`, all later entries here are certain to differ from it. `None` if
+    /// that entry is no longer in memory.
     pub(super) fn find_conflict(&self, index: Index, term: Term) -> Option<EntryId> {
-        let slots_up_to_index = index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
+        let slots_up_to_index =
+            index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
         // Terms never decrease along the log, so the matching slots are a prefix.
         let slots_up_to_term = self.slots.partition_point(|slot| slot.entry.id.term <= term) as u64;
         match slots_up_to_index.min(slots_up_to_term) {
@@ -169,8 +184,8 @@ impl RaftLog {
         self.range(from, last, from.prev(), bytes_max)
     }
 
-    /// Returns the entries `from ..= last`, stopping when the bytes after `base` would exceed `bytes_max`. The first
-    /// entry after `base` always fits.
+    /// Returns the entries `from ..= last`, stopping when the bytes after `base` would exceed
+    /// `bytes_max`. The first entry after `base` always fits.
     fn range(&self, from: Index, last: Index, base: Index, bytes_max: u64) -> Vec<Entry> {
         let base_sum = self.cumulative_at(base);
         let fits = |slot: &&LogSlot| {
@@ -210,8 +225,8 @@ impl RaftLog {
         self.written < self.last().index || self.new_start.is_some()
     }
 
-    /// The entries that the disk does not have yet, and the new start of the log, if it has one. They are written under
-    /// `ticket`.
+    /// The entries that the disk does not have yet, and the new start of the log, if it has one.
+    /// They are written under `ticket`.
     pub(super) fn take_unwritten(&mut self, ticket: WriteTicket) -> (Option<EntryId>, Vec<Entry>) {
         let last = self.last().index;
         let entries = self.range(self.written.next(), last, self.written, u64::MAX);
@@ -222,8 +237,8 @@ impl RaftLog {
         (self.new_start.take(), entries)
     }
 
-    /// Marks all writes up to `ticket` as durable. `max_index` is the greatest index in those writes, even if its entry
-    /// has since been replaced.
+    /// Marks all writes up to `ticket` as durable. `max_index` is the greatest index in those
+    /// writes, even if its entry has since been replaced.
     pub(super) fn persisted(&mut self, ticket: WriteTicket, max_index: Index, bugs: Bugs) {
         while let Some(write) = pop_front_if(&mut self.writes, |write| write.ticket <= ticket) {
             self.durable = write.last;
@@ -235,14 +250,19 @@ impl RaftLog {
 
     /// Raises the commit index; lower ones change nothing.
     pub(super) fn commit_to(&mut self, index: Index) {
-        assert!(index <= self.last().index, "committed {index} of a log that ends at {}", self.last());
+        assert!(
+            index <= self.last().index,
+            "committed {index} of a log that ends at {}",
+            self.last()
+        );
         self.commit = self.commit.max(index);
     }
 
     pub(super) fn has_unapplied(&self, bytes_max: u64) -> bool {
         let next = self.applying.next();
         next <= self.commit
-            && (self.applying == self.applied || self.bytes_between(self.applied, next) <= bytes_max)
+            && (self.applying == self.applied
+                || self.bytes_between(self.applied, next) <= bytes_max)
     }
 
     /// Committed entries to be applied, as long as those not yet applied stay within `bytes_max`.
@@ -257,24 +277,33 @@ impl RaftLog {
         self.applied = self.applied.max(index);
     }
 
-    /// Marks everything up to `at` as applied, because the store received it in a transfer. The log must contain `at`.
+    /// Marks everything up to `at` as applied, because the store received it in a transfer. The log
+    /// must contain `at`.
     pub(super) fn skip_to(&mut self, at: EntryId) {
-        assert!(self.contains(at), "{at} skipped to is not in the log {} .. {}", self.before, self.last());
+        assert!(
+            self.contains(at),
+            "{at} skipped to is not in the log {} .. {}",
+            self.before,
+            self.last()
+        );
         self.commit = self.commit.max(at.index);
         self.applied = at.index;
         self.applying = at.index;
     }
 
-    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each pin allows extra bytes
-    /// for the entries after its index.
+    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each
+    /// pin allows extra bytes for the entries after its index.
     ///
-    /// A pin is `(index, extra bytes)`. It counts only when the next entry to drop is after its index. If both pins
-    /// count, the larger allowance applies.
+    /// A pin is `(index, extra bytes)`. It counts only when the next entry to drop is after its
+    /// index. If both pins count, the larger allowance applies.
     pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: [(Option<Index>, u64); 2]) {
         let floor = self.applied.min(self.durable);
         while self.before.index < floor {
-            let pins = pins.iter().filter(|(after, _)| after.is_some_and(|after| after <= self.before.index));
-            let max = tail_bytes_max.saturating_add(pins.map(|(_, bytes)| *bytes).max().unwrap_or(0));
+            let pins = pins
+                .iter()
+                .filter(|(after, _)| after.is_some_and(|after| after <= self.before.index));
+            let max =
+                tail_bytes_max.saturating_add(pins.map(|(_, bytes)| *bytes).max().unwrap_or(0));
             if self.bytes_between(self.before.index, floor) <= max {
                 break;
             }
@@ -285,12 +314,14 @@ impl RaftLog {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::Payload;
+
+    use super::*;
 
     /// A log that starts after `applied`, with entries of these terms.
     fn log(applied: EntryId, terms: &[u64]) -> RaftLog {
-        let entries = terms.iter().zip(applied.index.0 + 1..).map(|(term, index)| entry(index, *term));
+        let entries =
+            terms.iter().zip(applied.index.0 + 1..).map(|(term, index)| entry(index, *term));
         RaftLog::new(applied, entries.collect())
     }
 
@@ -414,7 +445,10 @@ mod tests {
         assert_eq!(take_unwritten(&mut log, 1), 1);
         log.restart_after(EntryId::new(2, 9));
         log.append(entry(10, 2));
-        assert_eq!(log.take_unwritten(WriteTicket(2)), (Some(EntryId::new(2, 9)), vec![entry(10, 2)]));
+        assert_eq!(
+            log.take_unwritten(WriteTicket(2)),
+            (Some(EntryId::new(2, 9)), vec![entry(10, 2)])
+        );
         assert_eq!(persisted(&mut log, 1), 9, "what was dropped does not count");
         assert_eq!(persisted(&mut log, 2), 10);
     }

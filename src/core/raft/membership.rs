@@ -1,19 +1,23 @@
-//! Membership changes (Raft thesis 4.1). A change takes effect as soon as it is appended to the log, and is undone if
-//! its entry is replaced.
+//! Membership changes (Raft thesis 4.1). A change takes effect as soon as it is appended to the
+//! log, and is undone if its entry is replaced.
 //!
 //! Safety rests on four rules. The leader checks the last three before it appends a change:
 //! - A change adds or removes at most one voter, so every old quorum overlaps with every new one.
 //! - The previous change is committed.
-//! - The leader has committed an entry in this term. This is Ongaro's correction of 2015: without it, two leaders
-//!   can each commit with quorums that do not overlap.
+//! - The leader has committed an entry in this term. This is Ongaro's correction of 2015: without
+//!   it, two leaders can each commit with quorums that do not overlap.
 //! - A removed ID is never added again, because its board may have voted.
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Bytes, Entry, Index, Membership, MembershipChange, NodeId, Payload, ProposalId};
+use solder_base::types::{
+    Bytes, Entry, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
+};
 
+use super::node::RoleState;
 use super::progress::{Progress, ProgressState};
-use super::{Message, Node, RejectReason, node::RoleState, queue::pop_front_if};
+use super::queue::pop_front_if;
+use super::{Message, Node, RejectReason};
 
 /// The committed membership, and the membership after each uncommitted change.
 #[derive(Debug)]
@@ -24,7 +28,10 @@ pub(super) struct MembershipTracker {
 }
 
 impl MembershipTracker {
-    pub(super) fn new<'a>(committed: Membership, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
+    pub(super) fn new<'a>(
+        committed: Membership,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> Self {
         let mut members = MembershipTracker { committed, changes: VecDeque::new() };
         entries.into_iter().for_each(|entry| members.appended(entry));
         members
@@ -61,23 +68,29 @@ impl MembershipTracker {
     }
 
     pub(super) fn committed_to(&mut self, commit: Index) {
-        while let Some((_, membership)) = pop_front_if(&mut self.changes, |(index, _)| *index <= commit) {
+        while let Some((_, membership)) =
+            pop_front_if(&mut self.changes, |(index, _)| *index <= commit)
+        {
             self.committed = membership;
         }
     }
 }
 
-/// Returns why `change` is not possible in `membership`, or `None` if it is possible. `with_change` decides. The
-/// `match` only picks the reason to report in case it refuses.
+/// Returns why `change` is not possible in `membership`, or `None` if it is possible. `with_change`
+/// decides. The `match` only picks the reason to report in case it refuses.
 fn check_change(membership: &Membership, change: MembershipChange) -> Option<RejectReason> {
     let id = change.node();
     let refusal = match change {
         _ if membership.removed.contains(&id) => RejectReason::MemberRemoved(id),
-        MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_) if membership.contains(id) => {
+        MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_)
+            if membership.contains(id) =>
+        {
             RejectReason::MemberExists
         }
         MembershipChange::Promote(_) if membership.voters.contains(&id) => RejectReason::NotLearner,
-        MembershipChange::Demote(_) if membership.learners.contains(&id) => RejectReason::MemberNotFound,
+        MembershipChange::Demote(_) if membership.learners.contains(&id) => {
+            RejectReason::MemberNotFound
+        }
         MembershipChange::Remove(_) | MembershipChange::Demote(_) if membership.contains(id) => {
             RejectReason::LastVoter
         }
@@ -95,15 +108,16 @@ impl Node {
         info: Bytes,
     ) -> Result<(), RejectReason> {
         let RoleState::Leader(leader) = &self.state else { return Err(RejectReason::NotLeader) };
-        // The membership is uncertain until the previous change and the first entry of this term are committed.
+        // The membership is uncertain until the previous change and the first entry of this term
+        // are committed.
         if !self.members.is_committed() || self.log.commit() < leader.term_start {
             return Err(RejectReason::MembershipBusy);
         }
         if let Some(refusal) = check_change(self.members.latest(), change) {
             return Err(refusal);
         }
-        // A learner that gets its entries from another member (see `relay`) must first return to the leader.
-        // `prepare_promotion` starts that, and returns false while it is in progress.
+        // A learner that gets its entries from another member (see `relay`) must first return to
+        // the leader. `prepare_promotion` starts that, and returns false while it is in progress.
         if let MembershipChange::Promote(learner) = change {
             if !self.prepare_promotion(learner) {
                 return Err(RejectReason::MembershipBusy);
@@ -117,7 +131,8 @@ impl Node {
         Ok(())
     }
 
-    /// Leader: returns whether the peer is replicating and at most one window behind, or is fed by a relay source.
+    /// Leader: returns whether the peer is replicating and at most one window behind, or is fed by
+    /// a relay source.
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         leader.tree.is_relayed(id)
@@ -135,19 +150,27 @@ impl Node {
         let membership = self.members.latest();
         leader.peers.retain(|id, _| membership.contains(*id));
         leader.tree.set_learners(&membership.learners, self.options.election_ticks);
-        for id in membership.members().filter(|id| *id != self.options.id && !leader.tree.is_relayed(*id)) {
+        for id in
+            membership.members().filter(|id| *id != self.options.id && !leader.tree.is_relayed(*id))
+        {
             leader.peers.entry(id).or_insert_with(|| Progress::new(self.log.last().index.next()));
         }
-        if leader.transfer.as_ref().is_some_and(|transfer| !membership.voters.contains(&transfer.to)) {
+        if leader
+            .transfer
+            .as_ref()
+            .is_some_and(|transfer| !membership.voters.contains(&transfer.to))
+        {
             leader.transfer = None;
         }
     }
 
-    /// Leader: steps down once its own removal or demotion is committed. Until then it leads without counting itself
-    /// (thesis 4.2.2). Before stepping down, it sends the commit index and tells the best successor to campaign.
+    /// Leader: steps down once its own removal or demotion is committed. Until then it leads
+    /// without counting itself (thesis 4.2.2). Before stepping down, it sends the commit index and
+    /// tells the best successor to campaign.
     pub(super) fn maybe_step_down(&mut self) {
         let RoleState::Leader(leader) = &self.state else { return };
-        // A learner that was elected to end a deadlock (see `election`) must first commit an entry of its term.
+        // A learner that was elected to end a deadlock (see `election`) must first commit an entry
+        // of its term.
         let is_needed = !self.members.is_committed() || self.log.commit() < leader.term_start;
         if is_needed || self.members.is_voter(self.options.id) {
             return;

@@ -1,5 +1,5 @@
-//! The messages between nodes. They are encoded with postcard, so the order of fields and variants is part of the wire
-//! format. Add new ones at the end, and never reorder or reuse them.
+//! The messages between nodes. They are encoded with postcard, so the order of fields and variants
+//! is part of the wire format. Add new ones at the end, and never reorder or reuse them.
 
 use std::fmt;
 
@@ -14,16 +14,17 @@ use solder_base::types::{
 pub struct Envelope {
     pub from: NodeId,
     pub to: NodeId,
-    /// The sender's term. A pre-vote request, and a response that grants it, instead carry the term in which the
-    /// election would be held.
+    /// The sender's term. A pre-vote request, and a response that grants it, instead carry the term
+    /// in which the election would be held.
     pub term: Term,
     pub message: Message,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// With `pre`, asks whether the receiver would vote for the sender, without changing any term (Raft thesis 9.6).
-    /// With `transfer`, the leader asked for this election, so voters do not ignore it as disruptive (thesis 4.2.3).
+    /// With `pre`, asks whether the receiver would vote for the sender, without changing any term
+    /// (Raft thesis 9.6). With `transfer`, the leader asked for this election, so voters do not
+    /// ignore it as disruptive (thesis 4.2.3).
     VoteRequest {
         pre: bool,
         last: EntryId,
@@ -33,7 +34,8 @@ pub enum Message {
         pre: bool,
         granted: bool,
     },
-    /// Entries that directly follow `prev`. An Append without entries is a probe, or carries a new commit index.
+    /// Entries that directly follow `prev`. An Append without entries is a probe, or carries a new
+    /// commit index.
     Append {
         prev: EntryId,
         #[serde(deserialize_with = "bounded_entries")]
@@ -44,23 +46,25 @@ pub enum Message {
     AppendAccepted {
         matched: Index,
     },
-    /// The Append after `prev` does not match. `hint` is the last entry up to `prev` that may match.
+    /// The Append after `prev` does not match. `hint` is the last entry up to `prev` that may
+    /// match.
     ///
-    /// With `catching_up`, the sender cannot use Appends until it has received the store. With `prev` 0 and without
-    /// `catching_up`, the message means that the sender's disk is nearly full (see `disk_space`).
+    /// With `catching_up`, the sender cannot use Appends until it has received the store. With
+    /// `prev` 0 and without `catching_up`, the message means that the sender's disk is nearly full
+    /// (see `disk_space`).
     AppendRejected {
         prev: Index,
         hint: EntryId,
         catching_up: bool,
     },
-    /// `commit` never exceeds what the receiver has acknowledged, possibly before a restart. Round 0 only carries the
-    /// commit index and needs no response.
+    /// `commit` never exceeds what the receiver has acknowledged, possibly before a restart. Round
+    /// 0 only carries the commit index and needs no response.
     Heartbeat {
         commit: Index,
         round: u64,
     },
-    /// Round 0 acknowledges nothing. It shows a stale leader the newer term. `has_room` means that the sender would
-    /// accept proposals if it were the leader.
+    /// Round 0 acknowledges nothing. It shows a stale leader the newer term. `has_room` means that
+    /// the sender would accept proposals if it were the leader.
     HeartbeatAck {
         round: u64,
         has_room: bool,
@@ -82,7 +86,8 @@ pub enum Message {
         id: ProposalId,
         index: Index,
     },
-    /// The sender rejected a forwarded request. With `is_certain`, no other member has accepted it or ever will.
+    /// The sender rejected a forwarded request. With `is_certain`, no other member has accepted it
+    /// or ever will.
     Refuse {
         id: ProposalId,
         reason: RejectReason,
@@ -94,8 +99,8 @@ pub enum Message {
     Relay(super::RelayMessage),
 }
 
-/// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a fixed-size wire form
-/// of the errors that Raft can cause.
+/// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a
+/// fixed-size wire form of the errors that Raft can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RejectReason {
     TooManyRequests,
@@ -110,15 +115,18 @@ pub enum RejectReason {
     MembershipBusy,
     LastVoter,
     NoSpace,
-    /// This variant and the following ones come from the member table, not from Raft. They exist since level 2.
+    /// This variant and the following ones come from the member table, not from Raft. They exist
+    /// since level 2.
     NameTaken,
     PeerUrlExists,
     TooManyLearners,
 }
 
-/// Deserializes a list of entries, and fails as soon as it exceeds `APPEND_ENTRIES_MAX`. An entry can be as small as
-/// three bytes on the wire, but takes far more memory.
-pub(super) fn bounded_entries<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
+/// Deserializes a list of entries, and fails as soon as it exceeds `APPEND_ENTRIES_MAX`. An entry
+/// can be as small as three bytes on the wire, but takes far more memory.
+pub(super) fn bounded_entries<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Entry>, D::Error> {
     struct Entries;
 
     impl<'de> Visitor<'de> for Entries {
@@ -167,8 +175,9 @@ impl From<RejectReason> for Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::Payload;
+
+    use super::*;
 
     #[test]
     fn an_append_with_too_many_entries_is_refused() {

@@ -1,5 +1,5 @@
-//! The Raft consensus algorithm, as a state machine without I/O. It follows Ongaro's thesis ("Consensus: Bridging
-//! Theory and Practice", 2014), and the files cite its chapters.
+//! The Raft consensus algorithm, as a state machine without I/O. It follows Ongaro's thesis
+//! ("Consensus: Bridging Theory and Practice", 2014), and the files cite its chapters.
 //!
 //! ```text
 //!   tick, step, propose, change_members,        +------+
@@ -22,14 +22,18 @@
 //! | `relay` | learners that receive entries from a member other than the leader |
 //! | `outbox`, `ready`, `message`, `options` | the node's output, messages and configuration |
 //!
-//! These invariants hold even if messages are lost, duplicated, delayed or reordered, and members crash:
+//! These invariants hold even if messages are lost, duplicated, delayed or reordered, and members
+//! crash:
 //! - Each term has at most one leader, and a leader never replaces its own entries.
 //! - If two logs have the same entry at an index, they are equal up to that index.
-//! - A committed entry is in the log of every later leader, and no member applies a different entry at its index.
-//! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append acknowledgement.
+//! - A committed entry is in the log of every later leader, and no member applies a different entry
+//!   at its index.
+//! - Whatever a message promises is durable before it is sent: a vote, a vote request or an Append
+//!   acknowledgement.
 //!
-//! This module has no I/O errors. The caller owns the disk, sockets, clocks and threads, and exits on a fatal error.
-//! Time is counted in ticks, and randomness comes from a seeded generator. The commands in the log are opaque bytes.
+//! This module has no I/O errors. The caller owns the disk, sockets, clocks and threads, and exits
+//! on a fatal error. Time is counted in ticks, and randomness comes from a seeded generator. The
+//! commands in the log are opaque bytes.
 
 mod catch_up;
 mod disk_space;

@@ -1,17 +1,20 @@
-//! The Raft node: its state, inputs and accessors. The behaviour of a candidate, leader and follower is in `election`,
-//! `leader` and `replication`.
+//! The Raft node: its state, inputs and accessors. The behaviour of a candidate, leader and
+//! follower is in `election`, `leader` and `replication`.
 //!
-//! This file also routes client requests. A leader handles them itself, and any other member forwards them to the
-//! leader. Finally, it decides how much of the log stays in memory (`trim_log`).
+//! This file also routes client requests. A leader handles them itself, and any other member
+//! forwards them to the leader. Finally, it decides how much of the log stays in memory
+//! (`trim_log`).
 //!
-//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). Its storage is *rolled back* if
-//! it has lost data that was synced, as after restoring an SD card image. Such a member must *confirm* its leader
-//! before it follows it (see `rollback`). A rejection is *certain* if the request has not taken effect and never will.
+//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). Its storage
+//! is *rolled back* if it has lost data that was synced, as after restoring an SD card image. Such
+//! a member must *confirm* its leader before it follows it (see `rollback`). A rejection is
+//! *certain* if the request has not taken effect and never will.
 
 use std::collections::BTreeSet;
 
 use solder_base::types::{
-    Bytes, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term, limits,
+    Bytes, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
+    Term, limits,
 };
 
 use super::disk_space::DiskFull;
@@ -25,16 +28,18 @@ use super::relay::RelayState;
 use super::rollback::{self, StartupState, StorageState};
 use super::writes::PendingWrites;
 use super::{
-    Envelope, InitialState, Message, Options, ProgressState, Ready, RejectReason, Rejection, WriteTicket,
+    Envelope, InitialState, Message, Options, ProgressState, Ready, RejectReason, Rejection,
+    WriteTicket,
 };
 
-/// No cluster ever reaches this term: at one election per microsecond it takes 146 000 years. Messages with a higher
-/// term are ignored, since accepting one could exhaust the terms.
+/// No cluster ever reaches this term: at one election per microsecond it takes 146 000 years.
+/// Messages with a higher term are ignored, since accepting one could exhaust the terms.
 pub(super) const TERM_MAX: Term = Term(1 << 62);
 /// An index that no log ever reaches.
 pub(super) const INDEX_MAX: Index = Index(1 << 62);
 
-/// The Raft state machine of one member. It does no I/O itself, and returns all work to its caller in a `Ready`.
+/// The Raft state machine of one member. It does no I/O itself, and returns all work to its caller
+/// in a `Ready`.
 #[derive(Debug)]
 pub struct Node {
     pub(super) options: Options,
@@ -44,24 +49,28 @@ pub struct Node {
     pub(super) state: RoleState,
     pub(super) log: RaftLog,
     pub(super) members: MembershipTracker,
-    /// Ticks since the last message from the leader, or since this node last campaigned. On a leader: ticks since the
-    /// last quorum check.
+    /// Ticks since the last message from the leader, or since this node last campaigned. On a
+    /// leader: ticks since the last quorum check.
     pub(super) elapsed_ticks: u32,
     /// The election timeout: the node acts when `elapsed_ticks` reaches this.
     pub(super) timeout_ticks: u32,
-    /// The voters that are connected, to speed up the first election. `None` once a member has led or campaigned.
+    /// The voters that are connected, to speed up the first election. `None` once a member has led
+    /// or campaigned.
     pub(super) connected_voters: ConnectedVoters,
-    /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard from.
+    /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard
+    /// from.
     pub(super) rejected_candidates: u32,
     /// Tells whether the disk still holds everything that this board has promised. See `rollback`.
     pub(super) storage: StorageState,
     pub(super) startup: StartupState,
-    /// The highest commit index that a leader has reported. A candidate with a shorter log could only be elected if the
-    /// storage of other members was rolled back.
+    /// The highest commit index that a leader has reported. A candidate with a shorter log could
+    /// only be elected if the storage of other members was rolled back.
     pub(super) leader_commit: Index,
-    /// How far an Append has matched the log since this process started, and in which term. See `matched_index`.
+    /// How far an Append has matched the log since this process started, and in which term. See
+    /// `matched_index`.
     pub(super) matched: (Term, Index),
-    /// The last Append that did not match (leader, term, `prev`), and how many times in a row it has arrived.
+    /// The last Append that did not match (leader, term, `prev`), and how many times in a row it
+    /// has arrived.
     pub(super) repeated_probe: ((NodeId, Term, Index), u32),
     /// A transfer is filling the store: see `catch_up`.
     pub(super) catching_up: bool,
@@ -69,8 +78,8 @@ pub struct Node {
     pub(super) reject_reason: Option<RejectReason>,
     /// This board's disk is nearly full: see `disk_space`.
     pub(super) disk_full: Option<DiskFull>,
-    /// Two samples of the applied index, taken one election timeout apart, and the ticks since the newer one. The older
-    /// sample comes first and is between one and two timeouts old.
+    /// Two samples of the applied index, taken one election timeout apart, and the ticks since the
+    /// newer one. The older sample comes first and is between one and two timeouts old.
     applied_samples: (Index, Index, u32),
     pub(super) relay: RelayState,
     pub(super) writes: PendingWrites,
@@ -86,7 +95,8 @@ pub(super) enum RoleState {
 }
 
 impl RoleState {
-    /// The replication progress of a peer, if this node is the leader and sends entries to that peer itself.
+    /// The replication progress of a peer, if this node is the leader and sends entries to that
+    /// peer itself.
     pub(super) fn peer(&self, id: NodeId) -> Option<&Progress> {
         if let RoleState::Leader(leader) = self { leader.peers.get(&id) } else { None }
     }
@@ -135,17 +145,25 @@ pub struct PeerStatus {
 }
 
 impl Node {
-    /// Starts as a follower without a leader. Entries up to `restored.committed` are committed; no others are certain
-    /// to be.
+    /// Starts as a follower without a leader. Entries up to `restored.committed` are committed; no
+    /// others are certain to be.
     pub fn new(options: Options, restored: InitialState, rng: fastrand::Rng) -> Node {
-        let InitialState { mut hard_state, applied, membership, entries, committed, catching_up, starts } =
-            restored;
+        let InitialState {
+            mut hard_state,
+            applied,
+            membership,
+            entries,
+            committed,
+            catching_up,
+            starts,
+        } = restored;
         assert!(
             options.election_ticks > 0 && options.heartbeat_ticks > 0,
             "time-outs of no ticks: {options:?}"
         );
         assert!(
-            options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES < limits::APPEND_ENTRIES_MAX as u64,
+            options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES
+                < limits::APPEND_ENTRIES_MAX as u64,
             "Appends with more entries than are read: {options:?}"
         );
         // A member that has just joined learns its cluster's membership from a copy of the store.
@@ -195,7 +213,8 @@ impl Node {
         node
     }
 
-    /// Changes the election timeout and restarts the timer, because the length of a tick may have changed too.
+    /// Changes the election timeout and restarts the timer, because the length of a tick may have
+    /// changed too.
     pub fn set_election_ticks(&mut self, ticks: u32) {
         assert!(ticks > 0, "a time-out of no ticks");
         self.options.election_ticks = ticks;
@@ -215,15 +234,20 @@ impl Node {
         }
     }
 
-    /// Processes a message. A wrong message does no more harm than a faulty member could; invalid ones are ignored.
+    /// Processes a message. A wrong message does no more harm than a faulty member could; invalid
+    /// ones are ignored.
     ///
-    /// Vote requests and granted pre-votes may carry a term that has not begun, so they are handled separately. Any
-    /// other message with a higher term first makes this node a follower in that term. A message with a lower term is
-    /// processed only if it is valid in any term.
+    /// Vote requests and granted pre-votes may carry a term that has not begun, so they are handled
+    /// separately. Any other message with a higher term first makes this node a follower in that
+    /// term. A message with a lower term is processed only if it is valid in any term.
     pub fn step(&mut self, envelope: Envelope) {
         let Envelope { from, to, term, .. } = envelope;
         let is_bad_sender = from == NodeId(0) || from == self.options.id;
-        if to != self.options.id || is_bad_sender || term > TERM_MAX || !self.admit_message(&envelope) {
+        if to != self.options.id
+            || is_bad_sender
+            || term > TERM_MAX
+            || !self.admit_message(&envelope)
+        {
             return;
         }
         let message = envelope.message;
@@ -231,7 +255,9 @@ impl Node {
             Message::VoteRequest { pre, last, transfer } => {
                 self.on_vote_request(from, term, pre, last, transfer)
             }
-            Message::VoteResponse { pre: true, granted: true } => self.on_pre_vote_granted(from, term),
+            Message::VoteResponse { pre: true, granted: true } => {
+                self.on_pre_vote_granted(from, term)
+            }
             message => {
                 if term > self.hard_state.term {
                     self.become_follower(term, None);
@@ -249,14 +275,20 @@ impl Node {
         match message {
             Message::VoteRequest { .. } => {}
             Message::VoteResponse { pre, granted } => self.on_vote_response(from, pre, granted),
-            Message::Append { prev, entries, commit } => self.on_append(from, prev, entries, commit),
+            Message::Append { prev, entries, commit } => {
+                self.on_append(from, prev, entries, commit)
+            }
             Message::AppendAccepted { matched } => self.on_append_accepted(from, matched),
             Message::AppendRejected { prev, hint, catching_up } => {
                 self.on_append_rejected(from, prev, hint, catching_up);
             }
             Message::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round),
-            Message::HeartbeatAck { round, has_room } => self.on_heartbeat_ack(from, round, has_room),
-            Message::Propose { id, data } => self.on_forwarded(from, term, id, LeaderRequest::Command(data)),
+            Message::HeartbeatAck { round, has_room } => {
+                self.on_heartbeat_ack(from, round, has_room)
+            }
+            Message::Propose { id, data } => {
+                self.on_forwarded(from, term, id, LeaderRequest::Command(data))
+            }
             Message::ChangeMembers { id, change, info } => {
                 self.on_forwarded(from, term, id, LeaderRequest::Change(change, info))
             }
@@ -268,9 +300,10 @@ impl Node {
         }
     }
 
-    /// Responds to a leader of an earlier term, so that it learns the current term. Otherwise a node with a higher term
-    /// would be stuck forever, because the others ignore its vote requests while they hear from that leader. etcd's
-    /// raft.go does the same when both PreVote and CheckQuorum are on.
+    /// Responds to a leader of an earlier term, so that it learns the current term. Otherwise a
+    /// node with a higher term would be stuck forever, because the others ignore its vote requests
+    /// while they hear from that leader. etcd's raft.go does the same when both PreVote and
+    /// CheckQuorum are on.
     fn reply_to_stale_leader(&mut self, from: NodeId, message: &Message) {
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
             // Round 0 confirms no reads. Only the term of the response matters.
@@ -278,8 +311,9 @@ impl Node {
         }
     }
 
-    /// Proposes a command. If it becomes an entry, this node's `Ready::apply` shows it; if it is refused,
-    /// `Ready::refused` does. If messages are lost or the leader changes, there may be no answer at all.
+    /// Proposes a command. If it becomes an entry, this node's `Ready::apply` shows it; if it is
+    /// refused, `Ready::refused` does. If messages are lost or the leader changes, there may be no
+    /// answer at all.
     pub fn propose(&mut self, id: ProposalId, data: Bytes) {
         self.submit(self.options.id, id, LeaderRequest::Command(data));
     }
@@ -289,8 +323,8 @@ impl Node {
         self.submit(self.options.id, id, LeaderRequest::Change(change, info));
     }
 
-    /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or `Ready::refused`; there
-    /// is none if messages are lost.
+    /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or
+    /// `Ready::refused`; there is none if messages are lost.
     pub fn read_index(&mut self, id: ProposalId) {
         self.submit(self.options.id, id, LeaderRequest::Read);
     }
@@ -305,8 +339,8 @@ impl Node {
         }
     }
 
-    /// Handles or forwards a request of this member. If that fails, the request went nowhere, so the rejection is
-    /// certain.
+    /// Handles or forwards a request of this member. If that fails, the request went nowhere, so
+    /// the rejection is certain.
     fn submit(&mut self, own_id: NodeId, id: ProposalId, request: LeaderRequest) {
         let result = match self.state {
             RoleState::Leader(_) => self.handle(own_id, id, request),
@@ -318,12 +352,13 @@ impl Node {
         }
     }
 
-    /// Handles a request that a follower has forwarded. It is never forwarded again, because it could loop or be
-    /// proposed twice.
+    /// Handles a request that a follower has forwarded. It is never forwarded again, because it
+    /// could loop or be proposed twice.
     ///
-    /// Messages may be duplicated, and a command that is proposed twice takes effect twice. So a proposal is accepted
-    /// only in the term in which it was sent, and only once. A rejection is certain only in that term, since in another
-    /// term an earlier copy may have been accepted. A read may be answered or rejected any number of times.
+    /// Messages may be duplicated, and a command that is proposed twice takes effect twice. So a
+    /// proposal is accepted only in the term in which it was sent, and only once. A rejection is
+    /// certain only in that term, since in another term an earlier copy may have been accepted. A
+    /// read may be answered or rejected any number of times.
     fn on_forwarded(&mut self, from: NodeId, term: Term, id: ProposalId, request: LeaderRequest) {
         let is_read = matches!(request, LeaderRequest::Read);
         let own_term = self.hard_state.term;
@@ -331,7 +366,8 @@ impl Node {
             RoleState::Leader(_) if is_read => self.handle(from, id, request),
             RoleState::Leader(leader) if term == own_term => {
                 let members = &self.members;
-                let is_new = leader.proposals.insert(id, |origin| members.latest().contains(origin));
+                let is_new =
+                    leader.proposals.insert(id, |origin| members.latest().contains(origin));
                 if is_new { self.handle(from, id, request) } else { return }
             }
             _ => return self.reject(from, id, RejectReason::NotLeader, is_read),
@@ -342,7 +378,12 @@ impl Node {
         }
     }
 
-    fn handle(&mut self, from: NodeId, id: ProposalId, request: LeaderRequest) -> Result<(), RejectReason> {
+    fn handle(
+        &mut self,
+        from: NodeId,
+        id: ProposalId,
+        request: LeaderRequest,
+    ) -> Result<(), RejectReason> {
         match request {
             LeaderRequest::Command(data) => self.append_proposal(Payload::Command { id, data }),
             LeaderRequest::Change(change, info) => self.append_change(id, change, info),
@@ -350,8 +391,9 @@ impl Node {
         }
     }
 
-    /// Forwards a request to the leader. The outcome is known only when the command is applied or the leader rejects
-    /// it. If the leader changes first, the outcome is unknown and there is no response.
+    /// Forwards a request to the leader. The outcome is known only when the command is applied or
+    /// the leader rejects it. If the leader changes first, the outcome is unknown and there is no
+    /// response.
     fn forward(&mut self, id: ProposalId, request: LeaderRequest) -> Result<(), RejectReason> {
         // While catching up, this node applies nothing, so it could never see the outcome.
         let can_forward = !self.catching_up && self.is_leader_confirmed();
@@ -365,7 +407,13 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn reject(&mut self, from: NodeId, id: ProposalId, reason: RejectReason, is_certain: bool) {
+    pub(super) fn reject(
+        &mut self,
+        from: NodeId,
+        id: ProposalId,
+        reason: RejectReason,
+        is_certain: bool,
+    ) {
         if from == self.options.id {
             self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
         } else {
@@ -373,17 +421,17 @@ impl Node {
         }
     }
 
-    /// Passes the leader's rejection to the caller. The exception is the read that `rollback` sent to confirm the
-    /// leader, which `on_confirmation` consumes.
+    /// Passes the leader's rejection to the caller. The exception is the read that `rollback` sent
+    /// to confirm the leader, which `on_confirmation` consumes.
     fn on_refuse(&mut self, id: ProposalId, reason: RejectReason, is_certain: bool) {
         if id.origin == self.options.id && !self.on_confirmation(id, None) {
             self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
         }
     }
 
-    /// While `reason` is set, a leader rejects new proposals with it, because its disk or store is full. Entries
-    /// already in the log are still replicated. If the condition lasts, the leader transfers leadership (see
-    /// `transfer`).
+    /// While `reason` is set, a leader rejects new proposals with it, because its disk or store is
+    /// full. Entries already in the log are still replicated. If the condition lasts, the leader
+    /// transfers leadership (see `transfer`).
     pub fn set_reject_reason(&mut self, reason: Option<RejectReason>) {
         self.reject_reason = reason;
     }
@@ -420,24 +468,30 @@ impl Node {
         }
     }
 
-    /// Drops old entries from memory. `tail_bytes_max` of them always stay. Two indexes can keep more:
+    /// Drops old entries from memory. `tail_bytes_max` of them always stay. Two indexes can keep
+    /// more:
     ///
-    /// - `pinned` allows another `tail_bytes_max`. On a leader, it is where a peer will continue after its copy of the
-    ///   store. On other members, it is the position of the slowest learner to which this member relays entries.
-    /// - `lagging` allows another `lag_bytes_max`. On a leader, it is the position of the slowest voter that still
-    ///   needs the log. On other voters, it is the applied index of one to two election timeouts ago.
+    /// - `pinned` allows another `tail_bytes_max`. On a leader, it is where a peer will continue
+    ///   after its copy of the store. On other members, it is the position of the slowest learner
+    ///   to which this member relays entries.
+    /// - `lagging` allows another `lag_bytes_max`. On a leader, it is the position of the slowest
+    ///   voter that still needs the log. On other voters, it is the applied index of one to two
+    ///   election timeouts ago.
     pub(super) fn trim_log(&mut self) {
         let Options { tail_bytes_max, lag_bytes_max, election_ticks, .. } = self.options;
         let (pinned, lagging) = match &self.state {
             RoleState::Leader(leader) => {
-                let voters = self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
+                let voters =
+                    self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
                 // A new leader does not know yet what the voters need.
                 let is_new = leader.age_ticks < election_ticks;
-                let receiving = voters.filter(|peer| is_new || peer.needs_log(&self.log, election_ticks));
+                let receiving =
+                    voters.filter(|peer| is_new || peer.needs_log(&self.log, election_ticks));
                 let pinned = leader.peers.values().filter_map(|peer| peer.pinned).min();
                 (pinned, receiving.map(|peer| peer.matched).min())
             }
-            // A voter may become the leader at any moment, and then needs recent entries for a slower voter.
+            // A voter may become the leader at any moment, and then needs recent entries for a
+            // slower voter.
             RoleState::Follower | RoleState::Candidate(_) => {
                 let is_voter = self.members.latest().voters.contains(&self.options.id);
                 (self.oldest_relayed(), is_voter.then_some(self.applied_samples.0))
@@ -451,8 +505,8 @@ impl Node {
         self.members.committed_to(self.log.commit());
     }
 
-    /// The most bytes of entries that are not yet applied and durable, so that a slow store or disk does not fill the
-    /// memory.
+    /// The most bytes of entries that are not yet applied and durable, so that a slow store or disk
+    /// does not fill the memory.
     pub(super) fn pinned_bytes_max(&self) -> u64 {
         self.options.uncommitted_bytes_max.saturating_add(self.options.apply_bytes_max)
     }
@@ -575,13 +629,15 @@ impl Node {
         }
     }
 
-    /// Leader: the peer last reported that its storage was rolled back, so it does not count towards a quorum.
+    /// Leader: the peer last reported that its storage was rolled back, so it does not count
+    /// towards a quorum.
     pub fn is_peer_rolled_back(&self, peer: NodeId) -> bool {
         self.state.peer(peer).is_some_and(|progress| progress.is_rolled_back)
     }
 
-    /// Leader: the peer has responded within two election timeouts, or its relay source has not reported it as silent.
-    /// An open connection is not enough, because it can outlive the peer's process.
+    /// Leader: the peer has responded within two election timeouts, or its relay source has not
+    /// reported it as silent. An open connection is not enough, because it can outlive the peer's
+    /// process.
     pub fn is_responsive(&self, peer: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         let silent_ticks = leader.peers.get(&peer).and_then(|progress| progress.silent_ticks);
@@ -591,7 +647,9 @@ impl Node {
 
     pub fn status(&self) -> Status {
         let peers = match &self.state {
-            RoleState::Leader(leader) => leader.peers.iter().map(|(id, peer)| peer.status(*id)).collect(),
+            RoleState::Leader(leader) => {
+                leader.peers.iter().map(|(id, peer)| peer.status(*id)).collect()
+            }
             RoleState::Follower | RoleState::Candidate(_) => Vec::new(),
         };
         Status {

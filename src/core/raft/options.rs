@@ -1,39 +1,45 @@
 //! The inputs for creating a node: its configuration, and the state restored from disk.
 
-use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, StartHistory};
+use solder_base::types::{
+    Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, StartHistory,
+};
 
 /// The configuration of a node. The caller decides the length of a tick.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub id: NodeId,
-    /// A follower campaigns after one to two times this long without a leader. The time is random, so that two
-    /// followers rarely campaign together. A leader steps down if it hears from no quorum for this long.
+    /// A follower campaigns after one to two times this long without a leader. The time is random,
+    /// so that two followers rarely campaign together. A leader steps down if it hears from no
+    /// quorum for this long.
     pub election_ticks: u32,
     pub heartbeat_ticks: u32,
-    /// The most bytes of entries in one Append (`Entry::weight_bytes`). A single larger entry is sent alone.
+    /// The most bytes of entries in one Append (`Entry::weight_bytes`). A single larger entry is
+    /// sent alone.
     pub append_bytes_max: u64,
     /// The most unacknowledged bytes to one peer. A single larger Append is sent alone.
     pub window_bytes: u64,
     /// The most uncommitted bytes. Beyond it proposals are refused with `TooManyRequests`.
     pub uncommitted_bytes_max: u64,
-    /// Bytes of entries that this node no longer needs but keeps for lagging peers. A peer that needs older entries
-    /// gets a copy of the store.
+    /// Bytes of entries that this node no longer needs but keeps for lagging peers. A peer that
+    /// needs older entries gets a copy of the store.
     pub tail_bytes_max: u64,
-    /// Extra bytes that the leader keeps for a voter that is receiving entries. Without them, a few large entries would
-    /// force the slowest voter to copy the store, and its clients would fail while it does. Other voters keep as many
-    /// bytes of recent entries, in case they become leader.
+    /// Extra bytes that the leader keeps for a voter that is receiving entries. Without them, a few
+    /// large entries would force the slowest voter to copy the store, and its clients would fail
+    /// while it does. Other voters keep as many bytes of recent entries, in case they become
+    /// leader.
     pub lag_bytes_max: u64,
-    /// The most bytes that were handed out in `Ready::apply` and not reported as applied. A single larger entry is
-    /// handed out alone.
+    /// The most bytes that were handed out in `Ready::apply` and not reported as applied. A single
+    /// larger entry is handed out alone.
     pub apply_bytes_max: u64,
-    /// The most reads that wait for a round of heartbeats. Beyond it they are refused with `TooManyRequests`.
+    /// The most reads that wait for a round of heartbeats. Beyond it they are refused with
+    /// `TooManyRequests`.
     pub reads_max: usize,
     /// The most learners that one member relays entries to.
     pub relay_fanout: usize,
     /// How often the leader asks a learner with a relay source for its position.
     pub relay_check_ticks: u32,
-    /// If a large cluster commits this many entries in each of several consecutive ticks, entries are relayed only once
-    /// per tick.
+    /// If a large cluster commits this many entries in each of several consecutive ticks, entries
+    /// are relayed only once per tick.
     pub relay_busy_entries: u64,
     pub bugs: Bugs,
 }
@@ -42,10 +48,11 @@ pub struct Options {
 #[derive(Clone, Debug, Default)]
 pub struct InitialState {
     pub hard_state: HardState,
-    /// The last entry that the store holds durably; `0@0` if it is new. While catching up, it is the entry after which
-    /// the log begins, whatever the store holds: votes depend on the log.
+    /// The last entry that the store holds durably; `0@0` if it is new. While catching up, it is
+    /// the entry after which the log begins, whatever the store holds: votes depend on the log.
     pub applied: EntryId,
-    /// The members as of `applied`. Empty if this board does not know its cluster yet and needs a copy of the store.
+    /// The members as of `applied`. Empty if this board does not know its cluster yet and needs a
+    /// copy of the store.
     pub membership: Membership,
     /// The log after `applied`, without a gap: the first entry has index `applied.index + 1`.
     pub entries: Vec<Entry>,
@@ -53,6 +60,7 @@ pub struct InitialState {
     pub committed: Index,
     /// The process ended while catching up.
     pub catching_up: bool,
-    /// This board's process starts so far, ending with the current one. Empty to disable rollback detection.
+    /// This board's process starts so far, ending with the current one. Empty to disable rollback
+    /// detection.
     pub starts: StartHistory,
 }

@@ -1,9 +1,12 @@
 //! Collects the parts of the next `Ready`, and puts it together.
 //!
-//! A `Ready` is the work that the node returns to its caller: messages to send, a WAL write (`Persist`), and entries to
-//! apply. Messages in `send_after_persist` may be sent only once that write is durable.
+//! A `Ready` is the work that the node returns to its caller: messages to send, a WAL write
+//! (`Persist`), and entries to apply. Messages in `send_after_persist` may be sent only once that
+//! write is durable.
 
-use super::{Node, Persist, Ready, node::RoleState, progress::Progress};
+use super::node::RoleState;
+use super::progress::Progress;
+use super::{Node, Persist, Ready};
 
 impl Ready {
     /// Ignores `persist` and `apply`, which `Node::ready` fills in last.
@@ -24,8 +27,9 @@ impl Node {
         !self.out.is_empty() || must_write || self.can_apply() || self.has_messages()
     }
 
-    /// Returns whether a WAL write is due. A new term or vote always needs one. New entries do too, unless they were
-    /// relayed by another member and may wait for the next tick because no message depends on them.
+    /// Returns whether a WAL write is due. A new term or vote always needs one. New entries do too,
+    /// unless they were relayed by another member and may wait for the next tick because no message
+    /// depends on them.
     fn has_unwritten(&self) -> bool {
         let may_wait = self.relay.defers_writes && self.out.send_after_persist.is_empty();
         self.hard_state != self.writes.issued() || (self.log.has_unwritten() && !may_wait)
@@ -45,8 +49,8 @@ impl Node {
         leader.reads.needs_round() || leader.peers.values().any(wants)
     }
 
-    /// Returns all work since the last call. Appends and heartbeat rounds are created here, not when an input arrives,
-    /// so that all inputs since the last call share one batch.
+    /// Returns all work since the last call. Appends and heartbeat rounds are created here, not
+    /// when an input arrives, so that all inputs since the last call share one batch.
     pub fn ready(&mut self) -> Ready {
         self.maybe_start_round();
         self.replicate();
@@ -56,19 +60,23 @@ impl Node {
         if persist.is_none() {
             out.send.append(&mut out.send_after_persist);
         }
-        let apply =
-            if self.can_apply() { self.log.take_unapplied(self.options.apply_bytes_max) } else { Vec::new() };
+        let apply = if self.can_apply() {
+            self.log.take_unapplied(self.options.apply_bytes_max)
+        } else {
+            Vec::new()
+        };
         Ready { persist, apply, ..out }
     }
 
     fn next_persist(&mut self) -> Option<Persist> {
         if !self.writes.has_capacity() {
-            // Drop these messages as if the network had lost them. The other side retries its request. Unwritten
-            // entries wait in the log.
+            // Drop these messages as if the network had lost them. The other side retries its
+            // request. Unwritten entries wait in the log.
             self.out.send_after_persist.clear();
             return None;
         }
-        // If there is nothing to write but messages depend on pending writes, an empty `Persist` acts as a barrier.
+        // If there is nothing to write but messages depend on pending writes, an empty `Persist`
+        // acts as a barrier.
         let is_barrier = !self.out.send_after_persist.is_empty() && !self.writes.is_idle();
         if !self.has_unwritten() && !is_barrier {
             return None;

@@ -8,22 +8,25 @@
 //!     '------------------------------ catch_up_ended ---------------------'
 //! ```
 //!
-//! - Probe: the last common entry is unknown. One Append is in flight at a time. The next is sent when that Append or a
-//!   heartbeat is answered. An acknowledgement that may belong to an earlier Append does not end this stage. If it did,
-//!   the leader would resend a whole window, and the responses would trigger the next resend, forever.
+//! - Probe: the last common entry is unknown. One Append is in flight at a time. The next is sent
+//!   when that Append or a heartbeat is answered. An acknowledgement that may belong to an earlier
+//!   Append does not end this stage. If it did, the leader would resend a whole window, and the
+//!   responses would trigger the next resend, forever.
 //! - Replicate: Appends are pipelined, up to a window in bytes.
 //! - CatchUp: no Appends are sent. The peer receives a copy of the store instead.
 //!
 //! This is the state machine of etcd's `tracker.Progress`, where CatchUp is called Snapshot.
 //!
-//! A *paused* peer has a nearly full disk and gets no entries. `log.before()` is the entry before the first one in
-//! memory, so a peer whose `next` is at or below it needs a copy of the store.
+//! A *paused* peer has a nearly full disk and gets no entries. `log.before()` is the entry before
+//! the first one in memory, so a peer whose `next` is at or below it needs a copy of the store.
 
 use std::collections::VecDeque;
 
 use solder_base::types::{EntryId, Index, NodeId};
 
-use super::{Message, Options, PeerStatus, log::RaftLog, queue::pop_front_if};
+use super::log::RaftLog;
+use super::queue::pop_front_if;
+use super::{Message, Options, PeerStatus};
 
 /// How a leader sends to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,12 +48,14 @@ pub(super) struct Progress {
     pub(super) is_active: bool,
     /// Ticks since the peer was heard from. `None`: this leader never heard from it.
     pub(super) silent_ticks: Option<u32>,
-    /// The peer last reported that it would accept proposals. `has_space_ticks` counts how long that has been true.
+    /// The peer last reported that it would accept proposals. `has_space_ticks` counts how long
+    /// that has been true.
     pub(super) has_space: bool,
     pub(super) has_space_ticks: u32,
     /// The latest round of heartbeats that the peer answered.
     pub(super) round: u64,
-    /// Set during a catch-up. Entries after this index stay in memory until the peer has acknowledged the index.
+    /// Set during a catch-up. Entries after this index stay in memory until the peer has
+    /// acknowledged the index.
     pub(super) pinned: Option<Index>,
     /// For learners: ticks since the last regular heartbeat.
     pub(super) heartbeat_elapsed: u32,
@@ -67,13 +72,17 @@ pub(super) struct Progress {
     has_advanced: bool,
     /// The highest commit index that the peer was sent.
     sent_commit: Index,
-    /// The peer's response to the last probe was below what it had acknowledged. That may have been a delayed message.
+    /// The peer's response to the last probe was below what it had acknowledged. That may have been
+    /// a delayed message.
     suspect_rollback: bool,
-    /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges that index again.
+    /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges
+    /// that index again.
     matched_before: Index,
-    /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see `rollback`).
+    /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see
+    /// `rollback`).
     pub(super) is_rolled_back: bool,
-    /// The peer's disk is nearly full. If `is_paused` is also set, the leader sends it no entries (see `disk_space`).
+    /// The peer's disk is nearly full. If `is_paused` is also set, the leader sends it no entries
+    /// (see `disk_space`).
     pub(super) is_disk_full: bool,
     pub(super) is_paused: bool,
 }
@@ -81,7 +90,13 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(next: Index) -> Progress {
         // A new peer starts as active, so it gets one election timeout to be heard from.
-        Progress { stage: ProgressState::Probe, next, probed: next, is_active: true, ..Progress::default() }
+        Progress {
+            stage: ProgressState::Probe,
+            next,
+            probed: next,
+            is_active: true,
+            ..Progress::default()
+        }
     }
 
     pub(super) fn status(&self, id: NodeId) -> PeerStatus {
@@ -104,7 +119,8 @@ impl Progress {
         self.append_due = false;
     }
 
-    /// Probes the peer after it has connected. It may have restarted on storage that was rolled back.
+    /// Probes the peer after it has connected. It may have restarted on storage that was rolled
+    /// back.
     pub(super) fn on_connected(&mut self, log: &RaftLog) {
         self.matched_before = self.matched_before.max(self.reset_matched());
         if self.stage != ProgressState::CatchUp {
@@ -112,14 +128,16 @@ impl Progress {
         }
     }
 
-    /// Returns whether the leader should keep log entries for this peer. That is so if the peer is replicating and has
-    /// responded within `ticks`. A peer with a full disk has no space for a copy of the store, so it qualifies for as
-    /// long as it can continue from the log, even after a reconnect or a short silence.
+    /// Returns whether the leader should keep log entries for this peer. That is so if the peer is
+    /// replicating and has responded within `ticks`. A peer with a full disk has no space for a
+    /// copy of the store, so it qualifies for as long as it can continue from the log, even after a
+    /// reconnect or a short silence.
     pub(super) fn needs_log(&self, log: &RaftLog, ticks: u32) -> bool {
         if self.is_disk_full {
             return self.stage != ProgressState::CatchUp && self.next > log.before().index;
         }
-        self.stage == ProgressState::Replicate && self.silent_ticks.is_some_and(|silent| silent < ticks)
+        self.stage == ProgressState::Replicate
+            && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
 
     pub(super) fn needs_catch_up(&self, log: &RaftLog) -> bool {
@@ -131,7 +149,8 @@ impl Progress {
         self.pinned = None;
     }
 
-    /// The transfer has ended. If it succeeded, the peer is now at `pinned`, so probing starts there.
+    /// The transfer has ended. If it succeeded, the peer is now at `pinned`, so probing starts
+    /// there.
     pub(super) fn leave_catch_up(&mut self, log: &RaftLog) {
         if self.stage == ProgressState::CatchUp {
             let last = log.last().index;
@@ -147,9 +166,12 @@ impl Progress {
     pub(super) fn wants_append(&self, log: &RaftLog, window_bytes: u64) -> bool {
         match self.stage {
             ProgressState::CatchUp => false,
-            // A paused peer only gets empty probes, which tell it which of its entries are committed.
+            // A paused peer only gets empty probes, which tell it which of its entries are
+            // committed.
             _ if self.is_paused => {
-                self.stage == ProgressState::Probe && !self.probe_in_flight && self.next > log.before().index
+                self.stage == ProgressState::Probe
+                    && !self.probe_in_flight
+                    && self.next > log.before().index
             }
             ProgressState::Probe => !self.probe_in_flight,
             ProgressState::Replicate => {
@@ -164,16 +186,17 @@ impl Progress {
 
     /// The next Append, if one may be sent. The entry before `next` must be in memory.
     ///
-    /// A paused peer or a full window gets an empty Append, which only checks where the logs match. The Append is
-    /// recorded as sent.
+    /// A paused peer or a full window gets an empty Append, which only checks where the logs match.
+    /// The Append is recorded as sent.
     pub(super) fn take_append(&mut self, log: &RaftLog, options: &Options) -> Option<Message> {
         if !self.wants_append(log, options.window_bytes) {
             return None;
         }
         let prev = EntryId { index: self.next.prev(), term: log.term_at(self.next.prev())? };
-        let may_send =
-            !self.is_paused && (self.stage == ProgressState::Probe || self.has_window(options.window_bytes));
-        let entries = if may_send { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
+        let may_send = !self.is_paused
+            && (self.stage == ProgressState::Probe || self.has_window(options.window_bytes));
+        let entries =
+            if may_send { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
         let last = entries.last().map_or(prev.index, |entry| entry.id.index);
         if self.stage == ProgressState::Probe {
             self.probe_in_flight = true;
@@ -189,7 +212,8 @@ impl Progress {
         Some(Message::Append { prev, entries, commit: log.commit() })
     }
 
-    /// The commit index that the peer can use without a check, since it has acknowledged the entries.
+    /// The commit index that the peer can use without a check, since it has acknowledged the
+    /// entries.
     fn safe_commit(&self, log: &RaftLog) -> Index {
         log.commit().min(self.matched)
     }
@@ -204,11 +228,11 @@ impl Progress {
         Message::Heartbeat { commit, round }
     }
 
-    /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had acknowledged before
-    /// (see `confirm_rollback`).
+    /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had
+    /// acknowledged before (see `confirm_rollback`).
     ///
-    /// An acknowledgement below `self.matched` is normally a late message, and is ignored. It is believed only while
-    /// probing, and only the second time in a row.
+    /// An acknowledgement below `self.matched` is normally a late message, and is ignored. It is
+    /// believed only while probing, and only the second time in a row.
     pub(super) fn on_accepted(&mut self, matched: Index) -> Option<Index> {
         let mut lost = None;
         if matched < self.matched {
@@ -229,7 +253,9 @@ impl Progress {
             ProgressState::Probe => self.enter(ProgressState::Replicate, matched.next()),
             ProgressState::Replicate => {
                 self.next = self.next.max(matched.next());
-                while let Some((_, bytes)) = pop_front_if(&mut self.in_flight, |(last, _)| *last <= matched) {
+                while let Some((_, bytes)) =
+                    pop_front_if(&mut self.in_flight, |(last, _)| *last <= matched)
+                {
                     self.in_flight_bytes -= bytes;
                 }
             }
@@ -240,10 +266,12 @@ impl Progress {
         lost
     }
 
-    /// Records that the peer reported less than it had acknowledged. Returns true the second time in a row.
+    /// Records that the peer reported less than it had acknowledged. Returns true the second time
+    /// in a row.
     ///
-    /// The peer's storage may have been rolled back, but a delayed message looks the same. So the leader probes again
-    /// after the next heartbeat response, and believes the peer if it repeats the answer.
+    /// The peer's storage may have been rolled back, but a delayed message looks the same. So the
+    /// leader probes again after the next heartbeat response, and believes the peer if it repeats
+    /// the answer.
     fn confirm_rollback(&mut self) -> bool {
         let is_certain = self.suspect_rollback;
         self.suspect_rollback = !is_certain;
@@ -256,9 +284,15 @@ impl Progress {
         std::mem::take(&mut self.matched)
     }
 
-    /// Handles the rejection of the Append after `prev`. `hint` is the peer's last entry that might match. If the peer
-    /// has lost entries, returns the index that it had acknowledged before (see `confirm_rollback`).
-    pub(super) fn on_rejected(&mut self, prev: Index, hint: EntryId, log: &RaftLog) -> Option<Index> {
+    /// Handles the rejection of the Append after `prev`. `hint` is the peer's last entry that might
+    /// match. If the peer has lost entries, returns the index that it had acknowledged before (see
+    /// `confirm_rollback`).
+    pub(super) fn on_rejected(
+        &mut self,
+        prev: Index,
+        hint: EntryId,
+        log: &RaftLog,
+    ) -> Option<Index> {
         match self.stage {
             ProgressState::CatchUp => {}
             // A late answer: the peer has accepted this and more since.
@@ -268,14 +302,17 @@ impl Progress {
             // This does not answer the last probe.
             ProgressState::Probe if prev != self.next.prev() => {}
             ProgressState::Probe => {
-                let conflict = log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
+                let conflict =
+                    log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
                 let next = conflict.next().min(prev);
                 // Three cases, in order:
                 //
-                // 1. The logs may still match at or after `matched`: probe there. If that is below what the peer had
-                //    acknowledged before it reconnected, it has lost entries.
-                // 2. The hint is below `matched`, which has not been probed yet: probe at `matched`.
-                // 3. The peer has rejected the very entry that it had acknowledged: suspect a rollback.
+                // 1. The logs may still match at or after `matched`: probe there. If that is below
+                //    what the peer had acknowledged before it reconnected, it has lost entries.
+                // 2. The hint is below `matched`, which has not been probed yet: probe at
+                //    `matched`.
+                // 3. The peer has rejected the very entry that it had acknowledged: suspect a
+                //    rollback.
                 if next > self.matched {
                     self.enter(ProgressState::Probe, next);
                     if next <= self.matched_before {
@@ -292,8 +329,8 @@ impl Progress {
         None
     }
 
-    /// Called when the peer rejects an Append because it is catching up. Returns true if the leader did not know that
-    /// yet and the rejection is not stale.
+    /// Called when the peer rejects an Append because it is catching up. Returns true if the leader
+    /// did not know that yet and the rejection is not stale.
     pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
         match self.stage {
             ProgressState::CatchUp => false,
@@ -302,12 +339,14 @@ impl Progress {
         }
     }
 
-    /// Handles a heartbeat response, which shows that the link works. If Appends are in flight and none was
-    /// acknowledged since the previous heartbeat, one may be lost, so the leader sends another to find out.
+    /// Handles a heartbeat response, which shows that the link works. If Appends are in flight and
+    /// none was acknowledged since the previous heartbeat, one may be lost, so the leader sends
+    /// another to find out.
     pub(super) fn on_heartbeat_ack(&mut self) {
         self.probe_in_flight = false;
-        self.append_due |=
-            self.stage == ProgressState::Replicate && !self.has_advanced && self.matched < self.next.prev();
+        self.append_due |= self.stage == ProgressState::Replicate
+            && !self.has_advanced
+            && self.matched < self.next.prev();
         self.has_advanced = false;
     }
 }

@@ -1,26 +1,26 @@
 //! Detects duplicate forwarded proposals, so that a leader accepts each at most once in its term.
 //!
-//! Each member numbers its proposals. The upper half of the number is random and identifies one *run* of the process.
-//! The lower half is a counter. For each run, this module keeps the highest count and a bitmap of the counts
-//! just below it. Older counts are treated as duplicates.
+//! Each member numbers its proposals. The upper half of the number is random and identifies one
+//! *run* of the process. The lower half is a counter. For each run, this module keeps the highest
+//! count and a bitmap of the counts just below it. Older counts are treated as duplicates.
 //!
 //! ```text
 //!   number:   | run,  32 bits | count, 32 bits |
 //!   window:   .. seen or too old | 1024 bits: seen or not | newest
 //! ```
 //!
-//! Only proposals from current members are accepted. The state of a removed member is dropped to limit memory, so a
-//! late duplicate from it could not be told from a new proposal.
+//! Only proposals from current members are accepted. The state of a removed member is dropped to
+//! limit memory, so a late duplicate from it could not be told from a new proposal.
 //!
 //! Proposals that were sent in an earlier term are rejected in `Node::on_forwarded`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use solder_base::collections::VecMap;
 use solder_base::types::{NodeId, ProposalId};
 
-/// How many runs of a member are remembered, at 150 bytes each. A late message from a forgotten run would be accepted
-/// as new, but no member restarts eight times while one of its messages is in flight.
+/// How many runs of a member are remembered, at 150 bytes each. A late message from a forgotten run
+/// would be accepted as new, but no member restarts eight times while one of its messages is in
+/// flight.
 const RUNS_MAX: usize = 8;
 
 /// How many proposals of one run may arrive out of order and still be told apart.
@@ -31,7 +31,7 @@ const WORDS: usize = (WINDOW / 64) as usize;
 #[derive(Debug, Default)]
 pub(super) struct SeenProposals {
     /// For each member, its runs in the order in which they were first seen.
-    runs: VecMap<NodeId, VecDeque<(u32, SeenWindow)>>,
+    runs: BTreeMap<NodeId, VecDeque<(u32, SeenWindow)>>,
 }
 
 /// The newest count, and which of the `WINDOW` counts up to it were seen.
@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn nothing_is_taken_twice_in_any_order() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let (mut proposals, mut taken) = (SeenProposals::default(), std::collections::BTreeSet::new());
+        let (mut proposals, mut taken) =
+            (SeenProposals::default(), std::collections::BTreeSet::new());
         let mut newest = 5_000_u32;
         for _ in 0..20_000 {
             newest += if rng.u8(..50) == 0 { rng.u32(..3 * WINDOW) } else { rng.u32(..3) };

@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
-pub(super) fn pop_front_if<T>(queue: &mut VecDeque<T>, predicate: impl FnOnce(&T) -> bool) -> Option<T> {
+pub(super) fn pop_front_if<T>(
+    queue: &mut VecDeque<T>,
+    predicate: impl FnOnce(&T) -> bool,
+) -> Option<T> {
     if queue.front().is_some_and(predicate) { queue.pop_front() } else { None }
 }

@@ -1,11 +1,13 @@
 //! Linearizable reads without writing to the log (Raft thesis 6.4).
 //!
-//! The read index is at least the commit index when the read arrives. The leader returns it once a quorum has answered
-//! a round of heartbeats that *started* after the read arrived. This proves that no other leader had committed more by
-//! then. Rounds are numbered, and reads that arrive during a round wait for the next. Each heartbeat tick starts a new
-//! round, which also covers the reads of a lost round.
+//! The read index is at least the commit index when the read arrives. The leader returns it once a
+//! quorum has answered a round of heartbeats that *started* after the read arrived. This proves
+//! that no other leader had committed more by then. Rounds are numbered, and reads that arrive
+//! during a round wait for the next. Each heartbeat tick starts a new round, which also covers the
+//! reads of a lost round.
 //!
-//! A new leader may not know the full commit index until its own first entry is committed, so reads also wait for that.
+//! A new leader may not know the full commit index until its own first entry is committed, so reads
+//! also wait for that.
 //!
 //! `Bug` switches turn on deliberate faults, which show that the tests detect them.
 
@@ -13,7 +15,9 @@ use std::collections::VecDeque;
 
 use solder_base::types::{Bug, Bugs, Index, NodeId, ProposalId};
 
-use super::{Message, Node, ReadReady, RejectReason, node::RoleState, queue::pop_front_if, quorum};
+use super::node::RoleState;
+use super::queue::pop_front_if;
+use super::{Message, Node, ReadReady, RejectReason, quorum};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadQueue {
@@ -74,7 +78,8 @@ impl ReadQueue {
 }
 
 impl Node {
-    /// The latest round of heartbeats that `member` has answered, or that this node has started. 0 unless it leads.
+    /// The latest round of heartbeats that `member` has answered, or that this node has started. 0
+    /// unless it leads.
     pub fn read_round(&self, member: NodeId) -> u64 {
         let RoleState::Leader(leader) = &self.state else { return 0 };
         let answered = leader.peers.get(&member).map_or(0, |peer| peer.round);
@@ -83,7 +88,9 @@ impl Node {
 
     /// Leader: queues a read for `from`.
     pub(super) fn queue_read(&mut self, from: NodeId, id: ProposalId) -> Result<(), RejectReason> {
-        let RoleState::Leader(leader) = &mut self.state else { return Err(RejectReason::NotLeader) };
+        let RoleState::Leader(leader) = &mut self.state else {
+            return Err(RejectReason::NotLeader);
+        };
         if leader.reads.len() >= self.options.reads_max {
             return Err(RejectReason::TooManyRequests);
         }
@@ -101,16 +108,20 @@ impl Node {
         Ok(())
     }
 
-    /// Leader: answers the reads that a quorum has confirmed. The leader counts itself in every round.
+    /// Leader: answers the reads that a quorum has confirmed. The leader counts itself in every
+    /// round.
     pub(super) fn serve_reads(&mut self) {
         let RoleState::Leader(leader) = &self.state else { return };
         let own_id = self.options.id;
-        let round_of =
-            |id| if id == own_id { u64::MAX } else { leader.peers.get(&id).map_or(0, |peer| peer.round) };
+        let round_of = |id| {
+            if id == own_id { u64::MAX } else { leader.peers.get(&id).map_or(0, |peer| peer.round) }
+        };
         let confirmed = quorum::quorum_value(&self.members.latest().voters, round_of).unwrap_or(0);
         loop {
             let RoleState::Leader(leader) = &mut self.state else { return };
-            let Some(read) = leader.reads.pop_confirmed(confirmed, self.log.commit()) else { return };
+            let Some(read) = leader.reads.pop_confirmed(confirmed, self.log.commit()) else {
+                return;
+            };
             self.answer_read(read.from, read.id, read.index);
         }
     }
@@ -125,8 +136,8 @@ impl Node {
 
     /// The leader has answered a read of this board. Answers to other boards' reads are ignored.
     ///
-    /// `on_confirmation` consumes the read that `rollback` sent to confirm the leader. A member that is receiving a
-    /// copy of the store (`catching_up`) cannot serve reads, and rejects them.
+    /// `on_confirmation` consumes the read that `rollback` sent to confirm the leader. A member
+    /// that is receiving a copy of the store (`catching_up`) cannot serve reads, and rejects them.
     pub(super) fn on_read_index_at(&mut self, id: ProposalId, index: Index) {
         if id.origin != self.options.id || self.on_confirmation(id, Some(index)) {
             return;

@@ -1,19 +1,22 @@
 //! The follower's side of replication: handles Appends and heartbeats (Raft thesis 3.5).
 //!
-//! - Only a conflict removes entries. An old, shorter or duplicate Append that matches changes nothing.
-//! - Entries that are committed here are in every later leader's log, so they count as matching without a check.
-//! - The commit index advances only over entries that this process has matched against the current leader. A heartbeat
-//!   names no entry and relies on the leader's view of this member. That view may be of an earlier process, whose
-//!   storage has since been rolled back.
-//! - An acknowledgement is sent once both the entries and the current term are durable. A node that forgot the term
-//!   could let an older leader replace entries that it acknowledged to the newer one.
-//! - A heartbeat is answered immediately, even if its term is not durable yet, because the response promises nothing
-//!   about the future. Leadership rests on the voters' durable votes. If this node forgets the term, the previous
-//!   leader still cannot get a quorum.
+//! - Only a conflict removes entries. An old, shorter or duplicate Append that matches changes
+//!   nothing.
+//! - Entries that are committed here are in every later leader's log, so they count as matching
+//!   without a check.
+//! - The commit index advances only over entries that this process has matched against the current
+//!   leader. A heartbeat names no entry and relies on the leader's view of this member. That view
+//!   may be of an earlier process, whose storage has since been rolled back.
+//! - An acknowledgement is sent once both the entries and the current term are durable. A node that
+//!   forgot the term could let an older leader replace entries that it acknowledged to the newer
+//!   one.
+//! - A heartbeat is answered immediately, even if its term is not durable yet, because the response
+//!   promises nothing about the future. Leadership rests on the voters' durable votes. If this node
+//!   forgets the term, the previous leader still cannot get a quorum.
 //!
-//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). Its storage is *trusted* once it
-//! is known not to have lost synced data (see `rollback`). `Bug` switches turn on deliberate faults, which show that
-//! the tests detect them.
+//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). Its storage
+//! is *trusted* once it is known not to have lost synced data (see `rollback`). `Bug` switches turn
+//! on deliberate faults, which show that the tests detect them.
 
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 
@@ -21,8 +24,8 @@ use super::node::{INDEX_MAX, RoleState};
 use super::{Message, Node, Notice};
 
 impl Node {
-    /// Accepts `from` as the leader of the current term and resets the election timer. Returns false if the term
-    /// already has another leader. The caller then ignores the message.
+    /// Accepts `from` as the leader of the current term and resets the election timer. Returns
+    /// false if the term already has another leader. The caller then ignores the message.
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
         self.rejected_candidates = 0;
         match (&self.state, self.leader) {
@@ -37,13 +40,14 @@ impl Node {
         true
     }
 
-    /// Commits up to `commit` if this log is known to match that far. Otherwise a healthy member asks the leader to
-    /// compare logs. Round 0 only announces a commit index and gets no response.
+    /// Commits up to `commit` if this log is known to match that far. Otherwise a healthy member
+    /// asks the leader to compare logs. Round 0 only announces a commit index and gets no response.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, commit: Index, round: u64) {
         if !self.accept_leader(from) || !self.may_follow(from) {
             return;
         }
-        let skips_match_check = self.options.bugs.has(Bug::CommitUnmatched) && self.is_storage_trusted();
+        let skips_match_check =
+            self.options.bugs.has(Bug::CommitUnmatched) && self.is_storage_trusted();
         let is_matched =
             commit <= if skips_match_check { self.log.last().index } else { self.matched_index() };
         if is_matched {
@@ -62,8 +66,8 @@ impl Node {
     /// The index up to which this log is known to equal the log of the current term's leader.
     pub(super) fn matched_index(&self) -> Index {
         let (term, last) = (self.hard_state.term, self.log.last());
-        // Only this leader creates entries of its term, and equal entries have equal predecessors (thesis 3.5). So a
-        // restart within a term needs no extra message.
+        // Only this leader creates entries of its term, and equal entries have equal predecessors
+        // (thesis 3.5). So a restart within a term needs no extra message.
         if last.term == term {
             return last.index;
         }
@@ -78,8 +82,9 @@ impl Node {
         self.maybe_finish_recovery();
     }
 
-    /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes is up to date, but
-    /// leaders of all versions send one after a rejection beyond the end of their log.
+    /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes
+    /// is up to date, but leaders of all versions send one after a rejection beyond the end of
+    /// their log.
     fn request_probe(&mut self, leader: NodeId) {
         // `INDEX_MAX` itself would report rolled-back storage, of which there is no proof.
         let (prev, hint) = (INDEX_MAX.prev(), self.log.last());
@@ -90,10 +95,18 @@ impl Node {
     ///
     /// 1. Ignore it if it is malformed, or if this member may not follow its sender.
     /// 2. Reject it while catching up.
-    /// 3. Skip the entries that are committed here. If the rest cannot follow them, report the contradiction.
-    /// 4. Reject it if `prev` is not in the log. If the leader keeps repeating it, ask for a copy of the store.
+    /// 3. Skip the entries that are committed here. If the rest cannot follow them, report the
+    ///    contradiction.
+    /// 4. Reject it if `prev` is not in the log. If the leader keeps repeating it, ask for a copy
+    ///    of the store.
     /// 5. Append what fits in memory, commit, and acknowledge.
-    pub(super) fn on_append(&mut self, from: NodeId, prev: EntryId, entries: Vec<Entry>, commit: Index) {
+    pub(super) fn on_append(
+        &mut self,
+        from: NodeId,
+        prev: EntryId,
+        entries: Vec<Entry>,
+        commit: Index,
+    ) {
         let is_from_leader =
             is_valid_append(prev, &entries, self.hard_state.term) && self.accept_leader(from);
         if !is_from_leader || !self.may_follow(from) {
@@ -123,14 +136,19 @@ impl Node {
         }
         self.commit_to(commit.min(matched));
         self.record_match(matched);
-        // If no entry fitted in memory, send no response. The leader retries after the next heartbeat.
+        // If no entry fitted in memory, send no response. The leader retries after the next
+        // heartbeat.
         if was_empty || matched > prev.index {
             self.ack_append(from, matched);
         }
     }
 
     /// The part of an Append that is not committed here yet.
-    pub(super) fn skip_committed(&self, prev: EntryId, mut entries: Vec<Entry>) -> (EntryId, Vec<Entry>) {
+    pub(super) fn skip_committed(
+        &self,
+        prev: EntryId,
+        mut entries: Vec<Entry>,
+    ) -> (EntryId, Vec<Entry>) {
         let commit = self.log.commit();
         if prev.index >= commit {
             return (prev, entries);
@@ -141,16 +159,22 @@ impl Node {
         (EntryId { index: commit, term }, entries)
     }
 
-    /// Appends the entries after `prev`, which must match, until the memory limit is reached. Returns the last index
-    /// at which the log now equals the leader's.
-    pub(super) fn append_entries(&mut self, prev: EntryId, entries: Vec<Entry>, commit: Index) -> Index {
+    /// Appends the entries after `prev`, which must match, until the memory limit is reached.
+    /// Returns the last index at which the log now equals the leader's.
+    pub(super) fn append_entries(
+        &mut self,
+        prev: EntryId,
+        entries: Vec<Entry>,
+        commit: Index,
+    ) -> Index {
         let mut matched = prev.index;
         for entry in entries {
             let id = entry.id;
             match self.log.term_at(id.index) {
                 Some(term) if term == id.term => {}
                 conflict => {
-                    // Remove a conflicting entry even if the new one does not fit. That frees some memory.
+                    // Remove a conflicting entry even if the new one does not fit. That frees some
+                    // memory.
                     if conflict.is_some() {
                         self.log.truncate_from(id.index);
                         self.members.truncated_from(id.index);
@@ -167,8 +191,9 @@ impl Node {
         matched
     }
 
-    /// Returns whether the entry fits in memory. Entries that a new leader must replicate before it can commit anything
-    /// are always accepted: its first entry, and uncommitted entries of earlier terms.
+    /// Returns whether the entry fits in memory. Entries that a new leader must replicate before it
+    /// can commit anything are always accepted: its first entry, and uncommitted entries of earlier
+    /// terms.
     fn can_append(&self, entry: &Entry, commit: Index) -> bool {
         let is_of_earlier_term = entry.id.term < self.hard_state.term && entry.id.index > commit;
         let held = self.log.pinned_bytes();
@@ -180,7 +205,8 @@ impl Node {
 
     fn ack_append(&mut self, to: NodeId, matched: Index) {
         let message = Message::AppendAccepted { matched };
-        // If the entries and the term are on disk already, the answer need not wait for later writes.
+        // If the entries and the term are on disk already, the answer need not wait for later
+        // writes.
         let is_durable = matched <= self.log.durable() && self.writes.durable() == self.hard_state;
         if is_durable || self.options.bugs.has(Bug::AckBeforeSync) {
             self.send(to, message);
@@ -189,20 +215,22 @@ impl Node {
         }
     }
 
-    /// Rejects an Append. The hint is the last entry that the leader may also have: the last one with an index and a
-    /// term not above those of `prev`, but at least the last committed entry.
+    /// Rejects an Append. The hint is the last entry that the leader may also have: the last one
+    /// with an index and a term not above those of `prev`, but at least the last committed entry.
     ///
     /// `catching_up` asks the leader for a copy of the store instead of more Appends.
     fn reject_append(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
         let commit = self.log.commit();
-        let committed = EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };
-        let hint = self.log.find_conflict(prev.index, prev.term).unwrap_or(committed).max(committed);
+        let committed =
+            EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };
+        let hint =
+            self.log.find_conflict(prev.index, prev.term).unwrap_or(committed).max(committed);
         self.send(to, Message::AppendRejected { prev: prev.index, hint, catching_up });
     }
 }
 
-/// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that neither decrease nor
-/// exceed the leader's.
+/// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that
+/// neither decrease nor exceed the leader's.
 pub(super) fn is_valid_append(prev: EntryId, entries: &[Entry], term: Term) -> bool {
     let mut last = prev;
     prev.index <= INDEX_MAX

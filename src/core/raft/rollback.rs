@@ -1,9 +1,9 @@
-//! Detects storage that was rolled back: a restored SD card image, a card that acknowledges writes it never made, or a
-//! RAM overlay.
+//! Detects storage that was rolled back: a restored SD card image, a card that acknowledges writes
+//! it never made, or a RAM overlay.
 //!
-//! A member with rolled-back storage has forgotten votes and entries that others rely on. If it voted, it could elect
-//! two leaders in one term, or a leader that lacks committed entries. So it must detect the rollback, and must not
-//! count towards a quorum until it has recovered everything.
+//! A member with rolled-back storage has forgotten votes and entries that others rely on. If it
+//! voted, it could elect two leaders in one term, or a leader that lacks committed entries. So it
+//! must detect the rollback, and must not count towards a quorum until it has recovered everything.
 //!
 //! ```text
 //!                 handshakes from all voters, or one election timeout
@@ -14,48 +14,55 @@
 //!             Trusted <------------------------------------------------'
 //! ```
 //!
-//! **Detection.** Each peer keeps a [`PeerMemory`] of each member and sends it in the handshake of every
-//! connection. It holds the member's newest known start, the highest term in which the member made a promise, and the
-//! highest index that the member acknowledged in that term. A *promise* is a message that is sent only after a sync: a
-//! vote, a vote request or an Append acknowledgement. All of this was durable, so storage that lacks it was rolled
-//! back. Storage with a higher term than the promise is newer than the promise.
+//! **Detection.** Each peer keeps a [`PeerMemory`] of each member and sends it in the handshake of
+//! every connection. It holds the member's newest known start, the highest term in which the member
+//! made a promise, and the highest index that the member acknowledged in that term. A *promise* is
+//! a message that is sent only after a sync: a vote, a vote request or an Append acknowledgement.
+//! All of this was durable, so storage that lacks it was rolled back. Storage with a higher term
+//! than the promise is newer than the promise.
 //!
-//! A *start* is one run of a member's process. Each member lists its latest starts on its own disk, so a start that a
-//! peer remembers and the list lacks also proves a rollback.
+//! A *start* is one run of a member's process. Each member lists its latest starts on its own disk,
+//! so a start that a peer remembers and the list lacks also proves a rollback.
 //!
-//! A log can be long enough and still lack the acknowledged entry, because it ends with uncommitted entries of an
-//! earlier term. So the handshake also says whether the entry is from the term of the promise. If it is, the log must
-//! end in that term. If it is not, such a log may be the result of an ordinary restart. Nothing is at risk then,
-//! because a leader commits only by counting entries of its current term (Raft thesis 3.6.2).
+//! A log can be long enough and still lack the acknowledged entry, because it ends with uncommitted
+//! entries of an earlier term. So the handshake also says whether the entry is from the term of the
+//! promise. If it is, the log must end in that term. If it is not, such a log may be the result of
+//! an ordinary restart. Nothing is at risk then, because a leader commits only by counting entries
+//! of its current term (Raft thesis 3.6.2).
 //!
-//! **Unchecked.** Until the handshakes have arrived, for at most one election timeout, a member takes no part in Raft.
-//! It holds back its response to vote requests. It answers heartbeats with round 0, which shows that it is running but
-//! confirms nothing.
+//! **Unchecked.** Until the handshakes have arrived, for at most one election timeout, a member
+//! takes no part in Raft. It holds back its response to vote requests. It answers heartbeats with
+//! round 0, which shows that it is running but confirms nothing.
 //!
-//! **Rolled back.** The member neither votes nor campaigns. It acknowledges nothing until it has confirmed the leader,
-//! which it does by requesting a read index. The leader responds once a quorum has answered a round of heartbeats that
-//! began after the request. This member answers no heartbeats, so that quorum excludes it, and overlaps with every
-//! quorum that this member was ever part of. Hence no later leader was elected before the request, and the leader has
-//! every committed entry.
+//! **Rolled back.** The member neither votes nor campaigns. It acknowledges nothing until it has
+//! confirmed the leader, which it does by requesting a read index. The leader responds once a
+//! quorum has answered a round of heartbeats that began after the request. This member answers no
+//! heartbeats, so that quorum excludes it, and overlaps with every quorum that this member was ever
+//! part of. Hence no later leader was elected before the request, and the leader has every
+//! committed entry.
 //!
-//! From then on the member follows the leader as a new member would, and its acknowledgements count. It votes again
-//! once its log has every entry that was committed when the leader was confirmed. It also needs every entry that it had
-//! acknowledged to that same leader, which may still rely on the acknowledgement.
+//! From then on the member follows the leader as a new member would, and its acknowledgements
+//! count. It votes again once its log has every entry that was committed when the leader was
+//! confirmed. It also needs every entry that it had acknowledged to that same leader, which may
+//! still rely on the acknowledgement.
 //!
-//! **Two voters.** Every quorum contains both, so the other voter has every committed entry and will not vote for a
-//! shorter log. A rollback is harmless then, and the member keeps voting. Its own log may predate the demotion of
-//! other voters, so it takes the number of voters from the handshake with the newest log. If that number changes later,
-//! the peer sends an update. While a voter is known to be rolled back, the leader treats it as unreachable, so that no
-//! healthy voter is demoted while the rolled-back voter remains.
+//! **Two voters.** Every quorum contains both, so the other voter has every committed entry and
+//! will not vote for a shorter log. A rollback is harmless then, and the member keeps voting. Its
+//! own log may predate the demotion of other voters, so it takes the number of voters from the
+//! handshake with the newest log. If that number changes later, the peer sends an update. While a
+//! voter is known to be rolled back, the leader treats it as unreachable, so that no healthy voter
+//! is demoted while the rolled-back voter remains.
 //!
-//! **A single voter** has no other voter to recover entries from. It waits for the handshakes of its learners instead.
-//! If a learner has a longer log, the voter does not become leader, or steps down, and an operator must decide.
+//! **A single voter** has no other voter to recover entries from. It waits for the handshakes of
+//! its learners instead. If a learner has a longer log, the voter does not become leader, or steps
+//! down, and an operator must decide.
 //!
-//! **A leader's own writes.** A leader counts its own disk towards a quorum without sending a message, so no peer
-//! remembers a promise. Suppose that it restarts in the term in which it led, without some of its last entries. The
-//! cause may be an ordinary power cut before a sync, or a rollback that lost committed entries. In both cases a running
-//! voter has those entries. So for [`RESTART_TIMEOUTS`] election timeouts after a start, a member votes only for the
-//! longest log among the voters that have sent a handshake.
+//! **A leader's own writes.** A leader counts its own disk towards a quorum without sending a
+//! message, so no peer remembers a promise. Suppose that it restarts in the term in which it led,
+//! without some of its last entries. The cause may be an ordinary power cut before a sync, or a
+//! rollback that lost committed entries. In both cases a running voter has those entries. So for
+//! [`RESTART_TIMEOUTS`] election timeouts after a start, a member votes only for the longest log
+//! among the voters that have sent a handshake.
 //!
 //! ```text
 //!   the restarted member           a voter with a longer log
@@ -64,53 +71,59 @@
 //!      keeps waiting      <----    pre-vote request, immediately
 //! ```
 //!
-//! Each request from such a voter restarts the period, and the member keeps prompting the voter until there is a
-//! leader. So the voter only has to be running and reachable. It may have a longer timeout, a slower clock or a busy
-//! disk. If it stays silent for the whole period, the others continue without it, because a quorum must be enough after
-//! an ordinary power cut. This is a known limit: if the storage was rolled back and the voter is unreachable, entries
-//! that only these two members had are lost.
+//! Each request from such a voter restarts the period, and the member keeps prompting the voter
+//! until there is a leader. So the voter only has to be running and reachable. It may have a longer
+//! timeout, a slower clock or a busy disk. If it stays silent for the whole period, the others
+//! continue without it, because a quorum must be enough after an ordinary power cut. This is a
+//! known limit: if the storage was rolled back and the voter is unreachable, entries that only
+//! these two members had are lost.
 //!
-//! **Forgotten votes.** A restarted candidate has forgotten the votes it received, but its disk has the term. So
-//! the handshake includes the last term in which the sender may have been a candidate. A restarted member casts no new
-//! vote in that term or an earlier one. Otherwise the term could get a second leader, with different entries under the
-//! same IDs.
+//! **Forgotten votes.** A restarted candidate has forgotten the votes it received, but its disk has
+//! the term. So the handshake includes the last term in which the sender may have been a candidate.
+//! A restarted member casts no new vote in that term or an earlier one. Otherwise the term could
+//! get a second leader, with different entries under the same IDs.
 //!
-//! **A `PeerMemory` is not persisted.** If all voters restart, none remembers another, and only the last two rules
-//! apply. Writes can then be lost if one voter has rolled-back storage and the only voter that has them starts after
-//! the period above. The member table could record each member's newest start, but each start would then cost a write
-//! on every SD card. Also, if two of three boards had a RAM overlay, both would stay rolled back after each power cut
-//! until an operator stepped in. As it is, the longest log is elected.
+//! **A `PeerMemory` is not persisted.** If all voters restart, none remembers another, and only the
+//! last two rules apply. Writes can then be lost if one voter has rolled-back storage and the only
+//! voter that has them starts after the period above. The member table could record each member's
+//! newest start, but each start would then cost a write on every SD card. Also, if two of three
+//! boards had a RAM overlay, both would stay rolled back after each power cut until an operator
+//! stepped in. As it is, the longest log is elected.
 //!
-//! **On disk**, a rolled-back member records a vote for [`ROLLED_BACK`], an ID that no member has, in each of its
-//! terms. This needs no extra record, survives a restart, and is readable by version 0.1. When the member recovers, it
-//! records its vote in that term for the current leader, since it may have voted for that leader before.
+//! **On disk**, a rolled-back member records a vote for [`ROLLED_BACK`], an ID that no member has,
+//! in each of its terms. This needs no extra record, survives a restart, and is readable by version
+//! 0.1. When the member recovers, it records its vote in that term for the current leader, since it
+//! may have voted for that leader before.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_base::types::{
-    Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProcessStart, ProposalId, StartHistory, Term,
+    Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProcessStart, ProposalId,
+    StartHistory, Term,
 };
 
 use super::node::{INDEX_MAX, RoleState, TERM_MAX};
 use super::{Envelope, Message, Node, Notice};
 
-/// The vote that marks rolled-back storage. A random or hashed 64-bit member ID has this value about once in 10^19.
+/// The vote that marks rolled-back storage. A random or hashed 64-bit member ID has this value
+/// about once in 10^19.
 const ROLLED_BACK: NodeId = NodeId(u64::MAX);
 
-/// The most vote requests held back while the storage is unchecked. This is far more than there are voters.
+/// The most vote requests held back while the storage is unchecked. This is far more than there are
+/// voters.
 const CANDIDATES_MAX: usize = 32;
 
 /// For this many election timeouts after a start, votes go to the longest log only.
 const RESTART_TIMEOUTS: u32 = 5;
 
-/// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged entry was lost
-/// (later versions probe further back). After this many identical probes, the member asks for the store.
+/// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged
+/// entry was lost (later versions probe further back). After this many identical probes, the member
+/// asks for the store.
 const REPEATED_PROBES_MAX: u32 = 4;
 
-/// What a member remembers about a peer, plus some local state. It is sent when the two connect, and again when
-/// `is_one_of_two` or `is_rolled_back` changes.
+/// What a member remembers about a peer, plus some local state. It is sent when the two connect,
+/// and again when `is_one_of_two` or `is_rolled_back` changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMemory {
     /// The newest start of the other member that was known before this connection.
@@ -151,12 +164,12 @@ impl PeerMemory {
         last_candidacy: Term(0),
     };
 
-    /// Updates the memory with a message from the other member. `term_start` is this member's [`Node::term_start`].
+    /// Updates the memory with a message from the other member. `term_start` is this member's
+    /// [`Node::term_start`].
     pub fn observe(&mut self, envelope: &Envelope, term_start: Option<EntryId>) {
         let index = match envelope.message {
-            Message::VoteRequest { pre: false, .. } | Message::VoteResponse { pre: false, granted: true } => {
-                Index(0)
-            }
+            Message::VoteRequest { pre: false, .. }
+            | Message::VoteResponse { pre: false, granted: true } => Index(0),
             Message::AppendAccepted { matched } => matched,
             _ => return,
         };
@@ -165,19 +178,22 @@ impl PeerMemory {
         }
         if envelope.term == self.term {
             self.index = self.index.max(index);
-            self.is_entry_of_term |=
-                term_start.is_some_and(|start| start.term == self.term && start.index <= self.index);
+            self.is_entry_of_term |= term_start
+                .is_some_and(|start| start.term == self.term && start.index <= self.index);
         }
     }
 
-    /// Returns whether a log that ends at `last` lacks the entry that was accepted in the term of the promise.
+    /// Returns whether a log that ends at `last` lacks the entry that was accepted in the term of
+    /// the promise.
     ///
-    /// It does if it is too short, or if the accepted entry is from that term and the log ends in an earlier term.
+    /// It does if it is too short, or if the accepted entry is from that term and the log ends in
+    /// an earlier term.
     fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
         // Version 0.1 and the first 0.2.0 do not send the flag.
         // The end of their log gives the answer if the member had accepted all of it.
         let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
-        let is_of_term = (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
+        let is_of_term =
+            (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
         self.index > last.index || (is_of_term && last.term < self.term)
     }
 }
@@ -195,7 +211,7 @@ pub(super) struct Unchecked {
     remaining_ticks: u32,
     handshakes: BTreeSet<NodeId>,
     /// The latest vote request from each candidate. They are processed when the check ends.
-    candidates: VecMap<NodeId, Envelope>,
+    candidates: BTreeMap<NodeId, Envelope>,
     /// The highest `last_candidacy` in the handshakes.
     last_candidacy: Term,
 }
@@ -213,7 +229,8 @@ pub(super) struct RollbackRecovery {
     has_new_append: bool,
 }
 
-/// The state of the disk at startup or at the last recovery, and what the other members reported in their handshakes.
+/// The state of the disk at startup or at the last recovery, and what the other members reported in
+/// their handshakes.
 #[derive(Debug, Default)]
 pub(super) struct StartupState {
     pub(super) starts: StartHistory,
@@ -224,7 +241,7 @@ pub(super) struct StartupState {
     /// Ticks since the start, or since a candidate with the longest log last asked for a vote.
     pub(super) ticks: u32,
     /// The ends of other members' logs in their handshakes.
-    pub(super) log_ends: VecMap<NodeId, EntryId>,
+    pub(super) log_ends: BTreeMap<NodeId, EntryId>,
     /// The members that reported this member as one of exactly two voters.
     pub(super) two_voter_reports: BTreeSet<NodeId>,
     /// The members that reported that their own storage was rolled back.
@@ -232,8 +249,9 @@ pub(super) struct StartupState {
 }
 
 impl StartupState {
-    /// Returns whether the disk is older than what a peer remembers. That is so if it lacks a start of this member, the
-    /// term of a promise, or an entry that was acknowledged in the disk's own term.
+    /// Returns whether the disk is older than what a peer remembers. That is so if it lacks a start
+    /// of this member, the term of a promise, or an entry that was acknowledged in the disk's own
+    /// term.
     fn predates(&self, memory: &PeerMemory, bugs: Bugs) -> bool {
         // A peer that knows the current start has already reported what it knew of earlier starts.
         memory.start != self.start
@@ -243,10 +261,16 @@ impl StartupState {
     }
 }
 
-/// The members whose handshakes are awaited at startup: the other voters, or the learners of a single voter.
-pub(super) fn awaited_peers(membership: &Membership, own_id: NodeId) -> impl Iterator<Item = NodeId> {
+/// The members whose handshakes are awaited at startup: the other voters, or the learners of a
+/// single voter.
+pub(super) fn awaited_peers(
+    membership: &Membership,
+    own_id: NodeId,
+) -> impl Iterator<Item = NodeId> {
     let is_sole_voter = membership.voters.iter().eq([&own_id]);
-    membership.members().filter(move |id| *id != own_id && (is_sole_voter || membership.voters.contains(id)))
+    membership
+        .members()
+        .filter(move |id| *id != own_id && (is_sole_voter || membership.voters.contains(id)))
 }
 
 /// Adds `id` to the set or removes it, according to `belongs`.
@@ -259,9 +283,14 @@ pub(super) fn set_member(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bo
 }
 
 impl StorageState {
-    /// Returns the initial state. The check is skipped on the first start, when nothing can have been lost, and if
-    /// there are no peers to wait for.
-    pub(super) fn new(hard_state: HardState, starts: &StartHistory, has_others: bool, ticks: u32) -> Self {
+    /// Returns the initial state. The check is skipped on the first start, when nothing can have
+    /// been lost, and if there are no peers to wait for.
+    pub(super) fn new(
+        hard_state: HardState,
+        starts: &StartHistory,
+        has_others: bool,
+        ticks: u32,
+    ) -> Self {
         if hard_state.vote == Some(ROLLED_BACK) {
             return StorageState::RolledBack(RollbackRecovery::default());
         }
@@ -278,10 +307,12 @@ impl StorageState {
 }
 
 impl Node {
-    /// Handles the handshake of peer `peer_id`, which says what the peer remembers about this member.
+    /// Handles the handshake of peer `peer_id`, which says what the peer remembers about this
+    /// member.
     pub fn on_handshake(&mut self, peer_id: NodeId, memory: PeerMemory) {
         self.relay_on_handshake(peer_id, memory.relays);
-        let memory = if self.options.bugs.has(Bug::RollbackIgnored) { PeerMemory::NONE } else { memory };
+        let memory =
+            if self.options.bugs.has(Bug::RollbackIgnored) { PeerMemory::NONE } else { memory };
         if let Some(peer) = self.state.peer_mut(peer_id) {
             peer.on_connected(&self.log);
         }
@@ -290,7 +321,8 @@ impl Node {
             set_member(&mut self.startup.two_voter_reports, peer_id, memory.is_one_of_two);
             set_member(&mut self.startup.rolled_back, peer_id, memory.is_rolled_back);
         }
-        if matches!(self.state, RoleState::Candidate(_)) && !self.is_log_up_to_date(self.log.last()) {
+        if matches!(self.state, RoleState::Candidate(_)) && !self.is_log_up_to_date(self.log.last())
+        {
             self.become_follower(self.hard_state.term, None);
         }
         if self.predates(&memory) && memory.term <= TERM_MAX {
@@ -309,27 +341,29 @@ impl Node {
     /// Returns whether a peer's handshake proves that this member's storage was rolled back.
     fn predates(&self, memory: &PeerMemory) -> bool {
         let is_sole_voter = self.members.latest().voters.iter().eq([&self.options.id]);
-        // A learner may have entries that a single voter had sent but not synced when its power failed. So only a
-        // longer log counts.
+        // A learner may have entries that a single voter had sent but not synced when its power
+        // failed. So only a longer log counts.
         self.startup.predates(memory, self.options.bugs)
             && (!is_sole_voter || memory.last > self.startup.last)
     }
 
     fn has_just_restarted(&self) -> bool {
         let is_restart = self.startup.starts.iter().count() > 1;
-        is_restart && self.startup.ticks < self.options.election_ticks.saturating_mul(RESTART_TIMEOUTS)
+        is_restart
+            && self.startup.ticks < self.options.election_ticks.saturating_mul(RESTART_TIMEOUTS)
     }
 
-    /// The entry that a candidate's log must reach, in addition to this member's last entry. Shortly after a start, it
-    /// is the end of the longest log that a voter reported in its handshake.
+    /// The entry that a candidate's log must reach, in addition to this member's last entry.
+    /// Shortly after a start, it is the end of the longest log that a voter reported in its
+    /// handshake.
     pub(super) fn longest_log(&self) -> EntryId {
         let voters = self.startup.log_ends.iter().filter(|(id, _)| self.members.is_voter(**id));
         let longest = voters.map(|(_, last)| *last).max();
         longest.filter(|_| self.has_just_restarted()).unwrap_or_default()
     }
 
-    /// Restarts the `RESTART_TIMEOUTS` period when a candidate with the longest log requests a vote. This member thus
-    /// keeps waiting for that candidate, however slow the network is.
+    /// Restarts the `RESTART_TIMEOUTS` period when a candidate with the longest log requests a
+    /// vote. This member thus keeps waiting for that candidate, however slow the network is.
     pub(super) fn extend_restart_wait(&mut self, candidate_last: EntryId) {
         let longest = self.longest_log();
         if longest > self.log.last() && candidate_last >= longest {
@@ -337,7 +371,8 @@ impl Node {
         }
     }
 
-    /// Returns whether a candidate whose log ends at `last` is up to date enough to be elected, as far as is known.
+    /// Returns whether a candidate whose log ends at `last` is up to date enough to be elected, as
+    /// far as is known.
     pub(super) fn is_log_up_to_date(&self, last: EntryId) -> bool {
         last >= self.log.last().max(self.longest_log()) && last.index >= self.leader_commit
     }
@@ -359,7 +394,8 @@ impl Node {
             return;
         }
         let log_ends = self.startup.log_ends.iter().filter(|(id, _)| self.members.is_voter(**id));
-        let voters: Vec<_> = log_ends.filter(|(_, last)| **last == longest).map(|(id, _)| *id).collect();
+        let voters: Vec<_> =
+            log_ends.filter(|(_, last)| **last == longest).map(|(id, _)| *id).collect();
         voters.into_iter().for_each(|voter| self.send_pre_vote_request(voter));
     }
 
@@ -380,8 +416,8 @@ impl Node {
         }
     }
 
-    /// Leaves the unchecked state once all awaited handshakes have arrived or the time is up. Then processes the vote
-    /// requests that were held back.
+    /// Leaves the unchecked state once all awaited handshakes have arrived or the time is up. Then
+    /// processes the vote requests that were held back.
     fn maybe_finish_check(&mut self) {
         let StorageState::Unchecked(unchecked) = &mut self.storage else { return };
         let has_handshake = |id| unchecked.handshakes.contains(&id);
@@ -399,8 +435,8 @@ impl Node {
 
     /// Gives up the votes of all terms up to `term`, by voting for this member itself.
     fn abstain_through(&mut self, term: Term) {
-        // If the log has an entry of that term, every candidate of the term has a shorter log. This saves a write at
-        // most restarts.
+        // If the log has an entry of that term, every candidate of the term has a shorter log. This
+        // saves a write at most restarts.
         if term <= self.log.last().term || term < self.hard_state.term {
             return;
         }
@@ -414,8 +450,8 @@ impl Node {
         if vote == Some(self.options.id) { term } else { Term(term.0.saturating_sub(1)) }
     }
 
-    /// Tells whether this member is one of just two voters. The member with the newest log decides, as this member's
-    /// log may be from before the others were demoted.
+    /// Tells whether this member is one of just two voters. The member with the newest log decides,
+    /// as this member's log may be from before the others were demoted.
     fn is_one_of_two(&self) -> bool {
         let StartupState { log_ends, two_voter_reports, .. } = &self.startup;
         match log_ends.values().max().filter(|newest| **newest > self.log.last()) {
@@ -426,11 +462,15 @@ impl Node {
         }
     }
 
-    /// Leaves the rolled-back state if a later handshake shows that there are only two voters. This member may already
-    /// have voted in the current term, so it votes only from the next term on.
+    /// Leaves the rolled-back state if a later handshake shows that there are only two voters. This
+    /// member may already have voted in the current term, so it votes only from the next term on.
     fn vote_again_if_one_of_two(&mut self, peer_id: NodeId) {
         if matches!(self.storage, StorageState::RolledBack(_)) && self.is_one_of_two() {
-            self.out.notices.push(Notice::StorageIsOld { by: peer_id, last: self.log.last(), votes: true });
+            self.out.notices.push(Notice::StorageIsOld {
+                by: peer_id,
+                last: self.log.last(),
+                votes: true,
+            });
             self.storage = StorageState::Trusted;
             self.hard_state.vote = Some(self.options.id);
         }
@@ -438,8 +478,9 @@ impl Node {
 
     /// Handles proof from peer `peer_id` that this member made a promise which is not on its disk.
     ///
-    /// One of two voters only reports the rollback and keeps voting. Any other member enters the rolled-back state.
-    /// Proof of a later promise restarts a recovery in progress, so the leader must be confirmed again.
+    /// One of two voters only reports the rollback and keeps voting. Any other member enters the
+    /// rolled-back state. Proof of a later promise restarts a recovery in progress, so the leader
+    /// must be confirmed again.
     fn on_rollback_detected(&mut self, peer_id: NodeId, term: Term, index: Index) {
         let is_first_proof = !matches!(self.storage, StorageState::RolledBack(_));
         let keeps_voting = self.is_one_of_two();
@@ -482,7 +523,8 @@ impl Node {
         matches!(self.storage, StorageState::Trusted)
     }
 
-    /// Returns whether this member's storage is rolled back, or would count as such after a restart.
+    /// Returns whether this member's storage is rolled back, or would count as such after a
+    /// restart.
     pub fn is_rolled_back(&self) -> bool {
         matches!(self.storage, StorageState::RolledBack(_))
             || self.writes.possible_votes().any(|vote| vote == Some(ROLLED_BACK))
@@ -498,7 +540,8 @@ impl Node {
         self.startup.log_ends.iter().map(|(id, last)| (*id, *last))
     }
 
-    /// Returns whether this member may follow its leader. With rolled-back storage, the leader must be confirmed first.
+    /// Returns whether this member may follow its leader. With rolled-back storage, the leader must
+    /// be confirmed first.
     pub fn is_leader_confirmed(&self) -> bool {
         match &self.storage {
             StorageState::Unchecked(_) => false,
@@ -507,8 +550,8 @@ impl Node {
         }
     }
 
-    /// Returns whether the storage state allows this message to be processed now. Forwarded client requests and their
-    /// responses always are.
+    /// Returns whether the storage state allows this message to be processed now. Forwarded client
+    /// requests and their responses always are.
     pub(super) fn admit_message(&mut self, envelope: &Envelope) -> bool {
         let own_term = self.hard_state.term;
         match (&mut self.storage, &envelope.message) {
@@ -536,8 +579,8 @@ impl Node {
         }
     }
 
-    /// Returns whether a message from the leader may be processed. If the storage is rolled back and the leader is not
-    /// confirmed yet, requests a read index from it.
+    /// Returns whether a message from the leader may be processed. If the storage is rolled back
+    /// and the leader is not confirmed yet, requests a read index from it.
     pub(super) fn may_follow(&mut self, leader: NodeId) -> bool {
         if self.is_leader_confirmed() {
             return true;
@@ -545,7 +588,10 @@ impl Node {
         let (own_id, term) = (self.options.id, self.hard_state.term);
         let retry_ticks = self.options.election_ticks;
         let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
-        if recovery.read_request.is_none_or(|(_, asked, ticks)| asked != term || ticks >= retry_ticks) {
+        if recovery
+            .read_request
+            .is_none_or(|(_, asked, ticks)| asked != term || ticks >= retry_ticks)
+        {
             let id = ProposalId { origin: own_id, number: self.rng.u64(..) };
             recovery.read_request = Some((id, term, 0));
             self.send(leader, Message::ReadIndex { id });
@@ -553,8 +599,9 @@ impl Node {
         false
     }
 
-    /// Consumes the response to the read index request from `may_follow`. Returns false if `id` is another request.
-    /// `index` is the leader's read index, or `None` if the leader rejected the request.
+    /// Consumes the response to the read index request from `may_follow`. Returns false if `id` is
+    /// another request. `index` is the leader's read index, or `None` if the leader rejected the
+    /// request.
     pub(super) fn on_confirmation(&mut self, id: ProposalId, index: Option<Index>) -> bool {
         let own_term = self.hard_state.term;
         let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
@@ -570,15 +617,16 @@ impl Node {
         true
     }
 
-    /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so the member rejects
-    /// an Append to correct it.
+    /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so
+    /// the member rejects an Append to correct it.
     pub(super) fn request_appends(&mut self, leader: NodeId) {
         let StorageState::RolledBack(recovery) = &mut self.storage else { return };
         if std::mem::take(&mut recovery.has_new_append) {
             return;
         }
         let (hint, catching_up) = (self.log.last(), self.catching_up);
-        // No real Append follows `INDEX_MAX`. The leader takes it as a report of rolled-back storage.
+        // No real Append follows `INDEX_MAX`. The leader takes it as a report of rolled-back
+        // storage.
         self.send(leader, Message::AppendRejected { prev: INDEX_MAX, hint, catching_up });
     }
 
@@ -592,24 +640,30 @@ impl Node {
     pub(super) fn maybe_finish_recovery(&mut self) {
         let StorageState::RolledBack(recovery) = &self.storage else { return };
         let Some(recovered_at) = recovery.recovered_at else { return };
-        if self.catching_up || self.matched_index() < recovered_at || self.log.durable() < recovered_at {
+        if self.catching_up
+            || self.matched_index() < recovered_at
+            || self.log.durable() < recovered_at
+        {
             return;
         }
         self.storage = StorageState::Trusted;
         self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
-        // Peers that were offline for long still remember the lost state, so reset the list of starts.
+        // Peers that were offline for long still remember the lost state, so reset the list of
+        // starts.
         self.startup.starts.reset();
         (self.startup.term, self.startup.last) = (self.hard_state.term, self.log.last());
         self.out.notices.push(Notice::StorageIsWhole { last: self.log.last() });
     }
 
-    /// Counts Appends whose `prev` is not in this log. Returns true if the leader keeps sending the same one. The
-    /// leader then relies on an acknowledgement that this disk has lost, and only a copy of the store helps.
+    /// Counts Appends whose `prev` is not in this log. Returns true if the leader keeps sending the
+    /// same one. The leader then relies on an acknowledgement that this disk has lost, and only a
+    /// copy of the store helps.
     pub(super) fn count_repeated_probe(&mut self, leader: NodeId, prev: Index) -> bool {
         let asked = (leader, self.hard_state.term, prev);
         let times = if self.repeated_probe.0 == asked { self.repeated_probe.1 + 1 } else { 1 };
         self.repeated_probe = (asked, times);
-        // Duplicated messages may look the same, so this does not prove that the storage is rolled back.
+        // Duplicated messages may look the same, so this does not prove that the storage is rolled
+        // back.
         times.is_multiple_of(REPEATED_PROBES_MAX)
     }
 }

@@ -1,18 +1,20 @@
-//! Leadership transfer (Raft thesis 3.10). The leader brings the target up to date, then tells it to campaign
-//! immediately. It accepts no proposals during the transfer, or the target might never catch up. It gives up after
-//! one election timeout.
+//! Leadership transfer (Raft thesis 3.10). The leader brings the target up to date, then tells it
+//! to campaign immediately. It accepts no proposals during the transfer, or the target might never
+//! catch up. It gives up after one election timeout.
 //!
-//! A leader also transfers leadership automatically, so that one full disk does not stop all writes. It does so when it
-//! has had no space for proposals for an election timeout (`Node::set_reject_reason`), or when its disk is nearly full
-//! (`disk_space`). There are two conditions:
-//! - The target has reported free space for an election timeout. Otherwise two boards that are occasionally short of
-//!   space would pass leadership back and forth.
+//! A leader also transfers leadership automatically, so that one full disk does not stop all
+//! writes. It does so when it has had no space for proposals for an election timeout
+//! (`Node::set_reject_reason`), or when its disk is nearly full (`disk_space`). There are two
+//! conditions:
+//! - The target has reported free space for an election timeout. Otherwise two boards that are
+//!   occasionally short of space would pass leadership back and forth.
 //! - There is a quorum without this board, since its disk may be unable to store even a vote.
 
 use solder_base::types::{Error, Index, NodeId};
 
+use super::node::RoleState;
 use super::progress::{Progress, ProgressState};
-use super::{Message, Node, node::RoleState, quorum};
+use super::{Message, Node, quorum};
 
 #[derive(Debug)]
 pub(super) struct LeaderTransfer {
@@ -23,7 +25,8 @@ pub(super) struct LeaderTransfer {
 }
 
 impl Node {
-    /// Leader: transfers leadership to `to`, or to the voter with the longest log. Replaces a transfer in progress.
+    /// Leader: transfers leadership to `to`, or to the voter with the longest log. Replaces a
+    /// transfer in progress.
     ///
     /// Errors: `NotLeader`; `BadLeaderTransferee` if `to` is not another voter, or is catching up.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> Result<(), Error> {
@@ -41,14 +44,15 @@ impl Node {
             _ => return Err(Error::BadLeaderTransferee),
         }
         if leader.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
-            leader.transfer = Some(LeaderTransfer { to, elapsed_ticks: 0, timeout_now_sent: false });
+            leader.transfer =
+                Some(LeaderTransfer { to, elapsed_ticks: 0, timeout_now_sent: false });
         }
         self.maybe_send_timeout_now();
         Ok(())
     }
 
-    /// The voter that has acknowledged the most entries. Voters that are receiving a copy of the store (`CatchUp`) rank
-    /// last. Ties go to the smallest ID.
+    /// The voter that has acknowledged the most entries. Voters that are receiving a copy of the
+    /// store (`CatchUp`) rank last. Ties go to the smallest ID.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
         let RoleState::Leader(leader) = &self.state else { return None };
         let rank = |peer: &Progress| (peer.stage != ProgressState::CatchUp, peer.matched);
@@ -67,12 +71,13 @@ impl Node {
         }
     }
 
-    /// Counts how long each peer has had free space, and how long this leader has had none. Tries a transfer once per
-    /// election timeout without space.
+    /// Counts how long each peer has had free space, and how long this leader has had none. Tries a
+    /// transfer once per election timeout without space.
     pub(super) fn tick_no_space_transfer(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         for peer in leader.peers.values_mut() {
-            peer.has_space_ticks = if peer.has_space { peer.has_space_ticks.saturating_add(1) } else { 0 };
+            peer.has_space_ticks =
+                if peer.has_space { peer.has_space_ticks.saturating_add(1) } else { 0 };
         }
         let is_full = self.reject_reason.is_some() || self.disk_full.is_some();
         leader.no_space_ticks = if is_full { leader.no_space_ticks.saturating_add(1) } else { 0 };
@@ -86,18 +91,21 @@ impl Node {
         }
     }
 
-    /// The voter that should take over from a leader with a full disk. It is the most up-to-date of the voters that
-    /// have had free space for an election timeout. `None` if those voters are not a quorum.
+    /// The voter that should take over from a leader with a full disk. It is the most up-to-date of
+    /// the voters that have had free space for an election timeout. `None` if those voters are not
+    /// a quorum.
     pub(super) fn successor_with_space(&self) -> Option<NodeId> {
         let RoleState::Leader(leader) = &self.state else { return None };
         let has_space = |peer: &Progress| {
-            peer.stage == ProgressState::Replicate && peer.has_space_ticks >= self.options.election_ticks
+            peer.stage == ProgressState::Replicate
+                && peer.has_space_ticks >= self.options.election_ticks
         };
         let voters = &self.members.latest().voters;
         if !quorum::has_quorum(voters, |id| leader.peers.get(&id).is_some_and(has_space)) {
             return None;
         }
-        let candidates = leader.peers.iter().filter(|(id, peer)| voters.contains(id) && has_space(peer));
+        let candidates =
+            leader.peers.iter().filter(|(id, peer)| voters.contains(id) && has_space(peer));
         candidates.rev().max_by_key(|(_, peer)| peer.matched).map(|(id, _)| *id)
     }
 

@@ -1,4 +1,5 @@
-//! Tracks pending WAL writes, from when their ticket is issued until the caller reports it as durable.
+//! Tracks pending WAL writes, from when their ticket is issued until the caller reports it as
+//! durable.
 //!
 //! `log` tracks which entries each write makes durable.
 
@@ -6,10 +7,11 @@ use std::collections::VecDeque;
 
 use solder_base::types::{HardState, Index, NodeId};
 
-use super::{WriteTicket, queue::pop_front_if};
+use super::WriteTicket;
+use super::queue::pop_front_if;
 
-/// The most pending writes. A full disk may accept nothing for a day, and at ten tickets per second that would be a
-/// million tickets in memory. A working disk needs only a few.
+/// The most pending writes. A full disk may accept nothing for a day, and at ten tickets per second
+/// that would be a million tickets in memory. A working disk needs only a few.
 const IN_FLIGHT_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -34,7 +36,13 @@ struct PendingWrite {
 impl PendingWrites {
     pub(super) fn new(durable: HardState) -> PendingWrites {
         let in_flight = VecDeque::new();
-        PendingWrites { in_flight, last: WriteTicket(0), issued: durable, durable, max_index: Index(0) }
+        PendingWrites {
+            in_flight,
+            last: WriteTicket(0),
+            issued: durable,
+            durable,
+            max_index: Index(0),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -53,7 +61,8 @@ impl PendingWrites {
         self.durable
     }
 
-    /// The votes that could be on disk after a crash: the durable vote, and those of the pending writes.
+    /// The votes that could be on disk after a crash: the durable vote, and those of the pending
+    /// writes.
     pub(super) fn possible_votes(&self) -> impl Iterator<Item = Option<NodeId>> {
         self.in_flight.iter().map(|write| write.hard_state.vote).chain([self.durable.vote])
     }

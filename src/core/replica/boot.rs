@@ -1,12 +1,14 @@
 //! Reconciles the WAL and the store after a restart.
 //!
-//! The two are written separately. The store is normally behind the WAL, but is ahead of it after *catching up*, which
-//! means receiving a copy of the leader's store. `Store::receive_mark` is set while such a copy is incomplete.
+//! The two are written separately. The store is normally behind the WAL, but is ahead of it after
+//! *catching up*, which means receiving a copy of the leader's store. `Store::receive_mark` is set
+//! while such a copy is incomplete.
 
 use solder_base::types::{Entry, EntryId, HardState, StartHistory};
 
 use super::jobs;
-use crate::{raft::InitialState, store::Store};
+use crate::raft::InitialState;
+use crate::store::Store;
 
 /// The contents of the WAL at startup.
 #[derive(Clone, Debug)]
@@ -24,9 +26,11 @@ pub struct RecoveredLog {
 #[derive(Debug)]
 pub struct BootState {
     pub restored: InitialState,
-    /// Set if the log does not have the store's last entry: write this start and sync it before anything else.
+    /// Set if the log does not have the store's last entry: write this start and sync it before
+    /// anything else.
     pub log_start: Option<EntryId>,
-    /// The last entry that is known to be committed, by this board or by the members that sent what it holds.
+    /// The last entry that is known to be committed, by this board or by the members that sent what
+    /// it holds.
     pub committed: EntryId,
 }
 
@@ -42,8 +46,9 @@ pub struct LogGap {
     pub log_start: EntryId,
 }
 
-/// Computes the startup state. If the log contains the store's last applied entry, the entries after it are kept.
-/// Otherwise the log predates a catch-up of the store, and is reset to start after that entry.
+/// Computes the startup state. If the log contains the store's last applied entry, the entries
+/// after it are kept. Otherwise the log predates a catch-up of the store, and is reset to start
+/// after that entry.
 pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> {
     let applied = store.applied();
     let catching_up = store.receive_mark().is_some();
@@ -82,9 +87,10 @@ fn contains_entry(log: &RecoveredLog, id: EntryId) -> bool {
 mod tests {
     use std::sync::Arc;
 
+    use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId, Payload, Term};
+
     use super::*;
     use crate::store::{Options, SimBackend};
-    use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId, Payload, Term};
 
     fn entry(term: u64, index: u64) -> Entry {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }
@@ -92,7 +98,8 @@ mod tests {
 
     /// A store that has applied 1@1, 2@1 and 3@2.
     fn store() -> Store {
-        let options = Options { pending_bytes_max: 1 << 20, flush_pages_max: 64, bugs: Bugs::default() };
+        let options =
+            Options { pending_bytes_max: 1 << 20, flush_pages_max: 64, bugs: Bugs::default() };
         let mut store = Store::open(Arc::new(SimBackend::new()), options).unwrap();
         store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).unwrap();
         for entry in [entry(1, 1), entry(1, 2), entry(2, 3)] {
@@ -131,7 +138,9 @@ mod tests {
 
     #[test]
     fn a_log_from_before_the_store_caught_up_starts_anew() {
-        for entries in [&[entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)][..], &[entry(1, 1)], &[]] {
+        for entries in
+            [&[entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)][..], &[entry(1, 1)], &[]]
+        {
             let boot = reconcile(&store(), log(EntryId::default(), entries)).unwrap();
             assert_eq!(boot.log_start, Some(EntryId::new(2, 3)));
             assert_eq!(boot.restored.entries, []);

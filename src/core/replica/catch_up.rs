@@ -1,4 +1,5 @@
-//! The store transfer protocol. A member that needs entries older than the leader's log gets a copy of the store.
+//! The store transfer protocol. A member that needs entries older than the leader's log gets a copy
+//! of the store.
 //!
 //! ```text
 //!   leader (Sender)                                     member (Receiver)
@@ -18,34 +19,38 @@
 //! ```
 //!
 //! Invariants
-//! - The receiver's cursor is durable before it is sent, and the sender removes nothing beyond the last cursor that it
-//!   has received. So no tombstone can vanish between a put that was sent and the cursor.
-//! - The sender sends only applied state. That state is committed, whichever member is the leader now.
+//! - The receiver's cursor is durable before it is sent, and the sender removes nothing beyond the
+//!   last cursor that it has received. So no tombstone can vanish between a put that was sent and
+//!   the cursor.
+//! - The sender sends only applied state. That state is committed, whichever member is the leader
+//!   now.
 //! - The receiver's store runs one job at a time, and no other job starts during a catch-up.
 //! - Each side holds at most one chunk in memory.
 //!
 //! This module does no I/O. The store operations are in `jobs`.
 //!
-//! The *cursor* (`after`) is the position in the store's history up to which the receiver has all records. `base`
-//! describes the sender's store when the transfer opens. Only the last chunk has a `tail`, which holds the rest of the
-//! store's state. A receiver that needs no transfer, or has forgotten it, sends `Decline`. `Want` and `Decline` also
-//! name a committed entry, because a new leader may not know yet that it is committed.
+//! The *cursor* (`after`) is the position in the store's history up to which the receiver has all
+//! records. `base` describes the sender's store when the transfer opens. Only the last chunk has a
+//! `tail`, which holds the rest of the store's state. A receiver that needs no transfer, or has
+//! forgotten it, sends `Decline`. `Want` and `Decline` also name a committed entry, because a new
+//! leader may not know yet that it is committed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::collections::VecMap;
 use solder_base::types::{EntryId, KeyRev, NodeId};
 
 use super::{
-    Effect, Options, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage, TransferSession,
+    Effect, Options, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage,
+    TransferSession,
 };
-use crate::{raft::Node, store::TransferBase};
+use crate::raft::Node;
+use crate::store::TransferBase;
 
 /// The leader's side: the members that it brings up to date.
 #[derive(Debug)]
 pub(super) struct TransferSender {
     id: NodeId,
-    transfers: VecMap<NodeId, OutgoingTransfer>,
+    transfers: BTreeMap<NodeId, OutgoingTransfer>,
     /// Members that need a transfer but must wait, because `transfers_max` are already running.
     queue: BTreeSet<NodeId>,
     transfers_max: usize,
@@ -80,7 +85,7 @@ impl TransferSender {
     pub(super) fn new(id: NodeId, options: &Options, rng: fastrand::Rng) -> TransferSender {
         TransferSender {
             id,
-            transfers: VecMap::new(),
+            transfers: BTreeMap::new(),
             queue: BTreeSet::new(),
             transfers_max: options.transfers_max,
             resend_ticks: options.transfer_resend_ticks,
@@ -104,13 +109,18 @@ impl TransferSender {
             return;
         }
         let session = TransferSession(self.rng.u64(..));
-        let transfer =
-            OutgoingTransfer { session, stage: SendState::Opening, stuck_ticks: 0, silent_ticks: 0 };
+        let transfer = OutgoingTransfer {
+            session,
+            stage: SendState::Opening,
+            stuck_ticks: 0,
+            silent_ticks: 0,
+        };
         self.transfers.insert(peer, transfer);
         effects.push(Effect::Transfer(TransferJob::Open { peer, session }));
     }
 
-    /// Cancels all transfers after a loss of leadership. The next leader resumes from each receiver's cursor.
+    /// Cancels all transfers after a loss of leadership. The next leader resumes from each
+    /// receiver's cursor.
     pub(super) fn stop(&mut self, effects: &mut Vec<Effect>) {
         self.queue.clear();
         while let Some((peer, _)) = self.transfers.pop_first() {
@@ -132,7 +142,8 @@ impl TransferSender {
         }
     }
 
-    /// Repeats the last message when no answer has come. A chunk is read again rather than kept in memory.
+    /// Repeats the last message when no answer has come. A chunk is read again rather than kept in
+    /// memory.
     fn resend(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
         let Some(transfer) = self.transfers.get_mut(&peer) else { return };
         let session = transfer.session;
@@ -169,7 +180,11 @@ impl TransferSender {
                 if !is_duplicate {
                     transfer.stage = SendState::Reading(after);
                     (transfer.stuck_ticks, transfer.silent_ticks) = (0, 0);
-                    effects.push(Effect::Transfer(TransferJob::Read { peer: from, session, after }));
+                    effects.push(Effect::Transfer(TransferJob::Read {
+                        peer: from,
+                        session,
+                        after,
+                    }));
                 }
             }
             TransferMessage::Decline { committed } => {
@@ -182,7 +197,12 @@ impl TransferSender {
     }
 
     /// The store has finished a job.
-    pub(super) fn on_job_done(&mut self, done: &TransferDone, node: &mut Node, effects: &mut Vec<Effect>) {
+    pub(super) fn on_job_done(
+        &mut self,
+        done: &TransferDone,
+        node: &mut Node,
+        effects: &mut Vec<Effect>,
+    ) {
         match *done {
             TransferDone::Opened { peer, session, base } => {
                 if let Some(transfer) = self.current(peer, session) {
@@ -199,7 +219,11 @@ impl TransferSender {
                 if let Some(tail) = &chunk.tail {
                     node.pin_log_for(peer, tail.at.index);
                 }
-                effects.push(self.send_effect(peer, session, TransferMessage::Slice(chunk.clone())));
+                effects.push(self.send_effect(
+                    peer,
+                    session,
+                    TransferMessage::Slice(chunk.clone()),
+                ));
             }
             _ => {}
         }
@@ -218,7 +242,12 @@ impl TransferSender {
         }
     }
 
-    fn send_effect(&self, to: NodeId, session: TransferSession, message: TransferMessage) -> Effect {
+    fn send_effect(
+        &self,
+        to: NodeId,
+        session: TransferSession,
+        message: TransferMessage,
+    ) -> Effect {
         Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
     }
 }
@@ -228,7 +257,8 @@ impl TransferSender {
 pub(super) struct TransferReceiver {
     id: NodeId,
     stage: ReceiveState,
-    /// The last entry that is known to be committed, by this board or by the members that sent what it holds.
+    /// The last entry that is known to be committed, by this board or by the members that sent what
+    /// it holds.
     committed: EntryId,
     /// The last successful transfer, kept to answer a sender that missed the `Done`.
     finished: Option<TransferSession>,
@@ -266,12 +296,15 @@ impl TransferReceiver {
         match message {
             TransferMessage::Offer { base } => self.on_offer(from, session, base, node, effects),
             TransferMessage::Slice(chunk) => self.on_chunk(from, session, chunk, node, effects),
-            TransferMessage::Want { .. } | TransferMessage::Done | TransferMessage::Decline { .. } => {}
+            TransferMessage::Want { .. }
+            | TransferMessage::Done
+            | TransferMessage::Decline { .. } => {}
         }
     }
 
-    /// Stores the chunk if it is the one that was requested, and if a last chunk would leave the store ahead of this
-    /// member. Otherwise repeats `Done` for a finished transfer, declines a forgotten one, or ignores the chunk.
+    /// Stores the chunk if it is the one that was requested, and if a last chunk would leave the
+    /// store ahead of this member. Otherwise repeats `Done` for a finished transfer, declines a
+    /// forgotten one, or ignores the chunk.
     fn on_chunk(
         &mut self,
         from: NodeId,
@@ -283,7 +316,10 @@ impl TransferReceiver {
         match self.stage {
             ReceiveState::Waiting { session: current, sender, after }
                 if (current, sender, after) == (session, from, chunk.slice.after)
-                    && chunk.tail.as_ref().is_none_or(|tail| node.would_advance_to(tail.at.index)) =>
+                    && chunk
+                        .tail
+                        .as_ref()
+                        .is_none_or(|tail| node.would_advance_to(tail.at.index)) =>
             {
                 // A sender that was ahead of this member never finishes behind it.
                 self.stage = ReceiveState::Working { session, sender };
@@ -292,16 +328,22 @@ impl TransferReceiver {
             _ if self.finished == Some(session) => {
                 effects.push(self.send_effect(from, session, TransferMessage::Done));
             }
-            // This member has restarted. Declining leads to a new offer, which resumes from the cursor if possible.
+            // This member has restarted. Declining leads to a new offer, which resumes from the
+            // cursor if possible.
             ReceiveState::Idle if node.leader() == Some(from) => {
                 let committed = self.committed(node);
-                effects.push(self.send_effect(from, session, TransferMessage::Decline { committed }));
+                effects.push(self.send_effect(
+                    from,
+                    session,
+                    TransferMessage::Decline { committed },
+                ));
             }
             _ => {}
         }
     }
 
-    /// Starts a transfer, or declines it. A repeated offer of the current transfer gets the last `Want` again.
+    /// Starts a transfer, or declines it. A repeated offer of the current transfer gets the last
+    /// `Want` again.
     fn on_offer(
         &mut self,
         from: NodeId,
@@ -322,9 +364,10 @@ impl TransferReceiver {
             }
             ReceiveState::Waiting { .. } | ReceiveState::Idle => {}
         }
-        // Only the current leader may start a catch-up, because a deposed leader does not know this member's progress.
-        // The offer must be ahead of this member. If the log has the offered entry, Appends can continue from there and
-        // no transfer is needed. A longer log with a different entry at that index has diverged from the leader's.
+        // Only the current leader may start a catch-up, because a deposed leader does not know this
+        // member's progress. The offer must be ahead of this member. If the log has the offered
+        // entry, Appends can continue from there and no transfer is needed. A longer log with a
+        // different entry at that index has diverged from the leader's.
         let at = base.applied;
         let in_log = node.term_at(at.index) == Some(at.term);
         let is_useful = node.would_advance_to(at.index) && (node.is_catching_up() || !in_log);
@@ -339,7 +382,12 @@ impl TransferReceiver {
     }
 
     /// The store has finished a job.
-    pub(super) fn on_job_done(&mut self, done: TransferDone, node: &mut Node, effects: &mut Vec<Effect>) {
+    pub(super) fn on_job_done(
+        &mut self,
+        done: TransferDone,
+        node: &mut Node,
+        effects: &mut Vec<Effect>,
+    ) {
         let ReceiveState::Working { session: current, sender } = self.stage else { return };
         match done {
             TransferDone::Begun { session, after, committed }
@@ -360,18 +408,25 @@ impl TransferReceiver {
         }
     }
 
-    fn send_effect(&self, to: NodeId, session: TransferSession, message: TransferMessage) -> Effect {
+    fn send_effect(
+        &self,
+        to: NodeId,
+        session: TransferSession,
+        message: TransferMessage,
+    ) -> Effect {
         Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
     }
 
-    /// The newest entry that is known to be committed: the last applied entry, or a later one from a transfer.
+    /// The newest entry that is known to be committed: the last applied entry, or a later one from
+    /// a transfer.
     fn committed(&self, node: &Node) -> EntryId {
         let index = node.applied_index();
         if index <= self.committed.index {
             return self.committed;
         }
-        let term =
-            node.term_at(index).expect("the log in memory begins no later than the first unapplied entry");
+        let term = node
+            .term_at(index)
+            .expect("the log in memory begins no later than the first unapplied entry");
         EntryId { term, index }
     }
 

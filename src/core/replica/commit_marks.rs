@@ -1,9 +1,10 @@
-//! Commit marks: WAL records of the commit index. They let a member apply committed entries at startup, without a
-//! leader.
+//! Commit marks: WAL records of the commit index. They let a member apply committed entries at
+//! startup, without a leader.
 //!
-//! Each batch includes a mark. The mark is created together with the batch's entries, so at best it names the entry
-//! before them. The latest mark gets a separate batch at shutdown, or after `Options::mark_idle_ticks` without a
-//! write. So a single put costs one write to the SD card, and a power cut loses at most the marks of that period.
+//! Each batch includes a mark. The mark is created together with the batch's entries, so at best it
+//! names the entry before them. The latest mark gets a separate batch at shutdown, or after
+//! `Options::mark_idle_ticks` without a write. So a single put costs one write to the SD card, and
+//! a power cut loses at most the marks of that period.
 //!
 //! A single voter needs no marks. It elects itself, which commits its whole log.
 
@@ -40,7 +41,8 @@ impl CommitMarks {
 
     /// The tick at which `due` will return a mark, unless the log is written before.
     pub(super) fn due_tick(&self, node: &Node, idle_ticks: u64) -> u64 {
-        newer_commit(node, self.marked).map_or(u64::MAX, |_| self.written_tick.saturating_add(idle_ticks))
+        newer_commit(node, self.marked)
+            .map_or(u64::MAX, |_| self.written_tick.saturating_add(idle_ticks))
     }
 
     /// The mark for a separate batch, if there is a newer one.

@@ -4,13 +4,14 @@
 //! - Messages that depend on a write are sent only after the WAL has reported its ticket.
 //! - Every request is answered exactly once, as soon as its outcome is certain (see `requests`).
 //!
-//! `Replica` is one member of the cluster, without I/O. It also queues proposals while there is no leader, batches
-//! reads, and runs both sides of store transfers. A member is *catching up* while it receives a copy of the store
-//! (Raft's snapshot).
+//! `Replica` is one member of the cluster, without I/O. It also queues proposals while there is no
+//! leader, batches reads, and runs both sides of store transfers. A member is *catching up* while
+//! it receives a copy of the store (Raft's snapshot).
 //!
-//! Each WAL write has a *ticket*, a number that the WAL reports back once the write is durable. A *commit mark* is a
-//! WAL record of the commit index, which lets a restarted member apply entries before it has a leader. A rejection is
-//! *certain* if the request has not taken effect and never will.
+//! Each WAL write has a *ticket*, a number that the WAL reports back once the write is durable. A
+//! *commit mark* is a WAL record of the commit index, which lets a restarted member apply entries
+//! before it has a leader. A rejection is *certain* if the request has not taken effect and never
+//! will.
 
 use std::collections::VecDeque;
 
@@ -32,10 +33,11 @@ pub struct Options {
     pub mark_idle_ticks: u64,
     /// How long a client waits for an answer.
     pub request_timeout_ticks: u64,
-    /// The most requests from this board's clients at a time, about 150 bytes each. Further ones are answered "too many
-    /// requests".
+    /// The most requests from this board's clients at a time, about 150 bytes each. Further ones
+    /// are answered "too many requests".
     pub requests_max: usize,
-    /// The most members that are brought up to date at a time: each has a chunk of the store in memory.
+    /// The most members that are brought up to date at a time: each has a chunk of the store in
+    /// memory.
     pub transfers_max: usize,
     /// The size of one chunk of a transfer. Both sides hold one in memory.
     pub transfer_chunk_bytes: u64,
@@ -45,9 +47,9 @@ pub struct Options {
     pub transfer_give_up_ticks: u64,
 }
 
-/// The most bytes of proposals that wait for a leader, or that the leader may still reject. A proposal that must wait
-/// and does not fit gets "too many requests". The limit covers all large requests that the HTTP server has in flight,
-/// so a leader change only delays them.
+/// The most bytes of proposals that wait for a leader, or that the leader may still reject. A
+/// proposal that must wait and does not fit gets "too many requests". The limit covers all large
+/// requests that the HTTP server has in flight, so a leader change only delays them.
 const PENDING_PROPOSALS_BYTES_MAX: u64 = 10 << 20;
 
 #[derive(Debug)]
@@ -62,7 +64,8 @@ pub struct Replica {
     read_retry_ticks: u64,
     sender: TransferSender,
     receiver: TransferReceiver,
-    /// Messages that may be sent only once the log has synced their ticket, in the order of the tickets.
+    /// Messages that may be sent only once the log has synced their ticket, in the order of the
+    /// tickets.
     unsynced_messages: VecDeque<(WriteTicket, Vec<Envelope>)>,
     /// The ticket of the last write that was handed out.
     last_ticket: WriteTicket,
@@ -118,14 +121,16 @@ impl Replica {
         self.mark_idle_ticks = options.mark_idle_ticks;
     }
 
-    /// Must be called before any event: returns the entries to apply that were committed before the start.
+    /// Must be called before any event: returns the entries to apply that were committed before the
+    /// start.
     pub fn start(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.drain_ready(&mut effects);
         effects
     }
 
-    /// Must be called at shutdown. Returns a write of the commit index, unless the WAL already has it.
+    /// Must be called at shutdown. Returns a write of the commit index, unless the WAL already has
+    /// it.
     pub fn shutdown(&mut self) -> Option<Effect> {
         self.marks.standalone(&self.node).map(|committed| self.append_mark(committed))
     }
@@ -140,7 +145,8 @@ impl Replica {
             self.retry_reads();
         }
         self.drain_ready(&mut effects);
-        // While a store catches up, it may lack what it had applied before. So reads wait until it has finished.
+        // While a store catches up, it may lack what it had applied before. So reads wait until it
+        // has finished.
         if !self.node.is_catching_up() {
             self.requests.release_reads(self.node.applied_index(), &mut effects);
         }
@@ -150,8 +156,9 @@ impl Replica {
         effects
     }
 
-    /// How many of the next ticks have no effects, provided that no other event arrives. The caller may deliver these
-    /// ticks late, but must deliver those that are due before any other event. The simulator checks this promise.
+    /// How many of the next ticks have no effects, provided that no other event arrives. The caller
+    /// may deliver these ticks late, but must deliver those that are due before any other event.
+    /// The simulator checks this promise.
     pub fn idle_ticks(&self) -> u32 {
         let until_mark =
             self.marks.due_tick(&self.node, self.mark_idle_ticks).saturating_sub(self.now_tick + 1);
@@ -159,8 +166,8 @@ impl Replica {
         if is_idle { until_mark.min(self.node.idle_ticks().into()) as u32 } else { 0 }
     }
 
-    /// Turns Raft's output into effects until there is none. Each pass first requests a read index for the queued
-    /// reads, unless a request is in flight.
+    /// Turns Raft's output into effects until there is none. Each pass first requests a read index
+    /// for the queued reads, unless a request is in flight.
     fn drain_ready(&mut self, effects: &mut Vec<Effect>) {
         loop {
             if let Some(id) = self.reads.start_request(self.node.leader()) {
@@ -197,9 +204,14 @@ impl Replica {
         }
     }
 
-    /// Responds to the proposals that were applied. The first applied entry of a later term also fails the pending
-    /// proposals of earlier terms, since they can no longer be committed.
-    fn on_applied(&mut self, index: Index, outcomes: Vec<(ProposalId, Outcome)>, effects: &mut Vec<Effect>) {
+    /// Responds to the proposals that were applied. The first applied entry of a later term also
+    /// fails the pending proposals of earlier terms, since they can no longer be committed.
+    fn on_applied(
+        &mut self,
+        index: Index,
+        outcomes: Vec<(ProposalId, Outcome)>,
+        effects: &mut Vec<Effect>,
+    ) {
         // This must come before Raft drops the entry.
         let term = self.node.term_at(index);
         self.node.applied(index);
@@ -236,7 +248,9 @@ impl Replica {
     fn on_message(&mut self, message: PeerMessage, effects: &mut Vec<Effect>) {
         match message {
             PeerMessage::Raft(envelope) => self.node.step(envelope),
-            PeerMessage::Transfer { from, to, session, message } if to == self.node.id() && from != to => {
+            PeerMessage::Transfer { from, to, session, message }
+                if to == self.node.id() && from != to =>
+            {
                 self.sender.on_message(from, session, &message, &mut self.node, effects);
                 self.receiver.on_message(from, session, message, &mut self.node, effects);
             }
@@ -252,7 +266,12 @@ impl Replica {
         self.submit_or_queue(request, Proposal::Command(data), effects);
     }
 
-    fn submit_or_queue(&mut self, request: RequestId, proposal: Proposal, effects: &mut Vec<Effect>) {
+    fn submit_or_queue(
+        &mut self,
+        request: RequestId,
+        proposal: Proposal,
+        effects: &mut Vec<Effect>,
+    ) {
         let Some(id) = self.admit(request, RequestKind::Proposal, effects) else { return };
         if self.node.accepts_proposals() {
             self.submit(id, proposal);
@@ -277,9 +296,14 @@ impl Replica {
         if self.node.accepts_proposals() {
             let term = self.node.term();
             for (id, proposal) in self.pending_proposals.take_queued() {
-                // On a leader, the caller must validate a request to add a member again, so make it retry.
+                // On a leader, the caller must validate a request to add a member again, so make it
+                // retry.
                 if self.node.role() == Role::Leader && proposal.adds_member() {
-                    self.requests.respond(id, RequestResult::Refused(Error::MembershipBusy), effects);
+                    self.requests.respond(
+                        id,
+                        RequestResult::Refused(Error::MembershipBusy),
+                        effects,
+                    );
                     continue;
                 }
                 // The proposal gets a new id, since a leader accepts each id only once.
@@ -305,16 +329,18 @@ impl Replica {
         }
     }
 
-    /// Handles a certain rejection. If there is no leader, the request is retried until it times out. So is a proposal
-    /// that an overloaded leader rejected. The leader's own clients wait in the same cases. A proposal can be retried
-    /// only if a copy was kept.
+    /// Handles a certain rejection. If there is no leader, the request is retried until it times
+    /// out. So is a proposal that an overloaded leader rejected. The leader's own clients wait in
+    /// the same cases. A proposal can be retried only if a copy was kept.
     fn on_rejected(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
-        let is_leaderless = matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
+        let is_leaderless =
+            matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
         if is_leaderless && (self.reads.is_in_flight(id) || self.requests.is_read(id)) {
             self.reads.on_rejected(id);
             return;
         }
-        if (is_leaderless || error == Error::TooManyRequests) && self.pending_proposals.requeue(id) {
+        if (is_leaderless || error == Error::TooManyRequests) && self.pending_proposals.requeue(id)
+        {
             return;
         }
         self.pending_proposals.remove(id);
@@ -325,7 +351,12 @@ impl Replica {
         self.requests.respond(id, answer, effects);
     }
 
-    fn transfer_leader(&mut self, request: RequestId, to: Option<NodeId>, effects: &mut Vec<Effect>) {
+    fn transfer_leader(
+        &mut self,
+        request: RequestId,
+        to: Option<NodeId>,
+        effects: &mut Vec<Effect>,
+    ) {
         let answer = match self.node.transfer_leader(to) {
             Ok(()) => RequestResult::Accepted,
             Err(error) => RequestResult::Refused(error),
@@ -341,7 +372,10 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) -> Option<ProposalId> {
         if self.requests.len() >= self.requests_max {
-            effects.push(Effect::Respond { request, answer: RequestResult::Refused(Error::TooManyRequests) });
+            effects.push(Effect::Respond {
+                request,
+                answer: RequestResult::Refused(Error::TooManyRequests),
+            });
             return None;
         }
         Some(self.requests.add(request, kind, self.node.term(), self.now_tick))
@@ -352,12 +386,14 @@ impl Replica {
         while let Some((first, _)) = self.unsynced_messages.front()
             && *first <= ticket
         {
-            let (_, envelopes) = self.unsynced_messages.pop_front().expect("the queue is not empty");
+            let (_, envelopes) =
+                self.unsynced_messages.pop_front().expect("the queue is not empty");
             effects.extend(envelopes.into_iter().map(send));
         }
     }
 
-    /// Tells Raft why a leader must reject proposals, if at all. A full WAL takes precedence over a full store.
+    /// Tells Raft why a leader must reject proposals, if at all. A full WAL takes precedence over a
+    /// full store.
     fn set_has_space(&mut self, wal_has_space: bool, store_has_space: bool) {
         (self.wal_has_space, self.store_has_space) = (wal_has_space, store_has_space);
         let reason = match (wal_has_space, store_has_space) {
@@ -396,23 +432,34 @@ impl Replica {
         }
     }
 
-    /// Must be called right after `Node::ready`, so that the node's commit index is that of this write.
+    /// Must be called right after `Node::ready`, so that the node's commit index is that of this
+    /// write.
     fn append(&mut self, persist: Persist) -> Append {
         let Persist { ticket, hard_state, log_start, entries } = persist;
-        // An empty `Persist` only waits for earlier writes. A commit mark would turn it into a real write.
+        // An empty `Persist` only waits for earlier writes. A commit mark would turn it into a real
+        // write.
         let is_barrier = hard_state.is_none() && log_start.is_none() && entries.is_empty();
-        let committed = if is_barrier { None } else { self.marks.for_batch(&self.node, self.now_tick) };
+        let committed =
+            if is_barrier { None } else { self.marks.for_batch(&self.node, self.now_tick) };
         self.last_ticket = ticket;
         Append { ticket, hard_state, log_start, entries, committed }
     }
 
-    /// A write that holds only a commit mark. It reuses the last ticket, so its completion changes nothing.
+    /// A write that holds only a commit mark. It reuses the last ticket, so its completion changes
+    /// nothing.
     fn append_mark(&self, committed: EntryId) -> Effect {
         let (ticket, committed) = (self.last_ticket, Some(committed));
-        Effect::Append(Append { ticket, hard_state: None, log_start: None, entries: Vec::new(), committed })
+        Effect::Append(Append {
+            ticket,
+            hard_state: None,
+            log_start: None,
+            entries: Vec::new(),
+            committed,
+        })
     }
 
-    /// The index of a read that Raft has confirmed, while the read waits for the store to apply that index.
+    /// The index of a read that Raft has confirmed, while the read waits for the store to apply
+    /// that index.
     pub fn confirmed_read_index(&self, request: RequestId) -> Option<Index> {
         self.requests.confirmed_index(request)
     }

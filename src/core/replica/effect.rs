@@ -10,7 +10,8 @@ use crate::store::TransferBase;
 pub enum Effect {
     /// Send a message to a peer. It may be lost.
     Send(PeerMessage),
-    /// Append to the log, in order. All waiting appends may go into one batch. After the sync, send `Event::Persisted`.
+    /// Append to the log, in order. All waiting appends may go into one batch. After the sync, send
+    /// `Event::Persisted`.
     Append(Append),
     /// Apply entries to the store, in order, then send `Event::Applied`.
     Apply(Vec<Entry>),
@@ -29,8 +30,9 @@ pub struct Append {
     pub hard_state: Option<HardState>,
     pub log_start: Option<EntryId>,
     pub entries: Vec<Entry>,
-    /// The last entry known to be committed at the time of this write. It is in this write or an earlier one. `None` if
-    /// nothing is committed or there is nothing to write. A batch of several writes needs only the last value.
+    /// The last entry known to be committed at the time of this write. It is in this write or an
+    /// earlier one. `None` if nothing is committed or there is nothing to write. A batch of several
+    /// writes needs only the last value.
     pub committed: Option<EntryId>,
 }
 
@@ -57,7 +59,8 @@ pub enum TransferJob {
     Read { peer: NodeId, session: TransferSession, after: KeyRev },
     /// Sender: the transfer is over, so keep nothing for it any more.
     Close { peer: NodeId },
-    /// Receiver: mark the store as catching up, durably. Wipe it if `base` makes its content useless.
+    /// Receiver: mark the store as catching up, durably. Wipe it if `base` makes its content
+    /// useless.
     Begin { session: TransferSession, base: TransferBase },
     /// Receiver: store a chunk, durably. A chunk with a tail completes the transfer.
     Store { session: TransferSession, piece: Box<TransferChunk> },

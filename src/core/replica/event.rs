@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    Bytes, EntryId, Index, KeyRev, Membership, MembershipChange, NodeId, Outcome, ProposalId, Revision,
+    Bytes, EntryId, Index, KeyRev, Membership, MembershipChange, NodeId, Outcome, ProposalId,
+    Revision,
 };
 
 use super::{PeerRequest, PeerResponse};
@@ -23,7 +24,8 @@ pub enum Event {
     Tick,
     /// A peer's message has arrived. Its frame was checked.
     Received(PeerMessage),
-    /// A peer's handshake, with what the peer remembers about this member. It precedes the peer's messages.
+    /// A peer's handshake, with what the peer remembers about this member. It precedes the peer's
+    /// messages.
     Handshake {
         by: NodeId,
         memory: PeerMemory,
@@ -57,12 +59,14 @@ pub enum Event {
     WalSpace(bool),
     /// Whether the store's pending layer has free space. If not, a leader accepts no proposals.
     StoreSpace(bool),
-    /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster continues without
-    /// this member.
+    /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster
+    /// continues without this member.
     DiskSpace(bool),
-    /// Whether this member's data differs from the majority's. If so, it does not relay entries to learners.
+    /// Whether this member's data differs from the majority's. If so, it does not relay entries to
+    /// learners.
     Corrupt(bool),
-    /// The store has applied everything up to `index`. `outcomes` are those of commands that were proposed here.
+    /// The store has applied everything up to `index`. `outcomes` are those of commands that were
+    /// proposed here.
     Applied {
         index: Index,
         outcomes: Vec<(ProposalId, Outcome)>,
@@ -81,7 +85,8 @@ pub enum PeerMessage {
         session: TransferSession,
         message: TransferMessage,
     },
-    /// The replica's caller handles `Request`, `Response` and `Digest`. The requester chooses `number`.
+    /// The replica's caller handles `Request`, `Response` and `Digest`. The requester chooses
+    /// `number`.
     Request {
         from: NodeId,
         to: NodeId,
@@ -129,20 +134,22 @@ impl PeerMessage {
     }
 }
 
-/// The messages of a store transfer: `Offer`, then alternating `Want` and `Slice`, then `Done`. The sender resends its
-/// last message if it gets no response. The receiver ignores duplicates.
+/// The messages of a store transfer: `Offer`, then alternating `Want` and `Slice`, then `Done`. The
+/// sender resends its last message if it gets no response. The receiver ignores duplicates.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TransferMessage {
-    /// Sender: how far its store has applied entries and removed compacted records. It can bring the receiver there, or
-    /// further.
+    /// Sender: how far its store has applied entries and removed compacted records. It can bring
+    /// the receiver there, or further.
     Offer { base: TransferBase },
-    /// Receiver: everything up to `after` is durable, so send the next chunk. `committed` is known to be committed.
+    /// Receiver: everything up to `after` is durable, so send the next chunk. `committed` is known
+    /// to be committed.
     Want { after: KeyRev, committed: EntryId },
     /// Sender: the records after the slice's cursor. The last chunk has the tail.
     Slice(Box<TransferChunk>),
     /// Receiver: the transfer is complete.
     Done,
-    /// Receiver: declines the offer, because it is ahead of it. `committed` is known to be committed.
+    /// Receiver: declines the offer, because it is ahead of it. `committed` is known to be
+    /// committed.
     Decline { committed: EntryId },
 }
 
@@ -162,7 +169,8 @@ pub enum TransferDone {
         session: TransferSession,
         base: TransferBase,
     },
-    /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries later.
+    /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries
+    /// later.
     Read {
         peer: NodeId,
         session: TransferSession,

@@ -1,21 +1,28 @@
-//! The store operations behind `Effect::Apply` and `Effect::Transfer`. The owner of the store runs them one at a time.
+//! The store operations behind `Effect::Apply` and `Effect::Transfer`. The owner of the store runs
+//! them one at a time.
 //!
 //! `Replica` makes all decisions. These functions only carry them out.
 //!
-//! A *transfer* sends a copy of the leader's store to a member in chunks. `Open`, `Read` and `Close` run on the sender,
-//! and `Begin` and `Store` on the receiver. The *cursor* (`after`) is the position in history up to which the receiver
-//! has all records. A *flush* writes the store's pending changes to disk.
+//! A *transfer* sends a copy of the leader's store to a member in chunks. `Open`, `Read` and
+//! `Close` run on the sender, and `Begin` and `Store` on the receiver. The *cursor* (`after`) is
+//! the position in history up to which the receiver has all records. A *flush* writes the store's
+//! pending changes to disk.
 
 use solder_base::types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId};
 
 use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
 use crate::store::{ApplyStatus, ReceiveResult, Store, StoreError, TransferId};
 
-/// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry. Returns `None` if
-/// only part of the entry was applied. Call again with the same entry once the store has space.
+/// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry.
+/// Returns `None` if only part of the entry was applied. Call again with the same entry once the
+/// store has space.
 ///
 /// Errors are fatal: a command that this version does not know, or an unreadable store.
-pub fn apply(store: &mut Store, entry: &Entry, origin: NodeId) -> Result<Option<Event>, StoreError> {
+pub fn apply(
+    store: &mut Store,
+    entry: &Entry,
+    origin: NodeId,
+) -> Result<Option<Event>, StoreError> {
     let ApplyStatus::Done(outcome) = store.apply(entry)? else { return Ok(None) };
     let own = proposal_of(entry).filter(|id| id.origin == origin);
     let outcomes = own.map(|id| (id, outcome)).into_iter().collect();
@@ -37,8 +44,8 @@ pub fn conflicts_with_flush(job: &TransferJob) -> bool {
     }
 }
 
-/// Runs one job of a transfer, with chunks of at most `chunk_bytes`. Returns `None` if there is nothing to report. If
-/// `conflicts_with_flush(&job)` is true, no flush may be in progress.
+/// Runs one job of a transfer, with chunks of at most `chunk_bytes`. Returns `None` if there is
+/// nothing to report. If `conflicts_with_flush(&job)` is true, no flush may be in progress.
 pub fn transfer(
     store: &mut Store,
     job: TransferJob,
@@ -66,8 +73,8 @@ pub fn transfer(
     })
 }
 
-/// Reads the chunk after the cursor, and lets the store remove compacted records up to it. The last chunk also gets the
-/// `tail`, the rest of the store's state.
+/// Reads the chunk after the cursor, and lets the store remove compacted records up to it. The last
+/// chunk also gets the `tail`, the rest of the store's state.
 fn read_chunk(
     store: &mut Store,
     peer: NodeId,
@@ -99,8 +106,8 @@ fn store_chunk(
     Ok(TransferDone::Stored { session, after, committed: known_committed(store) })
 }
 
-/// The last entry that is known to be committed. An unfinished transfer records it in its receive mark. Otherwise it is
-/// the last applied entry.
+/// The last entry that is known to be committed. An unfinished transfer records it in its receive
+/// mark. Otherwise it is the last applied entry.
 pub(super) fn known_committed(store: &Store) -> EntryId {
     store.receive_mark().map_or(store.applied(), |mark| mark.committed)
 }

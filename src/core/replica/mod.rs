@@ -9,8 +9,8 @@
 //!                        +-----------+   +----> Respond   to a client
 //! ```
 //!
-//! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from a seeded generator
-//!   make a simulation.
+//! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from
+//!   a seeded generator make a simulation.
 //! - `core`: passes events to Raft, and turns its `Ready` into effects in the required order.
 //! - `requests`: pending client requests and their deadlines.
 //! - `pending_proposals`, `reads`: proposals that wait for a leader; batches of linearizable reads.
@@ -20,8 +20,9 @@
 //! - `commit_marks`: decides when to write the commit index to the WAL.
 //! - `boot`: reconciles the WAL and the store after a restart.
 //!
-//! The caller owns all sockets, files, clocks and threads. It passes events in and performs the effects. Effects of one
-//! kind must be performed in order. Effects of different kinds need not wait for each other.
+//! The caller owns all sockets, files, clocks and threads. It passes events in and performs the
+//! effects. Effects of one kind must be performed in order. Effects of different kinds need not
+//! wait for each other.
 
 pub mod boot;
 mod catch_up;
@@ -38,6 +39,7 @@ mod requests;
 pub use self::core::{Options, Replica};
 pub use self::effect::{Append, Effect, RequestResult, TransferJob};
 pub use self::event::{
-    DigestScope, Event, PeerMessage, RequestId, TransferChunk, TransferDone, TransferMessage, TransferSession,
+    DigestScope, Event, PeerMessage, RequestId, TransferChunk, TransferDone, TransferMessage,
+    TransferSession,
 };
 pub use self::peer_request::{PeerRequest, PeerResponse, UNSOLICITED};

@@ -1,5 +1,6 @@
-//! Requests between members that bypass Raft. Most ask for state that only the leader has and that is not in the log.
-//! Some go from the leader to other members. The replica only defines them. Its caller sends and answers them.
+//! Requests between members that bypass Raft. Most ask for state that only the leader has and that
+//! is not in the log. Some go from the leader to other members. The replica only defines them. Its
+//! caller sends and answers them.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{LeaseId, NodeId};
@@ -13,11 +14,13 @@ pub enum PeerRequest {
     Leases,
     /// The reason for each member's role. Since level 2.
     Roles,
-    /// From the leader to a learner: fetch the CA key from here, because you will soon vote. Since level 2.
+    /// From the leader to a learner: fetch the CA key from here, because you will soon vote. Since
+    /// level 2.
     CaKey,
     /// To the member that issued this token: which user does it belong to? Since level 4.
     Login(String),
-    /// The replication status of each member. Sent only to a leader that set `PeerMemory::relays` in its handshake.
+    /// The replication status of each member. Sent only to a leader that set `PeerMemory::relays`
+    /// in its handshake.
     Positions,
     /// The member's conditions. `of_all` asks the leader to collect those of all members.
     Conditions {
@@ -41,7 +44,8 @@ pub enum PeerResponse {
     Roles(Vec<(NodeId, String)>),
     /// Tells whether the asked member has the key now.
     CaKey(bool),
-    /// The user, and the auth revision at which the password was checked. `None`: the token is unknown, or has expired.
+    /// The user, and the auth revision at which the password was checked. `None`: the token is
+    /// unknown, or has expired.
     Login(Option<(String, u64)>),
     Positions(Vec<crate::raft::ReplicationStatus>),
     /// A JSON array, so that later versions can add fields.
@@ -49,9 +53,10 @@ pub enum PeerResponse {
     HasRetention(bool),
 }
 
-/// The `number` of an unsolicited `PeerResponse::Roles`. The first 0.1.0 (commit 952b495) ignores it,
-/// like any reply that it is not waiting for. The content depends on the direction:
+/// The `number` of an unsolicited `PeerResponse::Roles`. The first 0.1.0 (commit 952b495) ignores
+/// it, like any reply that it is not waiting for. The content depends on the direction:
 ///
 /// - To the leader: the members that the sender cannot reach, each with the reason.
-/// - From the leader: the members that the receiver must try to reach, because they may soon vote together.
+/// - From the leader: the members that the receiver must try to reach, because they may soon vote
+///   together.
 pub const UNSOLICITED: u64 = 0;

@@ -1,8 +1,8 @@
-//! Holds proposals that arrive while there is no leader, or during a leadership transfer. They wait for the next
-//! leader, as in etcd, so that clients see a short delay instead of an error.
+//! Holds proposals that arrive while there is no leader, or during a leadership transfer. They wait
+//! for the next leader, as in etcd, so that clients see a short delay instead of an error.
 //!
-//! A forwarded proposal is retried only after a certain rejection, which means that no member has accepted it or ever
-//! will. A proposal with an unknown outcome is never retried.
+//! A forwarded proposal is retried only after a certain rejection, which means that no member has
+//! accepted it or ever will. A proposal with an unknown outcome is never retried.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,7 +27,8 @@ impl Proposal {
     }
 }
 
-/// Waiting and forwarded proposals. They share one limit in bytes, and `Options::requests_max` limits their number.
+/// Waiting and forwarded proposals. They share one limit in bytes, and `Options::requests_max`
+/// limits their number.
 #[derive(Debug)]
 pub(super) struct PendingProposals {
     queued: VecDeque<(ProposalId, Proposal)>,
@@ -38,10 +39,16 @@ pub(super) struct PendingProposals {
 
 impl PendingProposals {
     pub(super) fn new(bytes_max: u64) -> PendingProposals {
-        PendingProposals { queued: VecDeque::new(), forwarded: BTreeMap::new(), bytes: 0, bytes_max }
+        PendingProposals {
+            queued: VecDeque::new(),
+            forwarded: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+        }
     }
 
-    /// Queues a proposal until there is a leader. Returns false if that would exceed the byte limit.
+    /// Queues a proposal until there is a leader. Returns false if that would exceed the byte
+    /// limit.
     pub(super) fn enqueue(&mut self, id: ProposalId, proposal: Proposal) -> bool {
         let fits = self.reserve(&proposal);
         if fits {
@@ -95,8 +102,9 @@ impl PendingProposals {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::NodeId;
+
+    use super::*;
 
     fn id(number: u64) -> ProposalId {
         ProposalId { origin: NodeId(1), number }

@@ -1,12 +1,12 @@
-//! Batches the linearizable reads of this board's clients. At most one read index request is in flight
-//! to the leader, however many reads are waiting.
+//! Batches the linearizable reads of this board's clients. At most one read index request is in
+//! flight to the leader, however many reads are waiting.
 //!
 //! ```text
 //!   arrive --> queued --> in flight --confirmed or refused--> all of them answered
 //! ```
 //!
-//! A request covers only reads that arrived before it was first sent. It can be retried after a loss: it writes
-//! nothing, and the response to any copy is valid for all of its reads.
+//! A request covers only reads that arrived before it was first sent. It can be retried after a
+//! loss: it writes nothing, and the response to any copy is valid for all of its reads.
 
 use solder_base::types::{NodeId, ProposalId};
 
@@ -21,7 +21,8 @@ pub(super) struct ReadBatcher {
 struct ReadIndexRequest {
     /// The reads that this request covers. The request uses the ID of the first.
     reads: Vec<ProposalId>,
-    /// The leader that was asked. `None` if there was none or it rejected the request, so any leader is asked next.
+    /// The leader that was asked. `None` if there was none or it rejected the request, so any
+    /// leader is asked next.
     leader: Option<NodeId>,
     age_ticks: u64,
 }
@@ -57,9 +58,13 @@ impl ReadBatcher {
         }
     }
 
-    /// Returns the ID of the request in flight if it must be retried, because the leader changed or `retry_ticks`
-    /// passed.
-    pub(super) fn retry_due(&mut self, leader: Option<NodeId>, retry_ticks: u64) -> Option<ProposalId> {
+    /// Returns the ID of the request in flight if it must be retried, because the leader changed or
+    /// `retry_ticks` passed.
+    pub(super) fn retry_due(
+        &mut self,
+        leader: Option<NodeId>,
+        retry_ticks: u64,
+    ) -> Option<ProposalId> {
         let request = self.in_flight.as_mut()?;
         let may_still_respond = request.leader == leader && request.age_ticks < retry_ticks;
         if leader.is_none() || may_still_respond {
@@ -69,8 +74,8 @@ impl ReadBatcher {
         request.reads.first().copied()
     }
 
-    /// Handles a rejection: the receiver was not the leader, or this board was not ready for the response. The reads
-    /// wait for a leader and are retried at the next tick.
+    /// Handles a rejection: the receiver was not the leader, or this board was not ready for the
+    /// response. The reads wait for a leader and are retried at the next tick.
     pub(super) fn on_rejected(&mut self, id: ProposalId) {
         match &mut self.in_flight {
             Some(request) if request.reads.first() == Some(&id) => request.leader = None,

@@ -1,11 +1,12 @@
 //! Tracks pending client requests and their deadlines.
 //!
-//! A leader accepts a proposal only in the term in which it was sent (`raft::Node::step`), so its entry has that term.
-//! Terms never decrease along the log, so the entry is applied before the first entry of a later term, or never. Every
-//! new leader appends such a first entry. Once it is applied, all pending proposals of earlier terms have certainly
-//! failed.
+//! A leader accepts a proposal only in the term in which it was sent (`raft::Node::step`), so its
+//! entry has that term. Terms never decrease along the log, so the entry is applied before the
+//! first entry of a later term, or never. Every new leader appends such a first entry. Once it is
+//! applied, all pending proposals of earlier terms have certainly failed.
 //!
-//! It proves nothing if an entry is replaced in this board's log. Another member may still have it and be elected.
+//! It proves nothing if an entry is replaced in this board's log. Another member may still have it
+//! and be elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +21,8 @@ pub(super) struct PendingRequests {
     next: u64,
     timeout_ticks: u64,
     requests: BTreeMap<u64, PendingRequest>,
-    /// Reads that Raft has confirmed, by the index that must be applied first. Numbers of requests that have expired
-    /// are skipped.
+    /// Reads that Raft has confirmed, by the index that must be applied first. Numbers of requests
+    /// that have expired are skipped.
     confirmed: BTreeSet<(Index, u64)>,
 }
 
@@ -42,15 +43,21 @@ pub(super) enum RequestKind {
 }
 
 impl PendingRequests {
-    /// `run_id` is a random ID for this run of the process, so that a late response cannot match a request of another
-    /// run.
+    /// `run_id` is a random ID for this run of the process, so that a late response cannot match a
+    /// request of another run.
     pub(super) fn new(origin: NodeId, run_id: u32, timeout_ticks: u64) -> PendingRequests {
         let (requests, confirmed) = (BTreeMap::new(), BTreeSet::new());
-        PendingRequests { origin, next: u64::from(run_id) << 32, timeout_ticks, requests, confirmed }
+        PendingRequests {
+            origin,
+            next: u64::from(run_id) << 32,
+            timeout_ticks,
+            requests,
+            confirmed,
+        }
     }
 
-    /// Changes the request timeout. Pending requests keep the same fraction of their time, since the length of a tick
-    /// may have changed.
+    /// Changes the request timeout. Pending requests keep the same fraction of their time, since
+    /// the length of a tick may have changed.
     pub(super) fn set_timeout(&mut self, ticks: u64, now_tick: u64) {
         for request in self.requests.values_mut() {
             let left = request.deadline_tick.saturating_sub(now_tick);
@@ -64,7 +71,13 @@ impl PendingRequests {
     }
 
     /// Registers a request and returns its proposal ID. `term` is this board's current term.
-    pub(super) fn add(&mut self, id: RequestId, kind: RequestKind, term: Term, now_tick: u64) -> ProposalId {
+    pub(super) fn add(
+        &mut self,
+        id: RequestId,
+        kind: RequestKind,
+        term: Term,
+        now_tick: u64,
+    ) -> ProposalId {
         self.insert(PendingRequest { id, kind, term, deadline_tick: now_tick + self.timeout_ticks })
     }
 
@@ -76,13 +89,22 @@ impl PendingRequests {
     }
 
     /// Answers the request with this ID, if it is from this run of the process and still pending.
-    pub(super) fn respond(&mut self, id: ProposalId, answer: RequestResult, effects: &mut Vec<Effect>) {
+    pub(super) fn respond(
+        &mut self,
+        id: ProposalId,
+        answer: RequestResult,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Some(request) = self.remove(id) {
             effects.push(Effect::Respond { request: request.id, answer });
         }
     }
 
-    pub(super) fn on_applied(&mut self, outcomes: Vec<(ProposalId, Outcome)>, effects: &mut Vec<Effect>) {
+    pub(super) fn on_applied(
+        &mut self,
+        outcomes: Vec<(ProposalId, Outcome)>,
+        effects: &mut Vec<Effect>,
+    ) {
         for (id, outcome) in outcomes {
             self.respond(id, RequestResult::Applied(outcome), effects);
         }
@@ -120,15 +142,16 @@ impl PendingRequests {
         self.confirmed.iter().find(|(_, number)| is_it(number)).map(|(index, _)| *index)
     }
 
-    /// Fails the proposals of earlier terms. Call it when an entry of `term` is applied, after delivering the outcomes
-    /// of all earlier entries.
+    /// Fails the proposals of earlier terms. Call it when an entry of `term` is applied, after
+    /// delivering the outcomes of all earlier entries.
     pub(super) fn on_term_applied(&mut self, term: Term, effects: &mut Vec<Effect>) {
-        let matches = |request: &PendingRequest| request.kind == RequestKind::Proposal && request.term < term;
+        let matches =
+            |request: &PendingRequest| request.kind == RequestKind::Proposal && request.term < term;
         self.finish_matching(matches, &RequestResult::Refused(Error::LeaderChanged), effects);
     }
 
-    /// Answers all pending proposals with an unknown outcome. After a store transfer, the store may contain any of
-    /// them.
+    /// Answers all pending proposals with an unknown outcome. After a store transfer, the store may
+    /// contain any of them.
     pub(super) fn on_caught_up(&mut self, effects: &mut Vec<Effect>) {
         let is_proposal = |request: &PendingRequest| request.kind == RequestKind::Proposal;
         self.finish_matching(is_proposal, &RequestResult::Unknown(Error::Timeout), effects);
@@ -156,7 +179,10 @@ impl PendingRequests {
         {
             self.confirmed.pop_first();
             if let Some(request) = self.requests.remove(&number) {
-                effects.push(Effect::Respond { request: request.id, answer: RequestResult::ReadAt(index) });
+                effects.push(Effect::Respond {
+                    request: request.id,
+                    answer: RequestResult::ReadAt(index),
+                });
             }
         }
     }
@@ -221,7 +247,10 @@ mod tests {
         requests.expire(9, &mut effects);
         assert!(effects.is_empty());
         requests.expire(10, &mut effects);
-        assert_eq!(answers(std::mem::take(&mut effects)), [(1, RequestResult::Unknown(Error::Timeout))]);
+        assert_eq!(
+            answers(std::mem::take(&mut effects)),
+            [(1, RequestResult::Unknown(Error::Timeout))]
+        );
         requests.expire(13, &mut effects);
         assert_eq!(answers(effects), [(2, RequestResult::Refused(Error::Timeout))]);
     }
@@ -238,7 +267,10 @@ mod tests {
         requests.release_reads(Index(4), &mut effects);
         assert_eq!(answers(std::mem::take(&mut effects)), [(1, RequestResult::ReadAt(Index(4)))]);
         requests.expire(10, &mut effects);
-        assert_eq!(answers(std::mem::take(&mut effects)), [(2, RequestResult::Refused(Error::Timeout))]);
+        assert_eq!(
+            answers(std::mem::take(&mut effects)),
+            [(2, RequestResult::Refused(Error::Timeout))]
+        );
         requests.release_reads(Index(9), &mut effects);
         assert_eq!(answers(effects), []);
     }

@@ -1,6 +1,7 @@
 //! Errors from saving, reading and restoring snapshots.
 
-use std::{io, path::PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use solder_base::types::ClusterId;
 
@@ -22,7 +23,9 @@ pub enum SnapshotError {
     )]
     Etcd { path: PathBuf },
     /// The file was written by a newer version.
-    #[error("{path} has format {version}, but this version supports up to {VERSION}. Upgrade Solder")]
+    #[error(
+        "{path} has format {version}, but this version supports up to {VERSION}. Upgrade Solder"
+    )]
     Version { path: PathBuf, version: u32 },
     /// The destination already exists.
     #[error("{path} already exists. Move it or its contents, or choose another directory")]

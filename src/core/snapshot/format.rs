@@ -1,6 +1,7 @@
 //! Encodes and decodes the blocks of a snapshot. `mod.rs` shows the byte layout.
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, LeaseId, Membership, NodeId, Revision, limits,
 };
@@ -19,7 +20,8 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// The largest size of a block. A larger one is refused without reading it.
 pub(super) const BLOCK_BYTES_MAX: u32 = 4 << 20;
 
-// A block that is almost full, and one more item: a record with the longest value that a command can have.
+// A block that is almost full, and one more item: a record with the longest value that a command
+// can have.
 const _: () = assert!(BLOCK_BYTES + limits::COMMAND_BYTES_MAX + 4096 < BLOCK_BYTES_MAX as usize);
 
 /// The size of the header before a block's items.
@@ -160,12 +162,16 @@ pub(super) struct BlockHeader {
 impl BlockHeader {
     /// `None`: these bytes do not begin a block.
     pub(super) fn decode(bytes: &[u8; BLOCK_HEADER_BYTES]) -> Option<BlockHeader> {
-        let number = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-        let header = BlockHeader { kind: BlockKind::from_byte(bytes[0])?, len: number(1), crc: number(5) };
+        let number = |at: usize| {
+            u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+        };
+        let header =
+            BlockHeader { kind: BlockKind::from_byte(bytes[0])?, len: number(1), crc: number(5) };
         (1..=BLOCK_BYTES_MAX).contains(&header.len).then_some(header)
     }
 
-    /// Verifies this block's CRC, continuing from the previous block's CRC `previous`. Returns the CRC if it matches.
+    /// Verifies this block's CRC, continuing from the previous block's CRC `previous`. Returns the
+    /// CRC if it matches.
     pub(super) fn check(&self, previous: u32, items: &[u8]) -> Option<u32> {
         let crc = crc(previous, &[&[self.kind as u8], &self.len.to_le_bytes(), items]);
         (crc == self.crc).then_some(crc)

@@ -1,16 +1,18 @@
-//! Reads the cluster's internal keys, such as access tokens and invitations, from a store or a snapshot for a restore.
+//! Reads the cluster's internal keys, such as access tokens and invitations, from a store or a
+//! snapshot for a restore.
 //!
-//! A snapshot that was saved without the CA lacks these keys. A snapshot that has them misses all later revocations. So
-//! a restore can take them from the store that it replaces.
+//! A snapshot that was saved without the CA lacks these keys. A snapshot that has them misses all
+//! later revocations. So a restore can take them from the store that it replaces.
 //!
-//! The file also has the general readers for offline use: `read_prefix` and `count_keys` for a store, and `extract` for
-//! a snapshot file.
+//! The file also has the general readers for offline use: `read_prefix` and `count_keys` for a
+//! store, and `extract` for a snapshot file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use solder_base::collections::Gather;
-use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, PRIVATE_PREFIX, RangeAt, RangeRequest};
+use solder_base::types::{
+    Bytes, KeyRange, KeyRev, LeaseId, NodeId, PRIVATE_PREFIX, RangeAt, RangeRequest,
+};
 
 use super::{Block, BlockReader, Head, SnapshotError, open_read_only};
 use crate::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store};
@@ -34,14 +36,15 @@ pub struct InternalKey {
 
 impl InternalKeys {
     pub fn new(rows: Vec<InternalKey>, mut leases: Vec<(LeaseId, Lease)>) -> InternalKeys {
-        let used: BTreeSet<LeaseId> = rows.iter().map(|row| row.lease).gather();
+        let used: BTreeSet<LeaseId> = rows.iter().map(|row| row.lease).collect();
         leases.retain(|(id, _)| used.contains(id));
         InternalKeys { rows, leases }
     }
 
     pub fn from_store(store: &Store) -> Result<InternalKeys, SnapshotError> {
         let rows = read_prefix(store, PRIVATE_PREFIX)?.into_iter();
-        let rows = rows.map(|RevRecord { key, value, lease, .. }| InternalKey { key, value, lease });
+        let rows =
+            rows.map(|RevRecord { key, value, lease, .. }| InternalKey { key, value, lease });
         Ok(InternalKeys::new(rows.collect(), store.leases().map_err(ReadError::from)?))
     }
 }
@@ -67,7 +70,8 @@ pub(super) fn range_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord
 /// The number of keys that clients see in a data directory whose server does not run.
 pub fn count_keys(dir: &Path) -> Result<u64, SnapshotError> {
     let Some(store) = open_read_only(dir)? else { return Ok(0) };
-    let request = RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
+    let request =
+        RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
     let range = RangeAt { request, at: KeyRev::end_of(store.revision()) };
     let mut cursor = RangeCursor::for_client(range).map_err(ReadError::Refused)?;
     loop {
@@ -88,7 +92,10 @@ pub struct SnapshotExtract {
 }
 
 /// Reads and checks the whole snapshot, and keeps the present values of the keys that are wanted.
-pub fn extract(path: &Path, is_wanted: impl Fn(&[u8]) -> bool) -> Result<SnapshotExtract, SnapshotError> {
+pub fn extract(
+    path: &Path,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Result<SnapshotExtract, SnapshotError> {
     let skip_hash_check = false;
     extract_with(path, skip_hash_check, is_wanted)
 }

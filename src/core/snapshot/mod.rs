@@ -1,4 +1,5 @@
-//! Snapshots: saves the content of a store to a file, and restores it. The format is the same on every board.
+//! Snapshots: saves the content of a store to a file, and restores it. The format is the same on
+//! every board.
 //!
 //! ```text
 //!   store --begin, next_chunk--> stream .. sha256 = file --verify--> summary
@@ -18,27 +19,32 @@
 //!        5   end       one item: how many members, leases and records there were
 //! ```
 //!
-//! Blocks appear in this order, and a kind without items has no block. Fixed-size numbers are little-endian. Items are
-//! encoded with postcard, and nothing in them depends on the word size. The CRC starts with the magic and version, and
-//! is chained from block to block over kind, length and items. This detects a block that is missing, duplicated or from
-//! another file. A block ends with the item that brings it to 32 KiB, so equal states give equal bytes.
+//! Blocks appear in this order, and a kind without items has no block. Fixed-size numbers are
+//! little-endian. Items are encoded with postcard, and nothing in them depends on the word size.
+//! The CRC starts with the magic and version, and is chained from block to block over kind, length
+//! and items. This detects a block that is missing, duplicated or from another file. A block ends
+//! with the item that brings it to 32 KiB, so equal states give equal bytes.
 //!
 //! The file of an empty store begins `53 6f 6c 64 65 72 53 6e  01 00 00 00  01 ..`. There are complete files in
 //! `tests/data/*/snapshot`.
 //!
-//! - A snapshot is exactly the state as of one applied entry, whatever is written and compacted while it is read.
-//! - The padding matches etcd's snapshots, because etcd's tools look for a sha256 only in a file of such a length.
-//!   Snapshots from version 0.1 have no padding.
-//! - The stream has everything except the sha256, which the sender appends, as in etcd. So the received bytes form a
-//!   complete file that can be verified on its own.
+//! - A snapshot is exactly the state as of one applied entry, whatever is written and compacted
+//!   while it is read.
+//! - The padding matches etcd's snapshots, because etcd's tools look for a sha256 only in a file of
+//!   such a length. Snapshots from version 0.1 have no padding.
+//! - The stream has everything except the sha256, which the sender appends, as in etcd. So the
+//!   received bytes form a complete file that can be verified on its own.
 //! - Writers and readers hold at most one block in memory, and the leases.
 //! - Compacted records are left out, even if they are still in the database.
-//! - The cluster's internal keys, such as invitations, are useless without the CA. They are included only if the CA is
-//!   saved as well (see `SnapshotScope`). Otherwise only the names of the access tokens are recorded.
-//! - A snapshot contains no secret keys, except those that clients put in the store. On request, the cluster's CA is
-//!   saved to a separate file next to it (`peer::CaBackup`). Older versions ignore that file.
+//! - The cluster's internal keys, such as invitations, are useless without the CA. They are
+//!   included only if the CA is saved as well (see `SnapshotScope`). Otherwise only the names of
+//!   the access tokens are recorded.
+//! - A snapshot contains no secret keys, except those that clients put in the store. On request,
+//!   the cluster's CA is saved to a separate file next to it (`peer::CaBackup`). Older versions
+//!   ignore that file.
 //!
-//! The caller handles sockets, threads, access control, and all files in a data directory except the WAL and database.
+//! The caller handles sockets, threads, access control, and all files in a data directory except
+//! the WAL and database.
 
 mod error;
 mod format;

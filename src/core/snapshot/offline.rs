@@ -1,14 +1,18 @@
-//! Saves a snapshot without a server: from the data directory of a board that is not running, or no longer starts.
+//! Saves a snapshot without a server: from the data directory of a board that is not running, or no
+//! longer starts.
 //!
-//! The directory is not changed, so its disk may be mounted read-only. Entries that are only in the WAL are applied in
-//! memory, up to the limit for pending changes. A command that changes more than that was applied in parts, which are
-//! in the database. If such a command did not finish, its client never got a response, and it is left out.
+//! The directory is not changed, so its disk may be mounted read-only. Entries that are only in the
+//! WAL are applied in memory, up to the limit for pending changes. A command that changes more than
+//! that was applied in parts, which are in the database. If such a command did not finish, its
+//! client never got a response, and it is left out.
 //!
-//! A store is *catching up* while it receives a copy of another board's store. Such a store is incomplete and cannot be
-//! saved.
+//! A store is *catching up* while it receives a copy of another board's store. Such a store is
+//! incomplete and cannot be saved.
 
+use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::{fs, io::Write as _, sync::Arc};
+use std::sync::Arc;
 
 use ring::digest::{Context, SHA256};
 use solder_base::system::{create_private, rename_durably, with_suffix};
@@ -25,8 +29,13 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// Saves the store of the data directory `dir` to a new file.
 ///
-/// Errors: a server is using the directory; it has no store, a store that is catching up, or a damaged one.
-pub fn save_offline(dir: &Path, out: &Path, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {
+/// Errors: a server is using the directory; it has no store, a store that is catching up, or a
+/// damaged one.
+pub fn save_offline(
+    dir: &Path,
+    out: &Path,
+    scope: SnapshotScope,
+) -> Result<SnapshotSummary, SnapshotError> {
     let store = open(dir)?;
     let cursor = SnapshotCursor::begin(&store, scope)?;
     if out.exists() {
@@ -35,10 +44,12 @@ pub fn save_offline(dir: &Path, out: &Path, scope: SnapshotScope) -> Result<Snap
     // The file gets its name only when it is complete, synced and verified.
     let partial = with_suffix(out, ".partial");
     let saved = write_verified(&store, cursor, &partial).and_then(|summary| {
-        rename_durably(&partial, out).map_err(|error| SnapshotError::io(out, "cannot be written", error))?;
+        rename_durably(&partial, out)
+            .map_err(|error| SnapshotError::io(out, "cannot be written", error))?;
         Ok(summary)
     });
-    // A partial snapshot is useless. If removing it fails, too, its name shows that it is incomplete.
+    // A partial snapshot is useless. If removing it fails, too, its name shows that it is
+    // incomplete.
     saved.inspect_err(|_| drop(fs::remove_file(&partial)))
 }
 
@@ -91,17 +102,18 @@ pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
     Ok(Some(Store::open(Arc::new(lmdb), options)?).filter(Store::is_initialised))
 }
 
-/// Applies the entries that only the log has, as far as they are known to be committed. Returns false if some were left
-/// out.
+/// Applies the entries that only the log has, as far as they are known to be committed. Returns
+/// false if some were left out.
 ///
-/// An entry is known to be committed if the WAL has recorded a commit index at or after it, or if this member is the
-/// only voter. `dir` is the WAL's directory.
+/// An entry is known to be committed if the WAL has recorded a commit index at or after it, or if
+/// this member is the only voter. `dir` is the WAL's directory.
 pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     let disk = WalDirectory::open_read_only(dir);
     let mut disk = disk.map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
     let applied = store.applied();
     let membership = store.membership().clone();
-    let checkpoint = StoreCheckpoint { applied: applied.index, catching_up: false, members: &membership };
+    let checkpoint =
+        StoreCheckpoint { applied: applied.index, catching_up: false, members: &membership };
     let Some((header, recovered)) = wal::peek(&mut disk, checkpoint)? else { return Ok(true) };
     if header.cluster != store.cluster() {
         return Err(SnapshotError::NoStore {
@@ -125,7 +137,8 @@ pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     Ok(true)
 }
 
-/// Applies an entry. Returns false if it does not fit in memory. Reads then see none of its changes.
+/// Applies an entry. Returns false if it does not fit in memory. Reads then see none of its
+/// changes.
 fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     loop {
         match store.apply(entry)? {
@@ -136,9 +149,9 @@ fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     }
 }
 
-/// Returns whether the entry is committed just by being in this log, which holds only for a single voter. With more
-/// voters, one log does not show what the others have. An entry that adds a second voter already needs that voter's
-/// acknowledgement (Raft thesis 4.1).
+/// Returns whether the entry is committed just by being in this log, which holds only for a single
+/// voter. With more voters, one log does not show what the others have. An entry that adds a second
+/// voter already needs that voter's acknowledgement (Raft thesis 4.1).
 fn is_committed(entry: &Entry, members: &Membership, voter: NodeId) -> bool {
     let after = match &entry.payload {
         Payload::Membership { change, .. } => members.with_change(*change),

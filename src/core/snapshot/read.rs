@@ -1,8 +1,8 @@
 //! Reads and verifies a snapshot file, one block at a time.
 //!
-//! A file consists of a magic number and a version, the blocks, zero padding, and a SHA-256 of everything before it.
-//! The blocks are the head, members, leases and records, and an end block with the number of items. Each block's CRC
-//! continues the previous one.
+//! A file consists of a magic number and a version, the blocks, zero padding, and a SHA-256 of
+//! everything before it. The blocks are the head, members, leases and records, and an end block
+//! with the number of items. Each block's CRC continues the previous one.
 
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
@@ -14,10 +14,11 @@ use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, Revision};
 
 use super::SnapshotError;
 use super::format::{
-    BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem, SHA_BYTES,
-    VERSION, decode_items, padding_bytes,
+    BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem,
+    SHA_BYTES, VERSION, decode_items, padding_bytes,
 };
-use crate::{store::RevRecord, wal::crc};
+use crate::store::RevRecord;
+use crate::wal::crc;
 
 /// A part of the snapshot, in order. The head comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,9 +61,11 @@ pub struct BlockReader {
 }
 
 impl BlockReader {
-    /// With `skip_hash_check`, the sha256 at the end may be wrong or missing. All other checks are made.
+    /// With `skip_hash_check`, the sha256 at the end may be wrong or missing. All other checks are
+    /// made.
     pub fn open(path: &Path, skip_hash_check: bool) -> Result<BlockReader, SnapshotError> {
-        let file = File::open(path).map_err(|error| SnapshotError::io(path, "cannot be opened", error))?;
+        let file =
+            File::open(path).map_err(|error| SnapshotError::io(path, "cannot be opened", error))?;
         let mut reader = BlockReader {
             path: path.to_path_buf(),
             file: BufReader::with_capacity(64 << 10, file),
@@ -112,19 +115,27 @@ impl BlockReader {
         };
         let mut items = vec![0; header.len as usize];
         self.read_exact(&mut items)?;
-        self.crc =
-            header.check(self.crc, &items).ok_or_else(|| self.corrupt_at(at, "the checksum is wrong"))?;
+        self.crc = header
+            .check(self.crc, &items)
+            .ok_or_else(|| self.corrupt_at(at, "the checksum is wrong"))?;
         self.check_order(at, header.kind)?;
         Ok(Some(match header.kind {
             BlockKind::Head => Block::Head(Box::new(self.single_item(at, &items)?)),
-            BlockKind::Members => Block::Members(self.items(at, &items, |counts| &mut counts.members)?),
-            BlockKind::Leases => Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?),
-            BlockKind::Records => Block::Records(self.items(at, &items, |counts| &mut counts.records)?),
+            BlockKind::Members => {
+                Block::Members(self.items(at, &items, |counts| &mut counts.members)?)
+            }
+            BlockKind::Leases => {
+                Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?)
+            }
+            BlockKind::Records => {
+                Block::Records(self.items(at, &items, |counts| &mut counts.records)?)
+            }
             BlockKind::End => return self.read_trailer(at, &items).map(|()| None),
         }))
     }
 
-    /// Checks the order: the head comes first, and only once. The other kinds follow in the order of `BlockKind`.
+    /// Checks the order: the head comes first, and only once. The other kinds follow in the order
+    /// of `BlockKind`.
     fn check_order(&mut self, at: u64, kind: BlockKind) -> Result<(), SnapshotError> {
         let follows = match self.last {
             None => kind == BlockKind::Head,
@@ -134,24 +145,28 @@ impl BlockReader {
         if follows { Ok(()) } else { Err(self.corrupt_at(at, "a block is in the wrong place")) }
     }
 
-    /// Decodes the items of the block at offset `at`, and adds their number to the counter that `count` selects.
+    /// Decodes the items of the block at offset `at`, and adds their number to the counter that
+    /// `count` selects.
     fn items<T: DeserializeOwned>(
         &mut self,
         at: u64,
         bytes: &[u8],
         count: impl Fn(&mut Counts) -> &mut u64,
     ) -> Result<Vec<T>, SnapshotError> {
-        let items = decode_items(bytes).ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))?;
+        let items = decode_items(bytes)
+            .ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))?;
         *count(&mut self.counts) += items.len() as u64;
         Ok(items)
     }
 
     fn single_item<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<T, SnapshotError> {
-        let items: Option<[T; 1]> = decode_items(bytes).and_then(|items: Vec<T>| items.try_into().ok());
+        let items: Option<[T; 1]> =
+            decode_items(bytes).and_then(|items: Vec<T>| items.try_into().ok());
         items.map(|[item]| item).ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))
     }
 
-    /// Checks the counts in the end block, then the padding and the SHA-256, and that nothing follows.
+    /// Checks the counts in the end block, then the padding and the SHA-256, and that nothing
+    /// follows.
     fn read_trailer(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
         let counts: Counts = self.single_item(at, items)?;
         if counts != self.counts {
@@ -163,8 +178,12 @@ impl BlockReader {
         // Read one byte more than expected, to detect trailing data.
         let read = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1).read_to_end(&mut rest);
         read.map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
-        // Version 0.1 writes no padding. If the rest is exactly as long as a sha256, there is none to skip.
-        if rest.len() != SHA_BYTES && rest.len() >= padding && rest[..padding].iter().all(|&byte| byte == 0) {
+        // Version 0.1 writes no padding. If the rest is exactly as long as a sha256, there is none
+        // to skip.
+        if rest.len() != SHA_BYTES
+            && rest.len() >= padding
+            && rest[..padding].iter().all(|&byte| byte == 0)
+        {
             self.sha.update(&rest[..padding]);
             self.offset += padding as u64;
             rest.drain(..padding);

@@ -7,8 +7,8 @@
 //!   DIR                          the final name, once everything is synced
 //! ```
 //!
-//! DIR may already exist, for example as a mount point or in a parent directory that is not writable. The restore then
-//! works inside it:
+//! DIR may already exist, for example as a mount point or in a parent directory that is not
+//! writable. The restore then works inside it:
 //!
 //! ```text
 //!   DIR/restore.partial/..       as above; RESTORING lists the files that are about to move
@@ -16,22 +16,24 @@
 //!                                comes last
 //! ```
 //!
-//! A restore creates a new cluster, which members of the old cluster must not mistake for theirs. It continues the
-//! snapshot's history and has the same users and roles. Alarms are dropped, since they concerned the old boards.
+//! A restore creates a new cluster, which members of the old cluster must not mistake for theirs.
+//! It continues the snapshot's history and has the same users and roles. Alarms are dropped, since
+//! they concerned the old boards.
 //!
-//! *Internal keys* hold the cluster's own data, such as access tokens and invitations. The caller may replace them, and
-//! the users, with newer ones.
+//! *Internal keys* hold the cluster's own data, such as access tokens and invitations. The caller
+//! may replace them, and the users, with newer ones.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeSet, os::unix::fs::DirBuilderExt as _, sync::Arc};
+use std::sync::Arc;
 
-use solder_base::collections::CompactSort as _;
 use solder_base::system::{rename_durably, sync_directory, with_suffix};
 use solder_base::types::{
-    Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
-    USERS_ROW, is_private,
+    Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId,
+    Revision, USERS_ROW, is_private,
 };
 
 use super::{Block, BlockReader, Head, InternalKey, InternalKeys, SnapshotError};
@@ -41,7 +43,8 @@ use crate::store::{
 };
 use crate::wal::{self, Record, StoreCheckpoint, Wal, WalDirectory, WalError};
 
-/// The size of one transaction of records: a compromise between LMDB's memory and the number of syncs.
+/// The size of one transaction of records: a compromise between LMDB's memory and the number of
+/// syncs.
 const SLICE_BYTES: u64 = 256 << 10;
 
 /// The name of the marker file of an unfinished restore.
@@ -50,25 +53,30 @@ const MARKER_FILE: &str = "RESTORING";
 /// Settings of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
-    /// The new cluster. All boards that are restored as one cluster must get the same id, and the same members.
+    /// The new cluster. All boards that are restored as one cluster must get the same id, and the
+    /// same members.
     pub cluster: ClusterId,
     pub membership: Membership,
     /// The rows of the members.
     pub members: Vec<(NodeId, Bytes)>,
     /// The member that gets this directory.
     pub member: NodeId,
-    /// Adds this number to the newest revision, so that revisions which clients saw after the snapshot are not reused.
+    /// Adds this number to the newest revision, so that revisions which clients saw after the
+    /// snapshot are not reused.
     pub bump_revision: u64,
-    /// Marks the newest revision as compacted, so that watches and reads of history must start over.
+    /// Marks the newest revision as compacted, so that watches and reads of history must start
+    /// over.
     pub mark_compacted: bool,
     pub skip_hash_check: bool,
-    /// If set, the snapshot must belong to this cluster, and its present and former members are marked as removed in
-    /// the new one. Otherwise the new cluster would accept their certificates, which come from the same CA.
+    /// If set, the snapshot must belong to this cluster, and its present and former members are
+    /// marked as removed in the new one. Otherwise the new cluster would accept their certificates,
+    /// which come from the same CA.
     pub source_cluster: Option<ClusterId>,
-    /// The cluster's internal keys, to replace those in the snapshot. `None` keeps the snapshot's keys.
+    /// The cluster's internal keys, to replace those in the snapshot. `None` keeps the snapshot's
+    /// keys.
     pub internal_keys: Option<InternalKeys>,
-    /// The row of users and roles (`USERS_ROW`), to replace the one in the snapshot. An empty row means no users.
-    /// `None` keeps the snapshot's row.
+    /// The row of users and roles (`USERS_ROW`), to replace the one in the snapshot. An empty row
+    /// means no users. `None` keeps the snapshot's row.
     pub users: Option<Bytes>,
     pub lmdb: LmdbOptions,
     pub wal_segment_bytes: u32,
@@ -82,8 +90,9 @@ pub struct RestoreReport {
     pub records: u64,
 }
 
-/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`). `add_files` is called with
-/// the new, empty directory to add the caller's files. It must sync those files, but need not sync the directory.
+/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`).
+/// `add_files` is called with the new, empty directory to add the caller's files. It must sync
+/// those files, but need not sync the directory.
 ///
 /// Fails if the snapshot is damaged or the disk is full. No data directory is created in that case.
 pub fn restore(
@@ -99,7 +108,8 @@ pub fn restore(
     let dir_exists = check_empty(dir)?;
     let staging = StagingDir::create(dir, dir_exists)?;
     let staged = staging.data_dir();
-    add_files(&staged).map_err(|error| SnapshotError::io(&staged, "cannot be initialized", error))?;
+    add_files(&staged)
+        .map_err(|error| SnapshotError::io(&staged, "cannot be initialized", error))?;
     let restored = fill_store(&mut reader, &head, &staged.join("db"), options)?;
     let wal = wal::Options {
         segment_bytes: options.wal_segment_bytes,
@@ -108,19 +118,27 @@ pub fn restore(
         bugs: Bugs::default(),
     };
     let path = staged.join("wal");
-    let disk =
-        WalDirectory::open(&path).map_err(|error| SnapshotError::io(&path, "cannot be created", error))?;
+    let disk = WalDirectory::open(&path)
+        .map_err(|error| SnapshotError::io(&path, "cannot be created", error))?;
     create_wal(disk, wal, &options.membership, restored.applied, rng)?;
     staging.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;
     Ok(restored)
 }
 
 impl RestoreOptions {
-    fn with_old_members_removed(&self, head: &Head, path: &Path) -> Result<RestoreOptions, SnapshotError> {
+    fn with_old_members_removed(
+        &self,
+        head: &Head,
+        path: &Path,
+    ) -> Result<RestoreOptions, SnapshotError> {
         let mut options = self.clone();
         let Some(cluster) = self.source_cluster else { return Ok(options) };
         if head.cluster != cluster {
-            return Err(SnapshotError::OtherCluster { path: path.to_path_buf(), of: head.cluster, cluster });
+            return Err(SnapshotError::OtherCluster {
+                path: path.to_path_buf(),
+                of: head.cluster,
+                cluster,
+            });
         }
         let old = head.membership.members().chain(head.membership.removed.iter().copied());
         let former: Vec<NodeId> = old.filter(|id| !self.membership.contains(*id)).collect();
@@ -129,8 +147,8 @@ impl RestoreOptions {
     }
 }
 
-/// Returns whether the directory already exists. Fails if it is not empty. `lost+found`, `LOCK` and the remains of an
-/// interrupted restore do not count.
+/// Returns whether the directory already exists. Fails if it is not empty. `lost+found`, `LOCK` and
+/// the remains of an interrupted restore do not count.
 fn check_empty(dir: &Path) -> Result<bool, SnapshotError> {
     let failed = |error| SnapshotError::io(dir, "cannot be read", error);
     let taken = || Err(SnapshotError::Exists { path: dir.to_path_buf() });
@@ -168,8 +186,9 @@ fn moved_files(staging: &Path) -> Vec<String> {
     names.lines().filter(is_plain_name).map(str::to_owned).collect()
 }
 
-/// Looks for an unfinished restore in a data directory. If the directory is complete (`is_complete`), only the cleanup
-/// was missing, and is done now. Returns false if the restore has to be run again.
+/// Looks for an unfinished restore in a data directory. If the directory is complete
+/// (`is_complete`), only the cleanup was missing, and is done now. Returns false if the restore has
+/// to be run again.
 pub fn clean_up_unfinished(dir: &Path, is_complete: bool) -> bool {
     let staging = dir.join(STAGING_DIR);
     if !staging.join(MARKER_FILE).exists() {
@@ -182,22 +201,28 @@ pub fn clean_up_unfinished(dir: &Path, is_complete: bool) -> bool {
     is_complete
 }
 
-/// The staging directory of a restore. It is removed on drop, unless the next attempt needs its marker file.
+/// The staging directory of a restore. It is removed on drop, unless the next attempt needs its
+/// marker file.
 struct StagingDir {
     path: PathBuf,
-    /// The staging directory is inside the data directory, which already exists, rather than next to it.
+    /// The staging directory is inside the data directory, which already exists, rather than next
+    /// to it.
     is_inside: bool,
 }
 
 impl StagingDir {
-    /// Removes the remains of an interrupted attempt, then creates the staging directory with an empty marker file.
+    /// Removes the remains of an interrupted attempt, then creates the staging directory with an
+    /// empty marker file.
     fn create(dir: &Path, is_inside: bool) -> Result<StagingDir, SnapshotError> {
         let path = if is_inside { dir.join(STAGING_DIR) } else { with_suffix(dir, ".partial") };
         if path.join(MARKER_FILE).exists() {
-            let moved =
-                moved_files(&path).into_iter().map(|name| dir.join(name)).filter(|moved| moved.exists());
+            let moved = moved_files(&path)
+                .into_iter()
+                .map(|name| dir.join(name))
+                .filter(|moved| moved.exists());
             for old in moved.chain([path.clone()]) {
-                let removed = if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
+                let removed =
+                    if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
                 removed.map_err(|error| SnapshotError::io(&old, "cannot be removed", error))?;
             }
         }
@@ -216,8 +241,8 @@ impl StagingDir {
         self.path.join("made")
     }
 
-    /// Gives the directory its final name. Its content is durable before that, and the name is durable when this
-    /// returns.
+    /// Gives the directory its final name. Its content is durable before that, and the name is
+    /// durable when this returns.
     fn finish(self, dir: &Path) -> io::Result<()> {
         let staged = self.data_dir();
         sync_directory(&staged.join("db"))?;
@@ -230,15 +255,18 @@ impl StagingDir {
         sync_directory(dir.parent().unwrap_or(dir))
     }
 
-    /// Moves the staged files into `dir`. Their names are first synced to the marker file, so that the next attempt can
-    /// remove them after a crash.
+    /// Moves the staged files into `dir`. Their names are first synced to the marker file, so that
+    /// the next attempt can remove them after a crash.
     fn move_out(&self, dir: &Path) -> io::Result<()> {
         let mut staged = Vec::new();
         for file in fs::read_dir(self.data_dir())? {
             let file = file?;
-            staged.push((!file.file_type()?.is_dir(), file.file_name().to_string_lossy().into_owned()));
+            staged.push((
+                !file.file_type()?.is_dir(),
+                file.file_name().to_string_lossy().into_owned(),
+            ));
         }
-        staged.compact_sort();
+        staged.sort();
         let names: String = staged.iter().map(|(_, name)| format!("{name}\n")).collect();
         let mut mark = File::create(self.path.join(MARKER_FILE))?;
         mark.write_all(names.as_bytes())?;
@@ -255,7 +283,8 @@ impl StagingDir {
 impl Drop for StagingDir {
     fn drop(&mut self) {
         // If only some files have been moved, the next attempt needs the mark to remove them.
-        let has_staged_files = fs::read_dir(self.data_dir()).is_ok_and(|mut files| files.next().is_some());
+        let has_staged_files =
+            fs::read_dir(self.data_dir()).is_ok_and(|mut files| files.next().is_some());
         if !has_staged_files || moved_files(&self.path).is_empty() {
             // If this fails, too, the remains are marked, and the next attempt removes them.
             let _ = fs::remove_dir_all(&self.path);
@@ -283,7 +312,8 @@ fn fill_store(
             Block::Head(_) => unreachable!("the only head block comes first"),
             // These are the old cluster's rows, except for the users.
             Block::Members(rows) => {
-                let users = rows.into_iter().filter(|(id, _)| *id == USERS_ROW && options.users.is_none());
+                let users =
+                    rows.into_iter().filter(|(id, _)| *id == USERS_ROW && options.users.is_none());
                 builder.users.extend(users);
                 true
             }
@@ -301,8 +331,9 @@ fn fill_store(
     builder.finish(head, options)?.ok_or_else(|| reader.corrupt("the contents are inconsistent"))
 }
 
-/// A store that is being restored. It is filled like a store that receives a copy from another board, with the snapshot
-/// file as the sender: first slices of records, then a tail with the remaining state.
+/// A store that is being restored. It is filled like a store that receives a copy from another
+/// board, with the snapshot file as the sender: first slices of records, then a tail with the
+/// remaining state.
 struct StoreBuilder {
     store: Store,
     cursor: KeyRev,
@@ -319,15 +350,22 @@ struct StoreBuilder {
 }
 
 impl StoreBuilder {
-    fn new(head: &Head, db: &Path, options: &RestoreOptions) -> Result<StoreBuilder, SnapshotError> {
+    fn new(
+        head: &Head,
+        db: &Path,
+        options: &RestoreOptions,
+    ) -> Result<StoreBuilder, SnapshotError> {
         let lmdb = Arc::new(Lmdb::open(db, &options.lmdb)?);
         let mut store = Store::open(lmdb, store::Options::default())?;
         store.init(options.cluster, Membership::default())?;
-        // A snapshot has no compacted records, so compaction is complete up to this position and has not gone beyond
-        // it.
+        // A snapshot has no compacted records, so compaction is complete up to this position and
+        // has not gone beyond it.
         let position = KeyRev { main: head.compacted.max(Revision(0)), sub: 0 };
-        let cursor =
-            store.receive_begin(TransferBase { done: position, reach: position, applied: head.applied })?;
+        let cursor = store.receive_begin(TransferBase {
+            done: position,
+            reach: position,
+            applied: head.applied,
+        })?;
         Ok(StoreBuilder {
             store,
             cursor,
@@ -341,7 +379,8 @@ impl StoreBuilder {
         })
     }
 
-    /// Like `add_records`, but leaves out the internal keys and notes their leases in `dropped_leases`.
+    /// Like `add_records`, but leaves out the internal keys and notes their leases in
+    /// `dropped_leases`.
     fn add_client_records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
         let (internal, others): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|record| is_private(&record.key));
@@ -361,8 +400,8 @@ impl StoreBuilder {
         Ok(true)
     }
 
-    /// Writes the buffered records. Returns false if they are invalid, which the store signals by not moving its
-    /// cursor.
+    /// Writes the buffered records. Returns false if they are invalid, which the store signals by
+    /// not moving its cursor.
     fn flush(&mut self) -> Result<bool, SnapshotError> {
         let records = std::mem::take(&mut self.buffer);
         self.buffer_bytes = 0;
@@ -391,22 +430,24 @@ impl StoreBuilder {
         Ok((ended == ReceiveResult::Done).then_some(restored))
     }
 
-    /// Adds the cluster's internal keys in a new, last revision. Returns the newest revision, or `None` if it overflows
-    /// or the records are invalid.
+    /// Adds the cluster's internal keys in a new, last revision. Returns the newest revision, or
+    /// `None` if it overflows or the records are invalid.
     fn add_internal_keys(
         &mut self,
         head: &Head,
         options: &RestoreOptions,
     ) -> Result<Option<Revision>, SnapshotError> {
-        let bumped =
-            i64::try_from(options.bump_revision).ok().and_then(|bump| head.revision.0.checked_add(bump));
+        let bumped = i64::try_from(options.bump_revision)
+            .ok()
+            .and_then(|bump| head.revision.0.checked_add(bump));
         let Some(internal) = &options.internal_keys else { return Ok(bumped.map(Revision)) };
         self.leases.retain(|(id, _)| !self.dropped_leases.contains(id));
         self.leases.extend(internal.leases.iter().copied());
-        self.leases.compact_sort_by_key(|(id, _)| *id);
+        self.leases.sort_by_key(|(id, _)| *id);
         self.leases.dedup_by_key(|(id, _)| *id);
         // The internal keys take one more revision, unless there are none.
-        let newest = bumped.and_then(|bumped| bumped.checked_add(i64::from(!internal.rows.is_empty())));
+        let newest =
+            bumped.and_then(|bumped| bumped.checked_add(i64::from(!internal.rows.is_empty())));
         let Some(revision) = newest.map(Revision) else { return Ok(None) };
         let record = |(sub, row): (u32, &InternalKey)| RevRecord {
             rev: KeyRev { main: revision, sub },

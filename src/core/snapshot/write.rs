@@ -30,7 +30,8 @@ pub enum SnapshotScope {
 }
 
 impl SnapshotCursor {
-    /// Begins a snapshot of the store's current state. Holds its leases until they are sent: 1.5 MiB at most.
+    /// Begins a snapshot of the store's current state. Holds its leases until they are sent: 1.5
+    /// MiB at most.
     ///
     /// Errors: `NotReady` while catching up.
     pub fn begin(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
@@ -49,8 +50,11 @@ impl SnapshotCursor {
         encoder.push(BlockKind::Head, &Head::from(&tail));
         tail.members.iter().for_each(|member| encoder.push(BlockKind::Members, member));
         tail.leases.iter().for_each(|lease| encoder.push(BlockKind::Leases, lease));
-        let counts =
-            Counts { members: tail.members.len() as u64, leases: tail.leases.len() as u64, records: 0 };
+        let counts = Counts {
+            members: tail.members.len() as u64,
+            leases: tail.leases.len() as u64,
+            records: 0,
+        };
         let remaining_bytes = store.in_use_bytes();
         Ok(SnapshotCursor { export, encoder, counts, remaining_bytes, done: false, scope })
     }
@@ -66,11 +70,12 @@ impl SnapshotCursor {
     }
 }
 
-/// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are compacted. Returns `None`
-/// when the stream is complete. To make a file, the caller must append the sha256.
+/// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are
+/// compacted. Returns `None` when the stream is complete. To make a file, the caller must append
+/// the sha256.
 ///
-/// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error the cursor cannot
-/// be used any more.
+/// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error
+/// the cursor cannot be used any more.
 pub fn next_chunk(
     store: &Store,
     cursor: &mut SnapshotCursor,

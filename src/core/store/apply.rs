@@ -1,4 +1,5 @@
-//! Applies commands to the in-memory state. Applying is deterministic: every board gets the same result.
+//! Applies commands to the in-memory state. Applying is deterministic: every board gets the same
+//! result.
 //!
 //! ```text
 //!   check (stateless) -> alarms -> auth revision -> the command's preconditions -> row changes -> state
@@ -6,28 +7,30 @@
 //!
 //! - A command can only be rejected before its first change.
 //! - Every row change goes through `Applier::set_with_gap`, which adds it to the state hash.
-//! - A command may pause between two changes (see `partial_apply`). When it resumes, it skips the changes already made.
+//! - A command may pause between two changes (see `partial_apply`). When it resumes, it skips the
+//!   changes already made.
 //! - Later operations of a command see its earlier changes, because they read at `position()`.
 //!
-//! Changes go into the active layer, an in-memory buffer that is later sealed and flushed to the database. All changes
-//! of one command share one revision. The state hash is a running checksum, with which members can detect that they
-//! have diverged.
+//! Changes go into the active layer, an in-memory buffer that is later sealed and flushed to the
+//! database. All changes of one command share one revision. The state hash is a running checksum,
+//! with which members can detect that they have diverged.
 //!
-//! This file has the dispatch, puts, compaction, lease grants and checkpoints, and alarms. `txn`, `delete` and
-//! `members` have the other commands.
+//! This file has the dispatch, puts, compaction, lease grants and checkpoints, and alarms. `txn`,
+//! `delete` and `members` have the other commands.
 
 use crc32fast::Hasher;
 use solder_base::types::{
-    AlarmAction, AlarmKind, AlarmRequest, Command, EntryId, Error, KeyRev, LeaseId, LeaseRemaining, NodeId,
-    Outcome, PutOutcome, PutRequest, Revision, Term, limits,
+    AlarmAction, AlarmKind, AlarmRequest, Command, EntryId, Error, KeyRev, LeaseId, LeaseRemaining,
+    NodeId, Outcome, PutOutcome, PutRequest, Revision, Term, limits,
 };
 
+use super::caches::Caches;
 use super::format::{self, Version};
 use super::layer::{PAGE_GAP_BYTES, PendingLayers};
 use super::partial_apply::{ApplyLimits, DeleteProgress, Execution, PartialApply};
 use super::state::{AppliedState, StoreState};
 use super::view::{KeyVersion, View};
-use super::{Lease, Snapshot, StoreError, Table, caches::Caches, validate};
+use super::{Lease, Snapshot, StoreError, Table, validate};
 
 /// The context for applying one entry, or one part of a large entry.
 pub(super) struct Applier<'a> {
@@ -59,7 +62,8 @@ pub(super) enum Executed {
 }
 
 impl<'a> Applier<'a> {
-    /// Executes a command. For a client's write, `auth_revision` is the auth revision at which it was authorized.
+    /// Executes a command. For a client's write, `auth_revision` is the auth revision at which it
+    /// was authorized.
     pub(super) fn command(
         &mut self,
         command: &Command,
@@ -109,12 +113,14 @@ impl<'a> Applier<'a> {
         View { pending: self.pending, base: self.base }
     }
 
-    /// A `Corrupt` alarm rejects all writes to keys, grants, revocations and compactions. A `NoSpace` alarm rejects
-    /// only puts and grants, so that clients can still free space.
+    /// A `Corrupt` alarm rejects all writes to keys, grants, revocations and compactions. A
+    /// `NoSpace` alarm rejects only puts and grants, so that clients can still free space.
     fn check_alarms(&self, command: &Command) -> Result<(), Error> {
         let (puts, writes) = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => (true, true),
-            Command::DeleteRange(_) | Command::LeaseRevoke { .. } | Command::Compact { .. } => (false, true),
+            Command::DeleteRange(_) | Command::LeaseRevoke { .. } | Command::Compact { .. } => {
+                (false, true)
+            }
             Command::Txn(txn) => (txn.has_top_level_put(), txn.has_write()),
             _ => (false, false),
         };
@@ -139,12 +145,14 @@ impl<'a> Applier<'a> {
             Command::Alarm(alarm) => self.alarm(alarm),
             Command::Publish { member, name, client_urls, level, incarnation } => {
                 self.change_member(*member, |row| {
-                    let has_other_incarnation = row.incarnation != 0 && row.incarnation != *incarnation;
+                    let has_other_incarnation =
+                        row.incarnation != 0 && row.incarnation != *incarnation;
                     (row.name, row.client_urls) = (name.clone(), client_urls.clone());
                     (row.level, row.incarnation) = (*level, *incarnation);
-                    // The incarnation is a random id of the member's data directory, or 0 before its first publish. A
-                    // different one means that the member has lost its data, including its votes. No board may use its
-                    // id again. On an error, the changed row is discarded.
+                    // The incarnation is a random id of the member's data directory, or 0 before
+                    // its first publish. A different one means that the member has lost its data,
+                    // including its votes. No board may use its id again. On an error, the changed
+                    // row is discarded.
                     if has_other_incarnation { Err(Error::MemberNotFound) } else { Ok(()) }
                 })
             }
@@ -158,7 +166,9 @@ impl<'a> Applier<'a> {
                 Ok(())
             }),
             Command::Autopilot(change) => self.set_autopilot(change),
-            Command::Amend { members, since_s, board } => self.amend(members, *since_s, board.as_ref()),
+            Command::Amend { members, since_s, board } => {
+                self.amend(members, *since_s, board.as_ref())
+            }
             Command::Auth(change) => self.change_auth(change),
             #[cfg(feature = "testing")]
             Command::Probe => Ok(Outcome::None),
@@ -183,14 +193,19 @@ impl<'a> Applier<'a> {
 
     /// Puts a key. The caller has already checked the put's preconditions.
     pub(super) fn put(&mut self, put: &PutRequest) -> Result<PutOutcome, StoreError> {
-        // A put that was applied before a pause is skipped, so the old version is only needed for `prev_kv`.
+        // A put that was applied before a pause is skipped, so the old version is only needed for
+        // `prev_kv`.
         let is_done = self.changes < self.execution.prior_changes();
-        let prev =
-            if is_done && !put.prev_kv { None } else { self.view().live_at(&put.key, self.position())? };
+        let prev = if is_done && !put.prev_kv {
+            None
+        } else {
+            self.view().live_at(&put.key, self.position())?
+        };
         self.put_with_prev(put, prev)
     }
 
-    /// Puts a key whose current version is `prev`. A put that was already applied before a pause is only counted.
+    /// Puts a key whose current version is `prev`. A put that was already applied before a pause is
+    /// only counted.
     fn put_with_prev(
         &mut self,
         put: &PutRequest,
@@ -228,8 +243,15 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Moves a key from one lease to another (`NONE` means no lease). For `gap_bytes`, see `Layer::set`.
-    pub(super) fn move_to_lease(&mut self, key: &[u8], prev: LeaseId, after: LeaseId, gap_bytes: u64) {
+    /// Moves a key from one lease to another (`NONE` means no lease). For `gap_bytes`, see
+    /// `Layer::set`.
+    pub(super) fn move_to_lease(
+        &mut self,
+        key: &[u8],
+        prev: LeaseId,
+        after: LeaseId,
+        gap_bytes: u64,
+    ) {
         if prev == after {
             return;
         }
@@ -242,7 +264,13 @@ impl<'a> Applier<'a> {
     }
 
     /// Makes the next change in this command's revision.
-    pub(super) fn write_version(&mut self, key: &[u8], version: &Version, value: &[u8], gap_bytes: u64) {
+    pub(super) fn write_version(
+        &mut self,
+        key: &[u8],
+        version: &Version,
+        value: &[u8],
+        gap_bytes: u64,
+    ) {
         let rev = KeyRev { main: self.state.revision.next(), sub: self.changes };
         let prefix = format::key_prefix(key);
         self.caches.on_change(&prefix, version);
@@ -253,12 +281,16 @@ impl<'a> Applier<'a> {
         self.changes += 1;
     }
 
-    /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if
-    /// `ApplyLimits` requires it. To guarantee progress, it never pauses before the command has made at least one new
-    /// change.
+    /// Called between two changes. Seals the active layer if it is large enough, and pauses the
+    /// command if `ApplyLimits` requires it. To guarantee progress, it never pauses before the
+    /// command has made at least one new change.
     ///
-    /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted so far.
-    pub(super) fn maybe_pause(&mut self, current_delete: Option<(&[u8], u32)>) -> Result<(), ApplyError> {
+    /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted
+    /// so far.
+    pub(super) fn maybe_pause(
+        &mut self,
+        current_delete: Option<(&[u8], u32)>,
+    ) -> Result<(), ApplyError> {
         let changes = self.changes.saturating_sub(self.execution.prior_changes());
         if changes == 0 {
             return Ok(());
@@ -283,9 +315,10 @@ impl<'a> Applier<'a> {
         self.set_with_gap(table, key, value, PAGE_GAP_BYTES);
     }
 
-    /// Sets a row, or deletes it if `value` is `None`, and adds the change to the state hash. `gap_bytes` is the
-    /// distance from the previously changed row, which is only used to estimate the cost of the flush. `PAGE_GAP_BYTES`
-    /// means that the row is assumed to be on a separate page.
+    /// Sets a row, or deletes it if `value` is `None`, and adds the change to the state hash.
+    /// `gap_bytes` is the distance from the previously changed row, which is only used to estimate
+    /// the cost of the flush. `PAGE_GAP_BYTES` means that the row is assumed to be on a separate
+    /// page.
     fn set_with_gap(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
         let value_len = value.as_ref().map_or(u32::MAX, |value| value.len() as u32);
         self.hasher.update(&[table as u8]);
@@ -353,16 +386,19 @@ impl<'a> Applier<'a> {
         Ok(Outcome::Alarm { revision: self.state.revision, touched: touched.then_some(*alarm) })
     }
 
-    /// At the limit, only an alarm that is already active or that names a current member is accepted.
+    /// At the limit, only an alarm that is already active or that names a current member is
+    /// accepted.
     fn check_alarm_limit(&self, alarm: (NodeId, AlarmKind)) -> Result<(), Error> {
         let StoreState { alarms, membership, .. } = &*self.state;
-        let fits =
-            alarms.len() < limits::ALARMS_MAX || alarms.contains(&alarm) || membership.contains(alarm.0);
+        let fits = alarms.len() < limits::ALARMS_MAX
+            || alarms.contains(&alarm)
+            || membership.contains(alarm.0);
         if fits { Ok(()) } else { Err(Error::TooManyAlarms) }
     }
 }
 
-/// Rejects a command whose entry is not from term `only_in`. A leader's own proposals only take effect in its term.
+/// Rejects a command whose entry is not from term `only_in`. A leader's own proposals only take
+/// effect in its term.
 pub(super) fn require_term(only_in: Option<Term>, term: Term) -> Result<(), Error> {
     if only_in.is_some_and(|only| only != term) { Err(Error::LeaderChanged) } else { Ok(()) }
 }

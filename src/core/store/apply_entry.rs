@@ -1,23 +1,26 @@
 //! Applies log entries in order, and resumes commands that have paused.
 //!
-//! Changes collect in an in-memory layer, and are *pending* until a flush writes them to the database. *Sealing* closes
-//! the current layer for flushing and starts a new one. A store is *catching up* while it receives a copy of another
-//! board's store. It applies no entries during that time.
+//! Changes collect in an in-memory layer, and are *pending* until a flush writes them to the
+//! database. *Sealing* closes the current layer for flushing and starts a new one. A store is
+//! *catching up* while it receives a copy of another board's store. It applies no entries during
+//! that time.
 
 use crc32fast::Hasher;
 use solder_base::types::{Command, Entry, EntryId, Outcome, Payload};
 
 use super::apply::{Applier, Executed};
 use super::partial_apply::{ApplyLimits, Execution};
-use super::{Store, StoreError, orphans, state::AppliedState};
+use super::state::AppliedState;
+use super::{Store, StoreError, orphans};
 
 /// The result of applying an entry.
 #[derive(Debug)]
 #[must_use]
 pub enum ApplyStatus {
     Done(Outcome),
-    /// The entry was only partly applied, because the pending limit was reached or other requests need to run. Readers
-    /// see none of its changes yet. Apply the same entry again, before any other, once `pending_full` returns false.
+    /// The entry was only partly applied, because the pending limit was reached or other requests
+    /// need to run. Readers see none of its changes yet. Apply the same entry again, before any
+    /// other, once `pending_full` returns false.
     Paused,
 }
 
@@ -29,8 +32,8 @@ impl Store {
 
     /// Applies the next entry in memory, or a part of it if it changes very many keys.
     ///
-    /// Errors are fatal: the database is unreadable, or this version of Solder cannot decode the entry. The store must
-    /// not be used afterwards.
+    /// Errors are fatal: the database is unreadable, or this version of Solder cannot decode the
+    /// entry. The store must not be used afterwards.
     pub fn apply(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
         let applied = self.applied();
         assert!(
@@ -38,10 +41,16 @@ impl Store {
             "entry {} after one that could not be applied, {applied} was the last",
             entry.id
         );
-        assert!(self.receive_mark.is_none(), "entry {} while catching up: {:?}", entry.id, self.receive_mark);
+        assert!(
+            self.receive_mark.is_none(),
+            "entry {} while catching up: {:?}",
+            entry.id,
+            self.receive_mark
+        );
         assert_eq!(entry.index(), applied.index.next(), "entry {} after {applied}", entry.id);
         assert!(entry.term() >= applied.term, "entry {} after {applied}", entry.id);
-        // The flag stays set if an error returns early, because the layer may then hold part of the entry.
+        // The flag stays set if an error returns early, because the layer may then hold part of the
+        // entry.
         self.poisoned = true;
         self.check_resumes(entry.id)?;
         let status = self.apply_next(entry)?;
@@ -52,7 +61,8 @@ impl Store {
         Ok(status)
     }
 
-    /// If an entry is partly applied, checks that `entry` is that entry. A manually truncated WAL may have lost it.
+    /// If an entry is partly applied, checks that `entry` is that entry. A manually truncated WAL
+    /// may have lost it.
     fn check_resumes(&self, entry: EntryId) -> Result<(), StoreError> {
         match &self.partial_apply {
             Some(partial) if partial.entry != entry => Err(StoreError::Corrupt {
@@ -114,7 +124,8 @@ impl Store {
     }
 
     pub(super) fn seal(&mut self) {
-        let as_of = AppliedState { state: self.state().clone(), partial_apply: self.partial_apply.clone() };
+        let as_of =
+            AppliedState { state: self.state().clone(), partial_apply: self.partial_apply.clone() };
         self.pending.seal(as_of);
     }
 }

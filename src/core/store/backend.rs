@@ -1,14 +1,15 @@
-//! The interface between the store and its database: ordered tables of bytes, consistent snapshots, and one synced
-//! write transaction at a time.
+//! The interface between the store and its database: ordered tables of bytes, consistent snapshots,
+//! and one synced write transaction at a time.
 //!
-//! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests (`tests/support/sim_backend.rs`).
-//! A backend does not interpret the bytes that it stores.
+//! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests
+//! (`tests/support/sim_backend.rs`). A backend does not interpret the bytes that it stores.
 
 use solder_base::types::{KeyRev, Revision};
 
 use super::StoreError;
 
-/// The database's tables. Keys are ordered bytewise. The `format` module shows the layout of the rows.
+/// The database's tables. Keys are ordered bytewise. The `format` module shows the layout of the
+/// rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
     /// (user key, newest revision first) -> that version without its value.
@@ -47,10 +48,11 @@ pub type Row<'a> = (&'a [u8], &'a [u8]);
 /// Rows in ascending order of their keys.
 pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row<'a>, StoreError>> + 'a>;
 
-/// A consistent view of the database. Drop it quickly: while a snapshot is open, the database can neither reuse space
-/// nor grow.
+/// A consistent view of the database. Drop it quickly: while a snapshot is open, the database can
+/// neither reuse space nor grow.
 pub trait Snapshot {
-    /// The last change that this snapshot includes. Rows of `Table::Keys` may also contain later versions.
+    /// The last change that this snapshot includes. Rows of `Table::Keys` may also contain later
+    /// versions.
     fn state(&self) -> KeyRev {
         KeyRev::end_of(Revision(i64::MAX))
     }
@@ -81,15 +83,17 @@ pub trait Transaction: Snapshot {
     fn clear(&mut self, table: Table) -> Result<(), StoreError>;
 }
 
-/// The body of a write transaction. It is run again from the start if the database had to grow, so it must not carry
-/// state over from an earlier run.
+/// The body of a write transaction. It is run again from the start if the database had to grow, so
+/// it must not carry state over from an earlier run.
 pub type TxnBody<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError> + 'a;
 
-/// Validates a defragmented copy before it replaces the database. An error describes what is wrong with the copy.
+/// Validates a defragmented copy before it replaces the database. An error describes what is wrong
+/// with the copy.
 pub type CopyCheck<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
 
 pub trait Backend: Send + Sync {
-    /// Opens a snapshot of the committed data. A thread must not hold two snapshots at the same time.
+    /// Opens a snapshot of the committed data. A thread must not hold two snapshots at the same
+    /// time.
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError>;
 
     /// Returns whether the database is read-only, in which case `write` always fails.
@@ -97,22 +101,24 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// Runs `work` in one transaction. `Ok`: everything is on stable storage. `Err`: nothing was changed.
+    /// Runs `work` in one transaction. `Ok`: everything is on stable storage. `Err`: nothing was
+    /// changed.
     fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError>;
 
-    /// Tries to reserve disk space for the next transactions. Returns `Full` if it cannot, although the transactions
-    /// may still find enough space.
+    /// Tries to reserve disk space for the next transactions. Returns `Full` if it cannot, although
+    /// the transactions may still find enough space.
     fn reserve_space(&self) -> Result<(), StoreError>;
 
     /// The size of the database. Costs about as much as one read.
     fn usage(&self) -> Result<Usage, StoreError>;
 
-    /// Writes a synced copy without unused pages next to the database. The caller must not write to the database until
-    /// the copy is adopted. Returns `Full`, and changes nothing, if there is no space for the copy.
+    /// Writes a synced copy without unused pages next to the database. The caller must not write to
+    /// the database until the copy is adopted. Returns `Full`, and changes nothing, if there is no
+    /// space for the copy.
     fn make_copy(&self) -> Result<(), StoreError>;
 
-    /// Waits until no snapshot is open, then replaces the database with the copy if the copy passes `check`. Errors are
-    /// fatal. The next start finds either the old database or the copy.
+    /// Waits until no snapshot is open, then replaces the database with the copy if the copy passes
+    /// `check`. Errors are fatal. The next start finds either the old database or the copy.
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError>;
 }
 
@@ -123,7 +129,8 @@ pub struct Usage {
     pub page_bytes: u32,
     /// The pointer size of the build that wrote the file.
     pub word_bits: u32,
-    /// The file's length, including unused pages: `used_bytes` plus what defragmenting would reclaim.
+    /// The file's length, including unused pages: `used_bytes` plus what defragmenting would
+    /// reclaim.
     pub file_bytes: u64,
     /// The size of the pages in use.
     pub used_bytes: u64,

@@ -1,13 +1,16 @@
 //! Caches of the current state. Reads fill them, and applied changes keep them up to date.
 
-use super::{count_cache::CountCache, format::Version, row_cache::RowCache};
+use super::count_cache::CountCache;
+use super::format::Version;
+use super::row_cache::RowCache;
 
 /// The store's caches: key counts, recently read rows, and the auth status.
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) counts: CountCache,
     pub(super) rows: RowCache,
-    /// Whether authentication is enabled, and the auth revision. Every client write is checked against both.
+    /// Whether authentication is enabled, and the auth revision. Every client write is checked
+    /// against both.
     pub(super) auth: Option<(bool, u64)>,
 }
 

@@ -4,9 +4,11 @@
 //!   start_defragment --DefragmentJob--> run, on the flush thread --report or error--> finish_defragment
 //! ```
 //!
-//! - No flush runs during the job. Applied changes stay pending, and `pending_full` eventually blocks further entries.
+//! - No flush runs during the job. Applied changes stay pending, and `pending_full` eventually
+//!   blocks further entries.
 //! - Reads continue, except while `finish_defragment` swaps the files.
-//! - After a crash at any point, the database is either the old file or the new file. Both have the same contents.
+//! - After a crash at any point, the database is either the old file or the new file. Both have the
+//!   same contents.
 
 use solder_base::types::EntryId;
 
@@ -35,8 +37,8 @@ pub struct Defragmented {
 impl DefragmentJob {
     /// Writes the copy. An error leaves the database unchanged.
     ///
-    /// `Full` means that the pages in use do not fit into the free disk space. Its message says how much space is
-    /// needed, and the job may be retried. Any other error is fatal.
+    /// `Full` means that the pages in use do not fit into the free disk space. Its message says how
+    /// much space is needed, and the job may be retried. Any other error is fatal.
     pub fn run(&self, backend: &dyn Backend) -> Result<DefragmentReport, StoreError> {
         backend.make_copy()?;
         Ok(DefragmentReport { flushed: self.flushed })
@@ -44,8 +46,8 @@ impl DefragmentJob {
 }
 
 impl Store {
-    /// Creates the job. Returns `None` if another job is running or the store is not usable, for example while it
-    /// receives a copy of another board's store.
+    /// Creates the job. Returns `None` if another job is running or the store is not usable, for
+    /// example while it receives a copy of another board's store.
     pub fn start_defragment(&mut self) -> Option<DefragmentJob> {
         if !self.may_start_job() {
             return None;
@@ -54,8 +56,8 @@ impl Store {
         Some(DefragmentJob { flushed: self.flushed() })
     }
 
-    /// Replaces the database with the copy, which blocks reads for a few milliseconds. If the job failed, returns its
-    /// error. After `Full` nothing has changed. Any other error is fatal.
+    /// Replaces the database with the copy, which blocks reads for a few milliseconds. If the job
+    /// failed, returns its error. After `Full` nothing has changed. Any other error is fatal.
     pub fn finish_defragment(
         &mut self,
         result: Result<DefragmentReport, StoreError>,

@@ -1,12 +1,15 @@
 //! Commands that can delete many keys: range deletes and lease revocations.
 //!
-//! The number of keys is unlimited, so they are read in batches, and the command may pause between any two keys.
+//! The number of keys is unlimited, so they are read in batches, and the command may pause between
+//! any two keys.
 //!
-//! A paused command is executed again from the start. `execution` remembers the finished deletes and the last deleted
-//! key, so that work is only added to `changes`, the command's count of changed keys, and not repeated.
+//! A paused command is executed again from the start. `execution` remembers the finished deletes
+//! and the last deleted key, so that work is only added to `changes`, the command's count of
+//! changed keys, and not repeated.
 //!
-//! Each delete passes a *gap*: the distance in bytes from the previously deleted row. It only serves to estimate how
-//! many pages the next flush writes. 0 means adjacent, and `PAGE_GAP_BYTES` means on another page.
+//! Each delete passes a *gap*: the distance in bytes from the previously deleted row. It only
+//! serves to estimate how many pages the next flush writes. 0 means adjacent, and `PAGE_GAP_BYTES`
+//! means on another page.
 
 use solder_base::types::{
     Bytes, DeleteOutcome, DeleteRangeRequest, Error, KeyRange, KeyRev, LeaseId, Outcome, RangeAt,
@@ -15,8 +18,10 @@ use solder_base::types::{
 
 use super::apply::{Applier, ApplyError, require_term};
 use super::format::{self, Version};
+use super::layer::PAGE_GAP_BYTES;
+use super::partial_apply::DeleteProgress;
 use super::walk::{self, Bounds, KeyWalk};
-use super::{StoreError, Table, layer::PAGE_GAP_BYTES, partial_apply::DeleteProgress};
+use super::{StoreError, Table};
 
 /// The number of keys read in one batch.
 const BATCH_KEYS: usize = 256;
@@ -30,7 +35,10 @@ struct KeyToDelete {
 }
 
 impl Applier<'_> {
-    pub(super) fn delete_range(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteOutcome, ApplyError> {
+    pub(super) fn delete_range(
+        &mut self,
+        delete: &DeleteRangeRequest,
+    ) -> Result<DeleteOutcome, ApplyError> {
         let at = self.position();
         let deleted = match self.execution.saved_delete() {
             Some(deleted) => {
@@ -87,8 +95,8 @@ impl Applier<'_> {
         self.write_version(key, &Version::TOMBSTONE, &[], gap_bytes);
     }
 
-    /// Deletes a lease's keys, then the lease itself. While the command is paused, the lease still exists and holds the
-    /// remaining keys.
+    /// Deletes a lease's keys, then the lease itself. While the command is paused, the lease still
+    /// exists and holds the remaining keys.
     ///
     /// If `only_in` is set, the command is rejected unless its entry has that term.
     pub(super) fn revoke(
@@ -107,7 +115,8 @@ impl Applier<'_> {
         Ok(Outcome::LeaseRevoked { revision: self.revision() })
     }
 
-    /// Deletes all keys that the lease still holds. Keys deleted before a pause are no longer attached to the lease.
+    /// Deletes all keys that the lease still holds. Keys deleted before a pause are no longer
+    /// attached to the lease.
     fn delete_lease_keys(&mut self, id: LeaseId) -> Result<(), ApplyError> {
         self.changes = self.execution.prior_changes();
         let mut after = self.execution.current_delete().map(|DeleteProgress { after, .. }| after);

@@ -1,13 +1,16 @@
 //! Storage failures on this board. Errors caused by a request are in `types::Error`.
 
-use std::{io, path::PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use solder_base::types::{DecodeError, Error};
 
-/// A storage failure. Every variant except `Full` is fatal. Messages say where it happened and what to do.
+/// A storage failure. Every variant except `Full` is fatal. Messages say where it happened and what
+/// to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk or LMDB's memory map is full. Nothing was changed, and the call may be retried once there is space.
+    /// The disk or LMDB's memory map is full. Nothing was changed, and the call may be retried once
+    /// there is space.
     #[error("store: out of space: {what}")]
     Full { what: String },
     /// The stored data is corrupt.

@@ -1,17 +1,21 @@
-//! Exports all readable data as of one applied entry, in slices. Backup snapshots are built from an export.
+//! Exports all readable data as of one applied entry, in slices. Backup snapshots are built from an
+//! export.
 //!
-//! The small tables are read when the export starts. Records written after that have later revisions and are skipped.
-//! Compacted records are skipped too, even if they are still in the database. As a result:
+//! The small tables are read when the export starts. Records written after that have later
+//! revisions and are skipped. Compacted records are skipped too, even if they are still in the
+//! database. As a result:
 //!
 //! - The export does not depend on how far GC has progressed.
 //! - An exported put never lacks the tombstone that deletes it.
 //! - Boards with the same state produce the same export.
 //!
-//! Pin the revision `ExportCursor::pinned` for the duration of the export, so that its records stay readable.
+//! Pin the revision `ExportCursor::pinned` for the duration of the export, so that its records stay
+//! readable.
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format, hash::is_readable};
+use super::hash::is_readable;
+use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format};
 
 /// The position of an export.
 #[derive(Debug)]
@@ -36,7 +40,8 @@ impl ExportCursor {
 }
 
 impl Store {
-    /// Starts an export. The returned tail holds everything except the records: members, leases and the global state.
+    /// Starts an export. The returned tail holds everything except the records: members, leases and
+    /// the global state.
     pub fn export(&self) -> Result<(TransferTail, ExportCursor), ReadError> {
         self.check_ready()?;
         let tail = self.transfer_tail()?;
@@ -44,9 +49,11 @@ impl Store {
         Ok((tail, ExportCursor { revision, compacted, next: KeyRev::default() }))
     }
 
-    /// Reads the next slice. It may have few or no records if most of the scanned ones are compacted.
+    /// Reads the next slice. It may have few or no records if most of the scanned ones are
+    /// compacted.
     ///
-    /// Errors: `Compacted` if the revision was not pinned and records still to be exported were removed; `NotReady`.
+    /// Errors: `Compacted` if the revision was not pinned and records still to be exported were
+    /// removed; `NotReady`.
     pub fn export_slice(
         &self,
         cursor: &mut ExportCursor,
@@ -59,8 +66,11 @@ impl Store {
         let mut slice = ExportSlice { records: Vec::new(), done: false };
         let mut bytes = 0;
         for _ in 0..limits.rows.max(1) {
-            let row = rows.next()?.map(|(row, bytes)| format::decode_rev(row).map(|rev| (rev, bytes)));
-            let Some((rev, record)) = row.transpose()?.filter(|(rev, _)| rev.main <= cursor.revision) else {
+            let row =
+                rows.next()?.map(|(row, bytes)| format::decode_rev(row).map(|rev| (rev, bytes)));
+            let Some((rev, record)) =
+                row.transpose()?.filter(|(rev, _)| rev.main <= cursor.revision)
+            else {
                 slice.done = true;
                 break;
             };

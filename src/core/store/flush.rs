@@ -1,4 +1,5 @@
-//! Flushing: writes the oldest sealed layer to the database, and runs one slice of garbage collection (`gc`).
+//! Flushing: writes the oldest sealed layer to the database, and runs one slice of garbage
+//! collection (`gc`).
 //!
 //! ```text
 //!   start_flush --FlushJob--> run, on another thread --FlushReport or error--> finish_flush
@@ -6,18 +7,23 @@
 //!   transactions:  records ..  versions, by key ..  the last versions, all other tables, the state, GC
 //! ```
 //!
-//! - One large layer writes fewer bytes than many small layers, because nearby changes share a page.
-//! - A layer is written in several transactions. That needs less memory than a single transaction, and leaves the disk
-//!   free for the WAL between transactions.
-//! - A layer is only written once this board's WAL has all its entries, so the database is never ahead of the WAL.
-//! - The layer stays readable until `finish_flush`. Readers find its rows in the layer, in the database, or in both.
-//! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see `orphans`). The
-//!   next job repeats the work.
+//! - One large layer writes fewer bytes than many small layers, because nearby changes share a
+//!   page.
+//! - A layer is written in several transactions. That needs less memory than a single transaction,
+//!   and leaves the disk free for the WAL between transactions.
+//! - A layer is only written once this board's WAL has all its entries, so the database is never
+//!   ahead of the WAL.
+//! - The layer stays readable until `finish_flush`. Readers find its rows in the layer, in the
+//!   database, or in both.
+//! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see
+//!   `orphans`). The next job repeats the work.
 //!
-//! A *layer* holds applied changes in memory. Once *sealed*, it takes no more changes and can be flushed. A *record* is
-//! one change with its value (table `revs`), and a *version* is its entry in the index by key (table `keys`).
+//! A *layer* holds applied changes in memory. Once *sealed*, it takes no more changes and can be
+//! flushed. A *record* is one change with its value (table `revs`), and a *version* is its entry in
+//! the index by key (table `keys`).
 
-use std::{iter::Peekable, sync::Arc};
+use std::iter::Peekable;
+use std::sync::Arc;
 
 use solder_base::types::{Bug, Index, Revision};
 
@@ -28,7 +34,8 @@ use super::state::{self, AppliedState};
 use super::versions::VersionWriter;
 use super::{Backend, Job, Store, StoreError, Table, Transaction, Usage};
 
-/// GC may use `1 / GC_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
+/// GC may use `1 / GC_SHARE` of the page budget if the flush also writes a layer, and otherwise all
+/// of it.
 const GC_SHARE: u32 = 8;
 
 /// One flush. It can be sent to the flush thread.
@@ -62,8 +69,8 @@ impl FlushJob {
         self.run_with_pauses(backend, &mut || {})
     }
 
-    /// Runs the flush as a series of synced transactions, calling `between` between them. After `Full` the job may be
-    /// retried. Any other error is fatal.
+    /// Runs the flush as a series of synced transactions, calling `between` between them. After
+    /// `Full` the job may be retried. Any other error is fatal.
     pub fn run_with_pauses(
         &self,
         backend: &dyn Backend,
@@ -130,22 +137,27 @@ struct LayerWriter<'a> {
 }
 
 impl<'a> LayerWriter<'a> {
-    fn new(layer: &'a Layer, backend: &dyn Backend, pages_max: u32) -> Result<LayerWriter<'a>, StoreError> {
+    fn new(
+        layer: &'a Layer,
+        backend: &dyn Backend,
+        pages_max: u32,
+    ) -> Result<LayerWriter<'a>, StoreError> {
         let page_bytes = backend.usage()?.page_bytes.into();
         let table_pages = backend.read()?.pages(Table::Keys)?;
         let key_weight_bytes = layer.key_weight_bytes(page_bytes, table_pages);
         Ok(LayerWriter { layer, bytes_max: u64::from(pages_max) * page_bytes, key_weight_bytes })
     }
 
-    /// The layer's rows of `revs` and `keys`, in write order: first all records, then the versions, grouped by key and
-    /// oldest first.
+    /// The layer's rows of `revs` and `keys`, in write order: first all records, then the versions,
+    /// grouped by key and oldest first.
     fn rows(&self) -> Peekable<impl Iterator<Item = (Table, LayerRow<'a>)> + Clone + use<'a>> {
         let records = self.layer.rows(Table::Revs).map(|row| (Table::Revs, row));
         let versions = self.layer.rows(Table::Keys).rev().map(|row| (Table::Keys, row));
         records.chain(versions).peekable()
     }
 
-    /// Writes rows until the transaction is full or no rows are left. Always writes at least one row if there is any.
+    /// Writes rows until the transaction is full or no rows are left. Always writes at least one
+    /// row if there is any.
     fn write_next(
         &self,
         txn: &mut dyn Transaction,
@@ -177,7 +189,11 @@ fn write_small_tables(txn: &mut dyn Transaction, layer: &Layer) -> Result<(), St
     Ok(())
 }
 
-fn write_row(txn: &mut dyn Transaction, table: Table, (key, value): LayerRow<'_>) -> Result<(), StoreError> {
+fn write_row(
+    txn: &mut dyn Transaction,
+    table: Table,
+    (key, value): LayerRow<'_>,
+) -> Result<(), StoreError> {
     match value {
         Some(value) => txn.put(table, key, value),
         None => txn.delete(table, key),
@@ -185,16 +201,17 @@ fn write_row(txn: &mut dyn Transaction, table: Table, (key, value): LayerRow<'_>
 }
 
 impl Store {
-    /// Returns whether a flush is due: a layer is sealed, half of the pending limit is used, or there are records to
-    /// remove. The other half of the limit is for changes that arrive during the flush.
+    /// Returns whether a flush is due: a layer is sealed, half of the pending limit is used, or
+    /// there are records to remove. The other half of the limit is for changes that arrive during
+    /// the flush.
     pub fn flush_due(&self) -> bool {
         let idle = self.job.is_none() && self.receive_mark.is_none();
         let is_half_full = self.pending.bytes() >= self.options.pending_bytes_max / 2;
         idle && (!self.pending.sealed.is_empty() || is_half_full || self.plan_gc(1).is_some())
     }
 
-    /// Creates the next flush job. `durable` is the last index synced to this board's WAL. Returns `None` if there is
-    /// nothing to do, nothing may be written yet, or another job is running.
+    /// Creates the next flush job. `durable` is the last index synced to this board's WAL. Returns
+    /// `None` if there is nothing to do, nothing may be written yet, or another job is running.
     pub fn start_flush(&mut self, durable: Index) -> Option<FlushJob> {
         if !self.may_start_job() {
             return None;
@@ -202,8 +219,12 @@ impl Store {
         if self.pending.sealed.is_empty() && self.has_pending() {
             self.seal();
         }
-        let layer =
-            self.pending.sealed.front().filter(|layer| layer.as_of().last().index <= durable).cloned();
+        let layer = self
+            .pending
+            .sealed
+            .front()
+            .filter(|layer| layer.as_of().last().index <= durable)
+            .cloned();
         let gc = self.plan_gc(if layer.is_some() { GC_SHARE } else { 1 });
         if layer.is_none() && gc.is_none() {
             return None;
@@ -222,9 +243,12 @@ impl Store {
         Some(FlushJob { orphans: self.orphans, layer, as_of: Box::new(as_of), gc, pages_max })
     }
 
-    /// Records the job's result, and returns its error if it failed. After `Full` the next job repeats the work. Any
-    /// other error is fatal.
-    pub fn finish_flush(&mut self, result: Result<FlushReport, StoreError>) -> Result<(), StoreError> {
+    /// Records the job's result, and returns its error if it failed. After `Full` the next job
+    /// repeats the work. Any other error is fatal.
+    pub fn finish_flush(
+        &mut self,
+        result: Result<FlushReport, StoreError>,
+    ) -> Result<(), StoreError> {
         let job = self.job.take();
         assert!(matches!(job, Some(Job::Flush { .. })), "a flush ended during {job:?}: {result:?}");
         let FlushReport { layer_written, progress, usage } = result?;
@@ -237,26 +261,29 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether a flush or defragmentation job may start: no job is running, no entry has failed to apply, no
-    /// copy of another board's store is being received, and the store is initialised.
+    /// Returns whether a flush or defragmentation job may start: no job is running, no entry has
+    /// failed to apply, no copy of another board's store is being received, and the store is
+    /// initialised.
     pub(super) fn may_start_job(&self) -> bool {
         self.job.is_none() && !self.poisoned && self.receive_mark.is_none() && self.state.is_some()
     }
 
-    /// Returns whether everything that a compaction at `revision` made unreachable has been deleted from the database.
+    /// Returns whether everything that a compaction at `revision` made unreachable has been deleted
+    /// from the database.
     pub fn is_gc_done(&self, revision: Revision) -> bool {
         revision.0 <= 0 || self.gc_progress.has_passed(revision)
     }
 
-    /// Returns whether further flushes would advance garbage collection. They would not if it has finished or has
-    /// reached a pin.
+    /// Returns whether further flushes would advance garbage collection. They would not if it has
+    /// finished or has reached a pin.
     pub fn is_gc_pending(&self) -> bool {
         let is_unflushed =
             self.flushed.as_ref().is_some_and(|flushed| flushed.state.compacted < self.compacted());
         is_unflushed || self.plan_gc(1).is_some()
     }
 
-    /// Plans a GC slice that uses `1 / share` of the page budget. Returns `None` if nothing can be removed now.
+    /// Plans a GC slice that uses `1 / share` of the page budget. Returns `None` if nothing can be
+    /// removed now.
     fn plan_gc(&self, share: u32) -> Option<GcPlan> {
         let compacted = self.flushed.as_ref()?.state.compacted;
         let pages_max = self.options.flush_pages_max / share;

@@ -1,12 +1,13 @@
-//! Disaster recovery: turns the store of a lost cluster into the store of a new single-member cluster.
+//! Disaster recovery: turns the store of a lost cluster into the store of a new single-member
+//! cluster.
 
 use solder_base::types::{ClusterId, Membership, NodeId};
 
 use super::{Store, StoreError, Table, format, state};
 
 impl Store {
-    /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other members are marked
-    /// as removed. Nothing may be pending. Uses one synced transaction.
+    /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other
+    /// members are marked as removed. Nothing may be pending. Uses one synced transaction.
     ///
     /// A positive `bump` is added to the revision, and all older revisions are compacted.
     pub fn force_new_cluster(

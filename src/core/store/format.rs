@@ -14,15 +14,15 @@
 //! meta        name  ->  | crc32 | postcard |
 //! ```
 //!
-//! Numbers are big-endian, so that byte order matches numeric order. Only the CRC is little-endian. A lease id is
-//! signed, so its top bit is inverted to preserve the order.
+//! Numbers are big-endian, so that byte order matches numeric order. Only the CRC is little-endian.
+//! A lease id is signed, so its top bit is inverted to preserve the order.
 //!
-//! Rows of `keys` are kept short. A put modifies a leaf of this table and the branch page above it, and shorter rows
-//! mean fewer such pages. Its numbers therefore have a variable length: a length byte, then the bytes without leading
-//! zeros, all inverted.
+//! Rows of `keys` are kept short. A put modifies a leaf of this table and the branch page above it,
+//! and shorter rows mean fewer such pages. Its numbers therefore have a variable length: a length
+//! byte, then the bytes without leading zeros, all inverted.
 //!
-//! A user key is stored unchanged, except for zero bytes. Each run of zeros becomes 0x00 and a code, and so does the
-//! end of the key:
+//! A user key is stored unchanged, except for zero bytes. Each run of zeros becomes 0x00 and a
+//! code, and so does the end of the key:
 //!
 //! ```text
 //! 00 n         n = 0 .. 126: n zeros, and the key ends
@@ -30,22 +30,24 @@
 //! 00 (ff - n)  n = 1 .. 127: n zeros, and another byte follows
 //! ```
 //!
-//! This encoding preserves the order of keys even though a revision follows each key. The codes are chosen to sort
-//! correctly where one key has a zero and another key ends or continues. No encoded key is a prefix of another. In the
-//! worst case every second byte of a key is zero, and the key grows by half:
+//! This encoding preserves the order of keys even though a revision follows each key. The codes are
+//! chosen to sort correctly where one key has a zero and another key ends or continues. No encoded
+//! key is a prefix of another. In the worst case every second byte of a key is zero, and the key
+//! grows by half:
 //!
 //! ```text
 //! "ab" at 5.0:      61 62 00 00      fe fa   ff
 //! "a\0b" at 300.1:  61 00 fe 62 00 00   fd fe d3   fe fe
 //! ```
 //!
-//! Inverting the revision sorts the newest version first. One forward seek then finds the newest version at or before a
-//! given revision.
+//! Inverting the revision sorts the newest version first. One forward seek then finds the newest
+//! version at or before a given revision.
 //!
 //! Throughout the store, a key's *prefix* is the encoded user key, without the revision.
 
 use crc32fast::Hasher;
-use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize, Serializer};
 use solder_base::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
 
 use super::{RecordRef, StoreError};
@@ -84,7 +86,8 @@ struct RecordBody<'a> {
     value: RawBytes<'a>,
 }
 
-/// A slice that is serialized as one byte string. By default, serde would serialize it byte by byte.
+/// A slice that is serialized as one byte string. By default, serde would serialize it byte by
+/// byte.
 #[derive(Deserialize)]
 struct RawBytes<'a>(&'a [u8]);
 
@@ -145,7 +148,9 @@ pub(super) fn decode_prefix(prefix: &[u8]) -> Result<Bytes, StoreError> {
         let zeros = match (byte, rest.as_slice()) {
             (0, &[code, ..]) if usize::from(code) <= ZEROS_MAX => usize::from(code),
             (0, &[code, ..]) if code < 0xff => usize::from(0xff - code),
-            (0, _) => return Err(corrupt(format!("the key \"{}\" in table keys", prefix.escape_ascii()))),
+            (0, _) => {
+                return Err(corrupt(format!("the key \"{}\" in table keys", prefix.escape_ascii())));
+            }
             _ => {
                 key.push(byte);
                 continue;
@@ -169,7 +174,8 @@ fn prefix_len(row: &[u8]) -> Option<usize> {
     }
 }
 
-/// The row key of one version. Seeking to it finds the key's first row that is not newer than `rev`.
+/// The row key of one version. Seeking to it finds the key's first row that is not newer than
+/// `rev`.
 pub(super) fn version_key(key: &[u8], rev: KeyRev) -> Vec<u8> {
     with_rev(key_prefix(key), rev)
 }
@@ -228,7 +234,8 @@ pub(super) fn encode_version(version: &Version) -> Vec<u8> {
 }
 
 pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
-    postcard::from_bytes(bytes).map_err(|error| corrupt(format!("a version in table keys: {error}")))
+    postcard::from_bytes(bytes)
+        .map_err(|error| corrupt(format!("a version in table keys: {error}")))
 }
 
 pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &[u8]) -> Vec<u8> {
@@ -237,7 +244,8 @@ pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &
     with_checksum(&rev_key(rev), |bytes| encode(&body, bytes), bytes)
 }
 
-/// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than `rev`.
+/// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than
+/// `rev`.
 pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<RecordRef<'_>, StoreError> {
     let body = verify_checksum(&rev_key(rev), bytes)
         .ok_or_else(|| corrupt(format!("wrong checksum in the record of revision {rev}")))?;
@@ -350,7 +358,8 @@ mod tests {
         assert!(after_prefix(prefixes.last().expect("many")) < END.to_vec());
     }
 
-    /// Keys whose runs of zeros are near multiples of `ZEROS_MAX`, followed by every kind of ending.
+    /// Keys whose runs of zeros are near multiples of `ZEROS_MAX`, followed by every kind of
+    /// ending.
     fn keys_with_long_runs() -> Vec<Vec<u8>> {
         let runs = [1, 2, 125, 126, 127, 128, 129, 253, 254, 255, 256, 381, 382, 1022];
         let ends: [&[u8]; 4] = [b"", b"\x01", b"\xff", b"\x01\0"];
@@ -361,7 +370,8 @@ mod tests {
     fn rows_of_a_key_are_ordered_newest_first() {
         let mains = [0, 1, 255, 256, 65535, 65536, 1 << 24, i64::from(u32::MAX), 1 << 40, i64::MAX];
         let subs = [0, 1, 255, 256, 65535, 65536, u32::MAX];
-        let revs = mains.iter().flat_map(|&main| subs.map(|sub| KeyRev { main: Revision(main), sub }));
+        let revs =
+            mains.iter().flat_map(|&main| subs.map(|sub| KeyRev { main: Revision(main), sub }));
         let revs: Vec<KeyRev> = revs.collect();
         let rows: Vec<Vec<u8>> = revs.iter().map(|&rev| version_key(b"k", rev)).collect();
         assert!(rows.windows(2).all(|pair| pair[0] > pair[1]));
@@ -396,7 +406,8 @@ mod tests {
     #[test]
     fn a_damaged_record_is_detected() {
         let rev = KeyRev::new(7, 1);
-        let version = Version { tombstone: false, create: Revision(3), version: 2, lease: LeaseId(-1) };
+        let version =
+            Version { tombstone: false, create: Revision(3), version: 2, lease: LeaseId(-1) };
         let bytes = encode_record(rev, &version, b"k", b"v");
         assert_eq!(decode_record(rev, &bytes).expect("whole").value, b"v");
         for at in 0..bytes.len() * 8 {
@@ -404,7 +415,10 @@ mod tests {
             damaged[at / 8] ^= 1 << (at % 8);
             assert!(decode_record(rev, &damaged).is_err(), "bit {at}");
         }
-        assert!(decode_record(KeyRev::new(7, 2), &bytes).is_err(), "a record in the place of another");
+        assert!(
+            decode_record(KeyRev::new(7, 2), &bytes).is_err(),
+            "a record in the place of another"
+        );
     }
 
     #[test]

@@ -1,39 +1,47 @@
-//! Garbage collection (GC): deletes compacted versions from the database. It runs in slices, as part of flushes.
+//! Garbage collection (GC): deletes compacted versions from the database. It runs in slices, as
+//! part of flushes.
 //!
-//! A compaction at revision C takes effect for readers immediately. GC later deletes what has become unreachable.
-//! It walks `revs` in ascending order up to C. For each record, it deletes the older versions of the same key, which no
-//! read can return any more. If the record is a tombstone, it deletes the record too.
+//! A compaction at revision C takes effect for readers immediately. GC later deletes what has
+//! become unreachable. It walks `revs` in ascending order up to C. For each record, it deletes the
+//! older versions of the same key, which no read can return any more. If the record is a tombstone,
+//! it deletes the record too.
 //!
-//! The changes of revision C itself are kept, including tombstones, because the history from C on must show all of C.
-//! The next compaction's walk starts at C again and handles them.
+//! The changes of revision C itself are kept, including tombstones, because the history from C on
+//! must show all of C. The next compaction's walk starts at C again and handles them.
 //!
-//! - GC only starts once the database has everything up to the target revision, and the compaction itself.
-//! - The walk never passes a pin, which is either a revision being read or the cursor of a transfer. If a tombstone
-//!   were removed between two slices of a transfer, the receiver would keep the deleted put.
+//! - GC only starts once the database has everything up to the target revision, and the compaction
+//!   itself.
+//! - The walk never passes a pin, which is either a revision being read or the cursor of a
+//!   transfer. If a tombstone were removed between two slices of a transfer, the receiver would
+//!   keep the deleted put.
 //!
-//! `revs` holds one record per change, in order of revision. `keys` lists each key's versions under the encoded key,
-//! its *prefix*. A *transfer* copies the records to another board in slices.
+//! `revs` holds one record per change, in order of revision. `keys` lists each key's versions under
+//! the encoded key, its *prefix*. A *transfer* copies the records to another board in slices.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_base::types::{Bug, Bugs, KeyRev, Revision};
 
 use super::versions::{self, Versions};
 use super::{StoreError, Table, Transaction, format};
 
-/// The maximum records examined in one slice, so that a long walk over live records does not delay a flush.
+/// The maximum records examined in one slice, so that a long walk over live records does not delay
+/// a flush.
 const RECORDS_PER_SLICE: u32 = 4096;
 
-/// Deleting a version modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
+/// Deleting a version modifies about this many pages: its leaves in `revs` and `keys`, and their
+/// parents.
 const PAGES_PER_DELETE: u32 = 3;
 
 /// The progress of GC. Kept in `meta`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GcProgress {
-    /// GC is complete for all earlier records. This board has removed no tombstone at or after this position.
+    /// GC is complete for all earlier records. This board has removed no tombstone at or after this
+    /// position.
     pub(super) done: KeyRev,
-    /// Tombstones before this position may be missing. It is only after `done` if this board received its records from
-    /// a board that had removed them.
+    /// Tombstones before this position may be missing. It is only after `done` if this board
+    /// received its records from a board that had removed them.
     pub(super) reach: KeyRev,
     /// The next record of the walk.
     cursor: KeyRev,
@@ -47,14 +55,15 @@ impl GcProgress {
         GcProgress { done, reach, cursor: done, target: done.main }
     }
 
-    /// Returns whether all versions replaced or deleted by changes up to `revision` have been removed. `done` cannot
-    /// answer this, because it stops before the target revision's own changes.
+    /// Returns whether all versions replaced or deleted by changes up to `revision` have been
+    /// removed. `done` cannot answer this, because it stops before the target revision's own
+    /// changes.
     pub(super) fn has_passed(&self, revision: Revision) -> bool {
         self.cursor > KeyRev::end_of(revision)
     }
 
-    /// Moves the walk to the position `walk`. `done` follows, but not beyond the start of the target revision, whose
-    /// own changes are kept.
+    /// Moves the walk to the position `walk`. `done` follows, but not beyond the start of the
+    /// target revision, whose own changes are kept.
     fn advance(&mut self, walk: KeyRev) {
         self.cursor = walk;
         self.done = self.done.max(walk.min(KeyRev { main: self.target, sub: 0 }));
@@ -73,8 +82,8 @@ pub struct TransferId(pub u64);
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     pub(super) last: u64,
-    pub(super) revisions: VecMap<PinId, Revision>,
-    pub(super) transfers: VecMap<TransferId, KeyRev>,
+    pub(super) revisions: BTreeMap<PinId, Revision>,
+    pub(super) transfers: BTreeMap<TransferId, KeyRev>,
 }
 
 /// One slice of GC.
@@ -87,11 +96,12 @@ pub(super) struct GcPlan {
 }
 
 impl GcPlan {
-    /// Plans the next slice, if anything can be removed now. `compacted` is the compacted revision in the database.
+    /// Plans the next slice, if anything can be removed now. `compacted` is the compacted revision
+    /// in the database.
     ///
-    /// The target is the compacted revision, or the lowest pinned revision if that is lower. A higher target than
-    /// before restarts the walk at `done`. The slice ends after the target revision, or after the lowest transfer
-    /// cursor if that comes first.
+    /// The target is the compacted revision, or the lowest pinned revision if that is lower. A
+    /// higher target than before restarts the walk at `done`. The slice ends after the target
+    /// revision, or after the lowest transfer cursor if that comes first.
     pub(super) fn next(
         progress: &GcProgress,
         compacted: Revision,
@@ -124,7 +134,8 @@ impl GcPlan {
         let mut progress = self.from;
         let mut deletes = 0;
         for _ in 0..RECORDS_PER_SLICE {
-            let Some(record) = next_record(txn, progress.cursor)?.filter(|record| record.rev < self.until)
+            let Some(record) =
+                next_record(txn, progress.cursor)?.filter(|record| record.rev < self.until)
             else {
                 progress.advance(self.until);
                 return Ok(progress);
@@ -144,9 +155,9 @@ impl GcPlan {
         Ok(progress)
     }
 
-    /// Returns up to `max` versions that `record` makes obsolete, and whether that is all of them. A tombstone is
-    /// deleted together with the last version that it hides, and never before the walk has passed it (see
-    /// `GcProgress::reach`).
+    /// Returns up to `max` versions that `record` makes obsolete, and whether that is all of them.
+    /// A tombstone is deleted together with the last version that it hides, and never before the
+    /// walk has passed it (see `GcProgress::reach`).
     fn obsolete_versions(
         &self,
         txn: &dyn Transaction,
@@ -164,13 +175,14 @@ impl GcPlan {
             for found in Versions::parse(first, versions)? {
                 let rev = found?.rev;
                 let older = rev < record.rev;
-                // Before the target revision, a version is obsolete if `record` replaces it, or if it is `record`
-                // itself and a tombstone.
+                // Before the target revision, a version is obsolete if `record` replaces it, or if
+                // it is `record` itself and a tombstone.
                 if rev.main < target && (older || (rev == record.rev && record.tombstone)) {
                     obsolete.push(rev);
                 }
                 if obsolete.len() > max {
-                    // The record itself and the oldest of these versions are left for the next slice.
+                    // The record itself and the oldest of these versions are left for the next
+                    // slice.
                     obsolete.retain(|rev| *rev < record.rev);
                     obsolete.truncate(max);
                     return Ok((obsolete, false));
@@ -189,7 +201,9 @@ struct GcRecord {
 }
 
 fn next_record(txn: &dyn Transaction, from: KeyRev) -> Result<Option<GcRecord>, StoreError> {
-    let Some((row, bytes)) = txn.seek(Table::Revs, &format::rev_key(from))? else { return Ok(None) };
+    let Some((row, bytes)) = txn.seek(Table::Revs, &format::rev_key(from))? else {
+        return Ok(None);
+    };
     let rev = format::decode_rev(row)?;
     let record = format::decode_record(rev, bytes)?;
     Ok(Some(GcRecord { rev, prefix: format::key_prefix(record.key), tombstone: record.tombstone }))

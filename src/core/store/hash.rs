@@ -1,12 +1,13 @@
 //! Hashes all readable records up to a revision.
 //!
-//! Boards with the same compacted revision get the same hash, regardless of their page size and of how far GC has
-//! progressed. Compacted records are skipped even if they are still in the database.
+//! Boards with the same compacted revision get the same hash, regardless of their page size and of
+//! how far GC has progressed. Compacted records are skipped even if they are still in the database.
 
 use crc32fast::Hasher;
 use solder_base::types::{Error, KeyRev, Revision};
 
-use super::{ReadError, SliceLimits, Store, StoreError, Table, format, view::View};
+use super::view::View;
+use super::{ReadError, SliceLimits, Store, StoreError, Table, format};
 
 /// The progress of a hash computation.
 pub struct HashCursor {
@@ -21,7 +22,8 @@ pub struct RevisionHash {
     pub hash: u32,
     /// The last revision included in the hash.
     pub revision: Revision,
-    /// The compacted revision when hashing started. Two hashes are only comparable if this is equal.
+    /// The compacted revision when hashing started. Two hashes are only comparable if this is
+    /// equal.
     pub compact_revision: Revision,
 }
 
@@ -47,7 +49,8 @@ impl Store {
 
     /// Hashes the next slice of records. Returns `None` if more records remain.
     ///
-    /// Errors: `Compacted` if the revision was not pinned and records still to be hashed were removed.
+    /// Errors: `Compacted` if the revision was not pinned and records still to be hashed were
+    /// removed.
     pub fn hash(
         &self,
         cursor: &mut HashCursor,
@@ -75,8 +78,8 @@ impl Store {
 
 /// Returns whether a read at the compacted revision or later can return this record.
 ///
-/// All records from the compacted revision on are readable. An older record is readable only if it is a put that was
-/// still its key's newest version at the compacted revision.
+/// All records from the compacted revision on are readable. An older record is readable only if it
+/// is a put that was still its key's newest version at the compacted revision.
 pub(super) fn is_readable(
     view: &View<'_>,
     compacted: Revision,

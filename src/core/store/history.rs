@@ -13,10 +13,12 @@ pub struct HistorySlice {
 }
 
 impl Store {
-    /// Reads the changes to a range of keys, starting at `from`. One revision's changes may be split across two slices.
-    /// In that case `next` points to the revision's first unread change, never past its last change.
+    /// Reads the changes to a range of keys, starting at `from`. One revision's changes may be
+    /// split across two slices. In that case `next` points to the revision's first unread change,
+    /// never past its last change.
     ///
-    /// Errors: `Compacted` if `from` is before the compacted revision. History is complete from that revision on.
+    /// Errors: `Compacted` if `from` is before the compacted revision. History is complete from
+    /// that revision on.
     pub fn history(
         &self,
         from: KeyRev,
@@ -28,8 +30,8 @@ impl Store {
         Ok(self.read_history(from, range, limits)?)
     }
 
-    /// Like `history`, but for a reader that has pinned the revision before `from`. It works even if that revision has
-    /// since been compacted.
+    /// Like `history`, but for a reader that has pinned the revision before `from`. It works even
+    /// if that revision has since been compacted.
     ///
     /// Errors: `Compacted` if the revision was not pinned and has been removed.
     pub fn history_pinned(
@@ -42,8 +44,9 @@ impl Store {
         Ok(self.read_history(from, range, limits)?)
     }
 
-    /// Scans the records of all keys from `from` on, and keeps those in `range`. `limits.rows` counts every record
-    /// scanned, and `limits.bytes` only those kept. Even limits of 0 allow one record.
+    /// Scans the records of all keys from `from` on, and keeps those in `range`. `limits.rows`
+    /// counts every record scanned, and `limits.bytes` only those kept. Even limits of 0 allow one
+    /// record.
     fn read_history(
         &self,
         from: KeyRev,
@@ -55,9 +58,12 @@ impl Store {
         let mut slice = HistorySlice { events: Vec::new(), next: from, done: false };
         let (mut seen, mut bytes) = (0, 0);
         loop {
-            let row = rows.next()?.map(|(row, record)| format::decode_rev(row).map(|rev| (rev, record)));
+            let row =
+                rows.next()?.map(|(row, record)| format::decode_rev(row).map(|rev| (rev, record)));
             // Changes after the newest revision belong to an unfinished command.
-            let Some((rev, record)) = row.transpose()?.filter(|(rev, _)| rev.main <= self.revision()) else {
+            let Some((rev, record)) =
+                row.transpose()?.filter(|(rev, _)| rev.main <= self.revision())
+            else {
                 slice.done = true;
                 slice.next = slice.next.max(KeyRev { main: self.revision().next(), sub: 0 });
                 break;

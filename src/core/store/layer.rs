@@ -5,20 +5,27 @@
 //!            newest                   oldest
 //! ```
 //!
-//! - A sealed layer carries the store's state after its last entry, and the progress of a partly applied command if
-//!   there is one (see `partial_apply`).
+//! - A sealed layer carries the store's state after its last entry, and the progress of a partly
+//!   applied command if there is one (see `partial_apply`).
 //! - A deleted row is stored as a marker, which hides that row in older layers.
-//! - Rows of `keys` and `revs` are only ever added. A new row is newer than all rows in older layers.
+//! - Rows of `keys` and `revs` are only ever added. A new row is newer than all rows in older
+//!   layers.
 //!
-//! `revs` holds one record per change, and `keys` indexes those records by key. Each layer also estimates how many
-//! database pages its changes will touch, so that a flush can limit the size of its transactions.
+//! `revs` holds one record per change, and `keys` indexes those records by key. Each layer also
+//! estimates how many database pages its changes will touch, so that a flush can limit the size of
+//! its transactions.
 
-use std::{collections::BTreeMap, collections::VecDeque, ops::Bound, sync::Arc};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
 
-use super::{Table, partial_apply::PartialApply, state::AppliedState};
+use super::Table;
+use super::partial_apply::PartialApply;
+use super::state::AppliedState;
 
-/// The memory overhead of one row change: two allocations with their headers, and a slot in the tree (half empty at
-/// worst). A put changes two rows, or three with a lease: about 430 bytes for a 16-byte key and a 128-byte value.
+/// The memory overhead of one row change: two allocations with their headers, and a slot in the
+/// tree (half empty at worst). A put changes two rows, or three with a lease: about 430 bytes for a
+/// 16-byte key and a 128-byte value.
 const CHANGE_OVERHEAD_BYTES: u64 = 112;
 
 /// Two rows that are at least this many bytes apart are assumed to be on different pages.
@@ -30,7 +37,8 @@ const PAGE_FILL_FACTOR: u64 = 2;
 /// Estimates how many database pages a set of changes will touch.
 #[derive(Debug, Default)]
 struct PageEstimate {
-    /// The number of changes far from any other. In a large table, each of them touches its own page.
+    /// The number of changes far from any other. In a large table, each of them touches its own
+    /// page.
     scattered: u64,
     /// The size of the changes that are near another change, including the rows between them.
     near_bytes: u64,
@@ -73,21 +81,30 @@ pub(super) struct Layer {
 }
 
 impl Layer {
-    /// Sets a row, or marks it as deleted. `gap_bytes` is its distance from a previously changed row of the same
-    /// table, and is used to estimate the pages that a flush writes.
-    pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
+    /// Sets a row, or marks it as deleted. `gap_bytes` is its distance from a previously changed
+    /// row of the same table, and is used to estimate the pages that a flush writes.
+    pub(super) fn set(
+        &mut self,
+        table: Table,
+        key: Vec<u8>,
+        value: Option<Vec<u8>>,
+        gap_bytes: u64,
+    ) {
         let bytes = (key.len() + value.as_ref().map_or(0, Vec::len)) as u64;
         match table {
-            // Records are appended in order, so the flush measures them by their bytes and needs no estimate.
+            // Records are appended in order, so the flush measures them by their bytes and needs no
+            // estimate.
             Table::Revs => {}
             Table::Keys => self.keys.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
             _ => self.small_tables.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
         }
         self.bytes += bytes + CHANGE_OVERHEAD_BYTES;
-        self.tables[table as usize].insert(key.into_boxed_slice(), value.map(Vec::into_boxed_slice));
+        self.tables[table as usize]
+            .insert(key.into_boxed_slice(), value.map(Vec::into_boxed_slice));
     }
 
-    /// Returns `None` if this layer has not changed the row, and `Some(None)` if it has deleted the row.
+    /// Returns `None` if this layer has not changed the row, and `Some(None)` if it has deleted the
+    /// row.
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<Option<&[u8]>> {
         self.tables[table as usize].get(key).map(Option::as_deref)
     }
@@ -98,24 +115,31 @@ impl Layer {
         table: Table,
         key: &[u8],
     ) -> impl DoubleEndedIterator<Item = LayerRow<'a>> + Clone + use<'a> {
-        let rows = self.tables[table as usize].range::<[u8], _>((Bound::Included(key), Bound::Unbounded));
+        let rows =
+            self.tables[table as usize].range::<[u8], _>((Bound::Included(key), Bound::Unbounded));
         rows.map(|(key, value)| (&**key, value.as_deref()))
     }
 
     /// The last row before `key`, which may be a marker.
     pub(super) fn row_before(&self, table: Table, key: &[u8]) -> Option<LayerRow<'_>> {
-        let mut rows = self.tables[table as usize].range::<[u8], _>((Bound::Unbounded, Bound::Excluded(key)));
+        let mut rows =
+            self.tables[table as usize].range::<[u8], _>((Bound::Unbounded, Bound::Excluded(key)));
         rows.next_back().map(|(key, value)| (&**key, value.as_deref()))
     }
 
-    pub(super) fn rows(&self, table: Table) -> impl DoubleEndedIterator<Item = LayerRow<'_>> + Clone {
+    pub(super) fn rows(
+        &self,
+        table: Table,
+    ) -> impl DoubleEndedIterator<Item = LayerRow<'_>> + Clone {
         self.rows_from(table, &[])
     }
 
-    /// Estimates the average page bytes written per change to `keys`, given that the table has `table_pages` pages.
+    /// Estimates the average page bytes written per change to `keys`, given that the table has
+    /// `table_pages` pages.
     pub(super) fn key_weight_bytes(&self, page_bytes: u64, table_pages: u64) -> u64 {
         let rows = self.tables[Table::Keys as usize].len() as u64;
-        // A flush cannot touch more pages than the table has, plus the pages that the new rows fill.
+        // A flush cannot touch more pages than the table has, plus the pages that the new rows
+        // fill.
         let pages_max = table_pages + PAGE_FILL_FACTOR * self.keys.bytes / page_bytes;
         self.keys.pages(page_bytes).min(pages_max) * page_bytes / rows.max(1)
     }

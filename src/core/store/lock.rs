@@ -1,6 +1,7 @@
 //! An exclusive file lock, which only one process can hold at a time.
 
-use std::{fs::File, io};
+use std::fs::File;
+use std::io;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -21,8 +22,8 @@ impl FileLock {
 }
 
 impl Drop for FileLock {
-    /// Unlocks explicitly. Closing is not enough: a child process that was forked a moment ago, and has not executed
-    /// its program yet, still has the file open, and with it the lock.
+    /// Unlocks explicitly. Closing is not enough: a child process that was forked a moment ago, and
+    /// has not executed its program yet, still has the file open, and with it the lock.
     fn drop(&mut self) {
         let _ = flock(&self.0, FlockOperation::Unlock);
     }

@@ -1,9 +1,9 @@
-//! Reads and updates the `members` table. It has one row per member. Row 0 holds the cluster's settings, and the last
-//! row holds the users and roles.
+//! Reads and updates the `members` table. It has one row per member. Row 0 holds the cluster's
+//! settings, and the last row holds the users and roles.
 
 use solder_base::types::{
-    AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error, MemberRow,
-    MembershipChange, NodeId, Outcome, RoleChange, USERS_ROW, check_users_size,
+    AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error,
+    MemberRow, MembershipChange, NodeId, Outcome, RoleChange, USERS_ROW, check_users_size,
 };
 
 use super::apply::{Applier, ApplyError};
@@ -13,11 +13,16 @@ use super::{Store, StoreError, Table, format};
 const CLUSTER: NodeId = NodeId(0);
 
 impl Applier<'_> {
-    /// Applies a membership change. For a new member, `info` is its encoded row. For a promotion or demotion, it may be
-    /// an encoded `RoleChange`, which has the time of the change.
-    pub(super) fn membership(&mut self, change: MembershipChange, info: &[u8]) -> Result<(), StoreError> {
+    /// Applies a membership change. For a new member, `info` is its encoded row. For a promotion or
+    /// demotion, it may be an encoded `RoleChange`, which has the time of the change.
+    pub(super) fn membership(
+        &mut self,
+        change: MembershipChange,
+        info: &[u8],
+    ) -> Result<(), StoreError> {
         let next = self.state.membership.with_change(change);
-        let next = next.unwrap_or_else(|| panic!("{change:?} does not fit {:?}", self.state.membership));
+        let next =
+            next.unwrap_or_else(|| panic!("{change:?} does not fit {:?}", self.state.membership));
         let row = format::member_key(change.node()).to_vec();
         match change {
             MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_) => {
@@ -52,8 +57,9 @@ impl Applier<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    /// Fills in the details of members, skipping those that have left. `since_s`, the time at which a member got its
-    /// role, is only set if it is still unknown (0). `board`, the id of its hardware, replaces the stored one if given.
+    /// Fills in the details of members, skipping those that have left. `since_s`, the time at which
+    /// a member got its role, is only set if it is still unknown (0). `board`, the id of its
+    /// hardware, replaces the stored one if given.
     pub(super) fn amend(
         &mut self,
         members: &[NodeId],
@@ -86,7 +92,10 @@ impl Applier<'_> {
     }
 
     /// Changes the given settings of the autopilot, which chooses the voters automatically.
-    pub(super) fn set_autopilot(&mut self, change: &AutopilotChange) -> Result<Outcome, ApplyError> {
+    pub(super) fn set_autopilot(
+        &mut self,
+        change: &AutopilotChange,
+    ) -> Result<Outcome, ApplyError> {
         self.change_cluster(|row| {
             row.voters_max = change.voters_max.unwrap_or(row.voters_max);
             row.replace_after_s = change.replace_after_s.unwrap_or(row.replace_after_s);
@@ -95,14 +104,18 @@ impl Applier<'_> {
         })
     }
 
-    fn change_cluster(&mut self, change: impl FnOnce(&mut ClusterRow)) -> Result<Outcome, ApplyError> {
+    fn change_cluster(
+        &mut self,
+        change: impl FnOnce(&mut ClusterRow),
+    ) -> Result<Outcome, ApplyError> {
         let mut row = self.read_row(CLUSTER, ClusterRow::decode)?.unwrap_or_default();
         change(&mut row);
         self.set(Table::Members, format::member_key(CLUSTER).to_vec(), Some(row.encode().to_vec()));
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    /// Rejects a client's write if users or roles have changed since it was authorized at auth revision `at`.
+    /// Rejects a client's write if users or roles have changed since it was authorized at auth
+    /// revision `at`.
     pub(super) fn check_auth_revision(&mut self, at: u64) -> Result<(), ApplyError> {
         // A pair: whether authentication is enabled, and the current auth revision.
         let auth_header = match self.caches.auth {
@@ -131,8 +144,13 @@ impl Applier<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    /// Reads and decodes a row. Older versions did not store valid rows here, so an undecodable row counts as missing.
-    fn read_row<T, E>(&self, id: NodeId, decode: fn(&[u8]) -> Result<T, E>) -> Result<Option<T>, StoreError> {
+    /// Reads and decodes a row. Older versions did not store valid rows here, so an undecodable row
+    /// counts as missing.
+    fn read_row<T, E>(
+        &self,
+        id: NodeId,
+        decode: fn(&[u8]) -> Result<T, E>,
+    ) -> Result<Option<T>, StoreError> {
         let bytes = self.view().get(Table::Members, &format::member_key(id))?;
         Ok(bytes.and_then(|bytes| decode(bytes).ok()))
     }

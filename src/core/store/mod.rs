@@ -1,4 +1,5 @@
-//! The key-value store: etcd's MVCC model, built from pending in-memory layers on top of a database.
+//! The key-value store: etcd's MVCC model, built from pending in-memory layers on top of a
+//! database.
 //!
 //! ```text
 //!   entry -> apply -> active layer -> sealed layers -> flush job -> database
@@ -6,28 +7,31 @@
 //!   range, history, hash <- view: newest layer first, then the database
 //! ```
 //!
-//! Every write creates a revision. Each change to a key is a record, identified by its position in history: a revision
-//! and a sub-revision (`KeyRev`). A record stays readable until it is compacted. The table `revs` holds the records in
-//! order, and the table `keys` indexes them by key.
+//! Every write creates a revision. Each change to a key is a record, identified by its position in
+//! history: a revision and a sub-revision (`KeyRev`). A record stays readable until it is
+//! compacted. The table `revs` holds the records in order, and the table `keys` indexes them by
+//! key.
 //!
-//! - Applying an entry never waits for a sync. The WAL keeps the pending entries until the database has them.
-//! - A flush is a series of synced transactions. The last one stores the applied index and term, and deletes some
-//!   compacted records (see `gc`).
-//! - The database holds the state as of one applied entry. An interrupted flush may leave newer rows, which reads never
-//!   return (see `orphans`).
-//! - The same entries produce the same state on every board, no matter when a board flushes, removes compacted records,
-//!   pauses or restarts.
-//! - Pending data is bounded, however much one entry changes. A large entry is applied in parts, and readers only see
-//!   its changes after the last part (see `partial_apply`).
-//! - Large responses are never built in full. They are read in bounded slices, all at the same position in history.
+//! - Applying an entry never waits for a sync. The WAL keeps the pending entries until the database
+//!   has them.
+//! - A flush is a series of synced transactions. The last one stores the applied index and term,
+//!   and deletes some compacted records (see `gc`).
+//! - The database holds the state as of one applied entry. An interrupted flush may leave newer
+//!   rows, which reads never return (see `orphans`).
+//! - The same entries produce the same state on every board, no matter when a board flushes,
+//!   removes compacted records, pauses or restarts.
+//! - Pending data is bounded, however much one entry changes. A large entry is applied in parts,
+//!   and readers only see its changes after the last part (see `partial_apply`).
+//! - Large responses are never built in full. They are read in bounded slices, all at the same
+//!   position in history.
 //!
-//! A board that is too far behind to catch up from the Raft log copies the store from another board. `transfer`
-//! implements the sender and `receive` the receiver.
+//! A board that is too far behind to catch up from the Raft log copies the store from another
+//! board. `transfer` implements the sender and `receive` the receiver.
 //!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
 //!
-//! This file defines `Store`, opens and initialises it, and has its accessors, the checks that reads share, and the
-//! lease queries. The submodules add the other methods.
+//! This file defines `Store`, opens and initialises it, and has its accessors, the checks that
+//! reads share, and the lease queries. The submodules add the other methods.
 
 mod apply;
 mod apply_entry;
@@ -70,7 +74,8 @@ mod versions;
 mod view;
 mod walk;
 
-use std::{cell::RefCell, sync::Arc};
+use std::cell::RefCell;
+use std::sync::Arc;
 
 pub use apply_entry::ApplyStatus;
 pub use backend::{Backend, CopyCheck, Row, Rows, Snapshot, Table, Transaction, TxnBody, Usage};
@@ -88,6 +93,10 @@ pub use receive::{ReceiveMark, ReceiveResult};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 #[cfg(feature = "testing")]
 pub use sim_backend::{Fault, SimBackend};
+use solder_base::types::{
+    AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, LeaseId, Membership, NodeId, Revision,
+    is_private,
+};
 pub use transfer::{TransferBase, TransferSlice, TransferTail};
 pub use validate::{check, check_compare, check_op, check_range, check_txn};
 
@@ -98,18 +107,16 @@ use self::orphans::OrphanRows;
 use self::partial_apply::PartialApply;
 use self::state::{AppliedState, Meta, StoreState};
 use self::view::View;
-use solder_base::types::{
-    AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, LeaseId, Membership, NodeId, Revision, is_private,
-};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The limit on pending bytes. At the limit, `pending_full` blocks further entries, and an entry that changes many
-    /// keys pauses. A single larger put is accepted when nothing else is pending.
+    /// The limit on pending bytes. At the limit, `pending_full` blocks further entries, and an
+    /// entry that changes many keys pauses. A single larger put is accepted when nothing else is
+    /// pending.
     pub pending_bytes_max: u64,
-    /// The approximate limit on the pages that one flush transaction modifies, unless a single entry needs more. There
-    /// are two reasons for it: LMDB never frees the memory of its largest transaction, and a WAL sync has to wait for
-    /// the writes that a flush has queued.
+    /// The approximate limit on the pages that one flush transaction modifies, unless a single
+    /// entry needs more. There are two reasons for it: LMDB never frees the memory of its largest
+    /// transaction, and a WAL sync has to wait for the writes that a flush has queued.
     pub flush_pages_max: u32,
     pub bugs: Bugs,
 }
@@ -163,8 +170,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store. Fails on an I/O error, on corruption, or if the database has an incompatible format, page size
-    /// or word size.
+    /// Opens the store. Fails on an I/O error, on corruption, or if the database has an
+    /// incompatible format, page size or word size.
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
         let usage = backend.usage()?;
         let mut store = Store {
@@ -216,7 +223,8 @@ impl Store {
         self.init_with(cluster, membership, &[])
     }
 
-    /// Like `init`, but also stores the members' rows. All boards that form the cluster must pass the same rows.
+    /// Like `init`, but also stores the members' rows. All boards that form the cluster must pass
+    /// the same rows.
     pub fn init_with(
         &mut self,
         cluster: ClusterId,
@@ -224,7 +232,8 @@ impl Store {
         members: &[(NodeId, Bytes)],
     ) -> Result<(), StoreError> {
         assert!(self.state.is_none(), "the store of {cluster} exists already: {:?}", self.state);
-        let as_of = AppliedState { state: StoreState::new(cluster, membership), partial_apply: None };
+        let as_of =
+            AppliedState { state: StoreState::new(cluster, membership), partial_apply: None };
         let usage = self.backend.usage()?;
         self.backend.write(&mut |txn| {
             state::put_layout(txn, &usage)?;
@@ -253,7 +262,8 @@ impl Store {
         self.state().applied
     }
 
-    /// The last entry in the database. A restart resumes after it, so the WAL may drop it and all earlier entries.
+    /// The last entry in the database. A restart resumes after it, so the WAL may drop it and all
+    /// earlier entries.
     pub fn flushed(&self) -> EntryId {
         self.flushed_as_of().state.applied
     }
@@ -275,7 +285,8 @@ impl Store {
         self.state().cluster
     }
 
-    /// A checksum of everything that was ever applied: equal on all members at the same applied index.
+    /// A checksum of everything that was ever applied: equal on all members at the same applied
+    /// index.
     pub fn state_hash(&self) -> u32 {
         self.state().hash
     }
@@ -289,7 +300,8 @@ impl Store {
         self.applied() != self.flushed() || self.pending.bytes() > 0
     }
 
-    /// Returns whether the pending limit is reached. If so, apply no more entries until a flush has finished.
+    /// Returns whether the pending limit is reached. If so, apply no more entries until a flush has
+    /// finished.
     pub fn pending_full(&self) -> bool {
         self.pending.bytes() >= self.options.pending_bytes_max
     }
@@ -298,9 +310,9 @@ impl Store {
         self.pending.bytes()
     }
 
-    /// Reserves disk space for the pending data. If the disk is full, it still succeeds if the file has at least
-    /// `bytes` of unused pages for a transaction. On `Full`, the caller must propose the `NoSpace` alarm before it
-    /// acknowledges anything else.
+    /// Reserves disk space for the pending data. If the disk is full, it still succeeds if the file
+    /// has at least `bytes` of unused pages for a transaction. On `Full`, the caller must propose
+    /// the `NoSpace` alarm before it acknowledges anything else.
     pub fn reserve_space_for(&self, bytes: u64) -> Result<(), StoreError> {
         match self.backend.reserve_space() {
             Err(full @ StoreError::Full { .. }) => {
@@ -316,8 +328,8 @@ impl Store {
         self.usage
     }
 
-    /// The size that counts against the quota: the pages in use plus the pending changes. Pending changes will need
-    /// about as much space on disk as they use in memory.
+    /// The size that counts against the quota: the pages in use plus the pending changes. Pending
+    /// changes will need about as much space on disk as they use in memory.
     pub fn in_use_bytes(&self) -> u64 {
         self.usage.used_bytes + self.pending.bytes()
     }
@@ -339,7 +351,8 @@ impl Store {
         if self.receive_mark.is_some() { Err(Error::NotReady) } else { Ok(()) }
     }
 
-    /// Checks that a requested revision can be read. A revision of 0 or less means the current revision.
+    /// Checks that a requested revision can be read. A revision of 0 or less means the current
+    /// revision.
     fn resolve_revision(&self, requested: Revision) -> Result<Revision, Error> {
         let revision = if requested.0 > 0 { requested } else { self.revision() };
         if revision > self.revision() {
@@ -382,7 +395,8 @@ impl Store {
         Ok(keys.into_iter().map(Bytes::from).collect())
     }
 
-    /// Returns whether the lease has at least one key and all its keys are private (hidden from clients).
+    /// Returns whether the lease has at least one key and all its keys are private (hidden from
+    /// clients).
     pub fn is_private_lease(&self, id: LeaseId) -> Result<bool, StoreError> {
         const KEYS: usize = 256;
         // For a client's lease, the first key usually settles the question.

@@ -1,32 +1,36 @@
-//! Cleans up after an interrupted flush, which leaves *orphans*: rows that are newer than the database's recorded
-//! state.
+//! Cleans up after an interrupted flush, which leaves *orphans*: rows that are newer than the
+//! database's recorded state.
 //!
 //! ```text
 //!   state as of entry 700 | rows of 701 .. 900, flushed so far, not all of them
 //! ```
 //!
-//! A large flush takes several transactions (see `flush`). Only the last transaction updates the state. The earlier
-//! ones add records to `revs`, then versions to `keys`. Reads never go past the state's revision, so these rows are
-//! invisible until the flush completes.
+//! A large flush takes several transactions (see `flush`). Only the last transaction updates the
+//! state. The earlier ones add records to `revs`, then versions to `keys`. Reads never go past the
+//! state's revision, so these rows are invisible until the flush completes.
 //!
-//! If a power failure or a full disk interrupts the flush, the rows remain. The store must delete them before anything
-//! reuses their revisions: the WAL may have lost the entries that they came from, or a transfer from another board may
-//! arrive.
+//! If a power failure or a full disk interrupts the flush, the rows remain. The store must delete
+//! them before anything reuses their revisions: the WAL may have lost the entries that they came
+//! from, or a transfer from another board may arrive.
 //!
-//! Deleting rows needs free space, because LMDB writes modified pages to new locations. A store that is opened on a
-//! full disk therefore keeps the rows and hides them from all reads. The entries that it applies go into its in-memory
-//! layers. The next flush starts by deleting the hidden rows.
+//! Deleting rows needs free space, because LMDB writes modified pages to new locations. A store
+//! that is opened on a full disk therefore keeps the rows and hides them from all reads. The
+//! entries that it applies go into its in-memory layers. The next flush starts by deleting the
+//! hidden rows.
 //!
 //! Records are written before versions, so every leftover version has its record in the database.
 //!
-//! `receive_mark` is set while a transfer is being received. Rows beyond the recorded state are then the received data,
-//! and must be kept.
+//! `receive_mark` is set while a transfer is being received. Rows beyond the recorded state are
+//! then the received data, and must be kept.
 
 use solder_base::types::KeyRev;
 
-use super::{Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions};
+use super::{
+    Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions,
+};
 
-/// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
+/// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their
+/// parents.
 const PAGES_PER_RECORD: u32 = 3;
 
 /// The leftover rows of an interrupted flush: all rows newer than `state`.
@@ -47,8 +51,13 @@ impl OrphanRows {
         Ok(backend.read()?.seek(Table::Revs, &self.first_key())?.is_none())
     }
 
-    /// Deletes the rows in synced transactions, calling `between` after each one. After `Full`, some rows may remain.
-    pub(super) fn remove(&self, backend: &dyn Backend, between: &mut dyn FnMut()) -> Result<(), StoreError> {
+    /// Deletes the rows in synced transactions, calling `between` after each one. After `Full`,
+    /// some rows may remain.
+    pub(super) fn remove(
+        &self,
+        backend: &dyn Backend,
+        between: &mut dyn FnMut(),
+    ) -> Result<(), StoreError> {
         while !self.is_empty(backend)? {
             backend.write(&mut |txn| remove(txn, &self.first_key(), self.batch_records))?;
             between();
@@ -58,11 +67,13 @@ impl OrphanRows {
 }
 
 impl Store {
-    /// Deletes the rows left by an interrupted flush, or hides them if the database is full or read-only. There are no
-    /// such rows while a transfer is being received.
+    /// Deletes the rows left by an interrupted flush, or hides them if the database is full or
+    /// read-only. There are no such rows while a transfer is being received.
     pub(super) fn recover_orphans(&mut self) -> Result<(), StoreError> {
         self.orphans = None;
-        let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) else { return Ok(()) };
+        let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) else {
+            return Ok(());
+        };
         if orphans.is_empty(&*self.backend)? {
             return Ok(());
         }
@@ -80,7 +91,8 @@ impl Store {
         }
     }
 
-    /// Deletes the rows left by an interrupted flush. There are no such rows while a transfer is being received.
+    /// Deletes the rows left by an interrupted flush. There are no such rows while a transfer is
+    /// being received.
     pub(super) fn remove_orphans(&mut self) -> Result<(), StoreError> {
         if let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) {
             orphans.remove(&*self.backend, &mut || {})?;
@@ -89,8 +101,8 @@ impl Store {
         Ok(())
     }
 
-    /// Describes where orphans would be: after the last flushed change. It does not check that any exist. Returns
-    /// `None` if the store is not initialised.
+    /// Describes where orphans would be: after the last flushed change. It does not check that any
+    /// exist. Returns `None` if the store is not initialised.
     fn orphan_rows(&self) -> Option<OrphanRows> {
         let batch_records = (self.options.flush_pages_max / PAGES_PER_RECORD).max(1) as usize;
         self.flushed.as_ref().map(|as_of| OrphanRows { state: as_of.last_change(), batch_records })
@@ -141,7 +153,9 @@ impl FilteredSnapshot<'_> {
     fn is_visible(&self, table: Table, key: &[u8]) -> bool {
         match table {
             Table::Revs => key < &format::rev_key(self.state.next())[..],
-            Table::Keys => format::split_version_key(key).map_or(true, |(_, first)| first <= self.state),
+            Table::Keys => {
+                format::split_version_key(key).map_or(true, |(_, first)| first <= self.state)
+            }
             _ => true,
         }
     }
@@ -178,10 +192,12 @@ impl Snapshot for FilteredSnapshot<'_> {
 
     fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
         let rows = self.inner.scan(table, key)?;
-        let is_visible =
-            move |row: &Result<Row<'_>, _>| row.as_ref().map_or(true, |(key, _)| self.is_visible(table, key));
+        let is_visible = move |row: &Result<Row<'_>, _>| {
+            row.as_ref().map_or(true, |(key, _)| self.is_visible(table, key))
+        };
         Ok(match table {
-            // These rows are ordered by revision, so everything after the first hidden row is hidden too.
+            // These rows are ordered by revision, so everything after the first hidden row is
+            // hidden too.
             Table::Revs => Box::new(rows.take_while(is_visible)),
             _ => Box::new(rows.filter(is_visible)),
         })

@@ -1,5 +1,5 @@
-//! Applies large commands in parts. A command is split if its changes exceed the pending limit, or if it would delay
-//! other requests for too long.
+//! Applies large commands in parts. A command is split if its changes exceed the pending limit, or
+//! if it would delay other requests for too long.
 //!
 //! ```text
 //!   apply(entry) -> Paused -> flush -> apply(the same entry) -> Paused -> .. -> Done
@@ -7,22 +7,24 @@
 //!   layers, database:   the state BEFORE the command | rows of its revision so far | PartialApply
 //! ```
 //!
-//! Until the command is done, readers see the store as it was before. Reads never go past the state's revision, and
-//! that revision only advances at the end. After a restart, the command resumes from the `PartialApply` row in the
-//! database, which was written together with the rows that it describes.
+//! Until the command is done, readers see the store as it was before. Reads never go past the
+//! state's revision, and that revision only advances at the end. After a restart, the command
+//! resumes from the `PartialApply` row in the database, which was written together with the rows
+//! that it describes.
 //!
-//! To resume, the store executes the command again from the start and skips the finished work. The result is the same,
-//! because the command's inputs do not change:
+//! To resume, the store executes the command again from the start and skips the finished work. The
+//! result is the same, because the command's inputs do not change:
 //!
 //! - Keys are read at positions in history that no compaction can reach before the command is done.
 //! - Only later commands change leases and alarms.
 //! - Rows of `lease_keys` are deleted along the way, but are not read again.
 //!
-//! The outcome and the state hash therefore do not depend on when a board paused, flushed or lost power. Splitting adds
-//! no work either, because the results of finished deletes and compares are remembered.
+//! The outcome and the state hash therefore do not depend on when a board paused, flushed or lost
+//! power. Splitting adds no work either, because the results of finished deletes and compares are
+//! remembered.
 //!
-//! A *layer* holds applied changes in memory until a flush writes them to the database. The *pending limit* bounds the
-//! size of all layers together.
+//! A *layer* holds applied changes in memory until a flush writes them to the database. The
+//! *pending limit* bounds the size of all layers together.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, EntryId};
@@ -32,8 +34,8 @@ use super::layer::PendingLayers;
 /// A command yields to other requests after this many changes, which take a few milliseconds.
 const CHANGES_PER_PART: u32 = 1024;
 
-/// A part adds at least `1 / PART_SHARE` of the pending limit before it pauses for that limit. This keeps small
-/// commands from being split when the limit is nearly reached.
+/// A part adds at least `1 / PART_SHARE` of the pending limit before it pauses for that limit. This
+/// keeps small commands from being split when the limit is nearly reached.
 const PART_SHARE: u64 = 64;
 
 /// The progress of a partly applied command. It is stored in `meta`.
@@ -45,7 +47,8 @@ pub(super) struct PartialApply {
     pub(super) changes: u32,
     /// The running checksum, including these changes.
     pub(super) hash: u32,
-    /// Whether the compares succeeded, for the transaction and each nested transaction, in order of evaluation.
+    /// Whether the compares succeeded, for the transaction and each nested transaction, in order of
+    /// evaluation.
     branches: Vec<bool>,
     /// The number of keys deleted by each finished delete.
     deletes: Vec<u32>,
@@ -79,13 +82,15 @@ pub(super) struct Execution {
     progress: PartialApply,
     /// The number of changes made by earlier executions.
     prior_changes: u32,
-    /// The indexes of the next compare result in `progress.branches` and of the next delete in `progress.deletes`.
+    /// The indexes of the next compare result in `progress.branches` and of the next delete in
+    /// `progress.deletes`.
     next_branch: usize,
     next_delete: usize,
 }
 
 impl Execution {
-    /// Starts an execution. `before` is the saved progress, if any, and `hash` is the current state hash.
+    /// Starts an execution. `before` is the saved progress, if any, and `hash` is the current state
+    /// hash.
     pub(super) fn new(entry: EntryId, before: Option<PartialApply>, hash: u32) -> Execution {
         let progress = before.unwrap_or_else(|| PartialApply::new(entry, hash));
         assert_eq!(progress.entry, entry, "resumed with a different entry");
@@ -102,7 +107,8 @@ impl Execution {
         self.prior_changes
     }
 
-    /// Returns whether the command is resuming, in which case its preconditions were already checked.
+    /// Returns whether the command is resuming, in which case its preconditions were already
+    /// checked.
     pub(super) fn is_resuming(&self) -> bool {
         self.prior_changes > 0
     }
@@ -137,7 +143,12 @@ impl Execution {
     }
 
     /// Captures the progress between two changes.
-    pub(super) fn snapshot(&self, changes: u32, hash: u32, delete: Option<DeleteProgress>) -> PartialApply {
+    pub(super) fn snapshot(
+        &self,
+        changes: u32,
+        hash: u32,
+        delete: Option<DeleteProgress>,
+    ) -> PartialApply {
         PartialApply { changes, hash, current_delete: delete, ..self.progress.clone() }
     }
 }
@@ -153,17 +164,19 @@ pub(super) struct ApplyLimits {
 }
 
 impl ApplyLimits {
-    /// Returns whether to seal the active layer. Its changes to the small tables must fit into one transaction.
+    /// Returns whether to seal the active layer. Its changes to the small tables must fit into one
+    /// transaction.
     pub(super) fn should_seal(&self, pending: &PendingLayers) -> bool {
         pending.active.small_pages(self.page_bytes.into()) >= self.flush_pages_max.into()
     }
 
     /// Returns whether to pause, given the number of changes that this part has made.
     ///
-    /// A command pauses after `CHANGES_PER_PART` changes. It also pauses at the pending limit, but only once this part
-    /// has added its minimum share of that limit.
+    /// A command pauses after `CHANGES_PER_PART` changes. It also pauses at the pending limit, but
+    /// only once this part has added its minimum share of that limit.
     pub(super) fn should_pause(&self, pending: &PendingLayers, changes: u32) -> bool {
         let (bytes, max) = (pending.bytes(), self.pending_bytes_max);
-        changes >= CHANGES_PER_PART || (bytes >= max && bytes - self.pending_before >= max / PART_SHARE)
+        changes >= CHANGES_PER_PART
+            || (bytes >= max && bytes - self.pending_before >= max / PART_SHARE)
     }
 }

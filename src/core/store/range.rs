@@ -1,18 +1,21 @@
 //! etcd's range reads, executed in bounded slices.
 //!
-//! A range is read at a fixed position in history, so concurrent writes and compactions do not affect it. A slow reader
-//! must pin its revision, or it gets `Compacted` once GC reaches that revision. A cursor tracks the progress, and
-//! at most one slice of rows is in memory.
+//! A range is read at a fixed position in history, so concurrent writes and compactions do not
+//! affect it. A slow reader must pin its revision, or it gets `Compacted` once GC reaches that
+//! revision. A cursor tracks the progress, and at most one slice of rows is in memory.
 //!
-//! A single key needs one lookup. A range in ascending or descending key order needs one walk, which collects rows up
-//! to the limit and then only counts keys. Other sort orders are implemented in `sorted`.
+//! A single key needs one lookup. A range in ascending or descending key order needs one walk,
+//! which collects rows up to the limit and then only counts keys. Other sort orders are implemented
+//! in `sorted`.
 //!
-//! Reads of the current revision use and fill two caches. The row cache holds blocks of adjacent rows. The count cache
-//! divides the key space into *segments* at keys called *boundaries*, and holds the number of keys in each segment. It
-//! matters because a response reports the number of all keys in the range, whatever the limit.
+//! Reads of the current revision use and fill two caches. The row cache holds blocks of adjacent
+//! rows. The count cache divides the key space into *segments* at keys called *boundaries*, and
+//! holds the number of keys in each segment. It matters because a response reports the number of
+//! all keys in the range, whatever the limit.
 //!
-//! A key's *prefix* is its encoded form, with which all its rows in the `keys` table start (see `format`). Bounds and
-//! cache positions use this encoding. *Private keys* hold the cluster's internal data, which clients must not see.
+//! A key's *prefix* is its encoded form, with which all its rows in the `keys` table start (see
+//! `format`). Bounds and cache positions use this encoding. *Private keys* hold the cluster's
+//! internal data, which clients must not see.
 //!
 //! The file also has the point lookups `get`, `get_pinned` and `record`.
 
@@ -28,9 +31,12 @@ use super::row_cache::{BlockBuilder, CacheBlock};
 use super::sorted::SortState;
 use super::view::{KeyVersion, View};
 use super::walk::{self, Bounds, KeyWalk};
-use super::{ReadError, RecordBuffer, RecordRef, RevRecord, Store, StoreError, check_range, format};
+use super::{
+    ReadError, RecordBuffer, RecordRef, RevRecord, Store, StoreError, check_range, format,
+};
 
-/// The size limits of one slice. A slice always makes progress by at least one row, however large that row is.
+/// The size limits of one slice. A slice always makes progress by at least one row, however large
+/// that row is.
 #[derive(Clone, Copy, Debug)]
 pub struct SliceLimits {
     /// The maximum number of keys or records to examine.
@@ -45,11 +51,13 @@ pub struct RangeCursor {
     range: RangeAt,
     totals: RangeTotals,
     order: ScanMode,
-    /// The second part of a range that the private keys split in two. It is read after the first part.
+    /// The second part of a range that the private keys split in two. It is read after the first
+    /// part.
     second: Option<KeyRange>,
 }
 
-/// How a range is read. `Bounds` is the part that is still unread, and the `u64` is the number of rows returned so far.
+/// How a range is read. `Bounds` is the part that is still unread, and the `u64` is the number of
+/// rows returned so far.
 #[derive(Clone)]
 enum ScanMode {
     /// A single key, which needs no walk.
@@ -84,8 +92,8 @@ impl RangeCursor {
     ///
     /// Errors: `PrivateKeys` if the range has only private keys.
     pub fn for_client(mut range: RangeAt) -> Result<RangeCursor, Error> {
-        let is_descending =
-            range.request.sort_order == SortOrder::Descend && range.request.sort_target == SortTarget::Key;
+        let is_descending = range.request.sort_order == SortOrder::Descend
+            && range.request.sort_target == SortTarget::Key;
         let second = match range.request.range.visible()? {
             VisibleRange::All => None,
             VisibleRange::Trimmed(part) => {
@@ -107,7 +115,9 @@ impl RangeCursor {
         let order = match (request.sort_order, request.sort_target) {
             _ if request.count_only => ScanMode::Count(bounds()),
             (_, SortTarget::Key) if request.range.end() == RangeEnd::Single => ScanMode::Single,
-            (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => ScanMode::Ascending(bounds(), 0),
+            (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => {
+                ScanMode::Ascending(bounds(), 0)
+            }
             (SortOrder::Descend, SortTarget::Key) => ScanMode::Descending(bounds(), 0),
             // Each sorting pass covers both parts of the range.
             _ => {
@@ -128,7 +138,9 @@ impl ScanMode {
     /// Continues with another part of the range.
     fn restart(&mut self, range: &KeyRange) {
         match self {
-            ScanMode::Count(bounds) | ScanMode::Ascending(bounds, _) | ScanMode::Descending(bounds, _) => {
+            ScanMode::Count(bounds)
+            | ScanMode::Ascending(bounds, _)
+            | ScanMode::Descending(bounds, _) => {
                 *bounds = Bounds::from_range(range);
             }
             ScanMode::Single | ScanMode::Sorted(_) => {
@@ -148,8 +160,8 @@ pub(super) fn passes_filters(request: &RangeRequest, found: &KeyVersion) -> bool
 }
 
 impl Store {
-    /// Validates a request and resolves the position in history that it reads. A revision of 0 or less means the
-    /// current revision.
+    /// Validates a request and resolves the position in history that it reads. A revision of 0 or
+    /// less means the current revision.
     pub fn range_at(&self, request: &RangeRequest) -> Result<RangeAt, Error> {
         self.check_ready()?;
         check_range(request)?;
@@ -159,18 +171,26 @@ impl Store {
 
     /// The next slice of a range.
     ///
-    /// Errors: `Compacted` if the revision was not pinned and has since been removed; `NotReady`, like all reads.
-    pub fn range(&self, cursor: &mut RangeCursor, limits: SliceLimits) -> Result<RangeSlice, ReadError> {
+    /// Errors: `Compacted` if the revision was not pinned and has since been removed; `NotReady`,
+    /// like all reads.
+    pub fn range(
+        &self,
+        cursor: &mut RangeCursor,
+        limits: SliceLimits,
+    ) -> Result<RangeSlice, ReadError> {
         self.check_removed(cursor.range.at.main)?;
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let RangeCursor { range: RangeAt { request, at }, totals, order, second } = cursor;
-        // The caches describe the end of the current revision (`sub` is `u32::MAX` there). They cannot serve an earlier
-        // position, and they already include the changes of a partly applied command, which readers must not see.
-        let is_newest = at.main >= self.revision() && at.sub == u32::MAX && self.partial_apply.is_none();
+        // The caches describe the end of the current revision (`sub` is `u32::MAX` there). They
+        // cannot serve an earlier position, and they already include the changes of a partly
+        // applied command, which readers must not see.
+        let is_newest =
+            at.main >= self.revision() && at.sub == u32::MAX && self.partial_apply.is_none();
         let caches = is_newest.then(|| self.caches.borrow_mut());
         let (rows, bytes, examined) = (RecordBuffer::default(), 0, 0);
-        let mut slice = SliceReader { view, request, at: *at, limits, totals, caches, rows, bytes, examined };
+        let mut slice =
+            SliceReader { view, request, at: *at, limits, totals, caches, rows, bytes, examined };
         let mut ended = slice.advance(order)?;
         if ended && let Some(second) = second.take() {
             order.restart(&second);
@@ -186,8 +206,8 @@ impl Store {
         self.get_pinned(key, at)
     }
 
-    /// Like `get`, but for a reader that has pinned the revision. It works even if the revision has since been
-    /// compacted.
+    /// Like `get`, but for a reader that has pinned the revision. It works even if the revision has
+    /// since been compacted.
     ///
     /// Errors: `Compacted` if the revision was not pinned and has been removed.
     pub fn get_pinned(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
@@ -198,15 +218,16 @@ impl Store {
         Ok(found.map(|found| view.record_of(&found)).transpose()?.map(RevRecord::from))
     }
 
-    /// Returns the record at exactly `rev`, which may be a tombstone. Returns `None` if it was compacted away.
+    /// Returns the record at exactly `rev`, which may be a tombstone. Returns `None` if it was
+    /// compacted away.
     pub fn record(&self, rev: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         self.check_ready()?;
         Ok(self.view(&*self.db_snapshot()?).record(rev)?.map(RevRecord::from))
     }
 }
 
-/// The part of the key space whose key count a walk can add to the `CountCache`. It extends from `from` to the next
-/// boundary, or to a new boundary that the walk sets.
+/// The part of the key space whose key count a walk can add to the `CountCache`. It extends from
+/// `from` to the next boundary, or to a new boundary that the walk sets.
 struct CountSegment {
     from: Vec<u8>,
     /// The next boundary.
@@ -218,7 +239,8 @@ struct CountSegment {
 }
 
 impl CountSegment {
-    /// Starts a segment at the start of `bounds`. A segment whose count is already cached is never split.
+    /// Starts a segment at the start of `bounds`. A segment whose count is already cached is never
+    /// split.
     fn at(counts: &CountCache, bounds: &Bounds) -> CountSegment {
         let from = bounds.from().to_vec();
         let end = counts.boundary_after(&from).to_vec();
@@ -226,7 +248,8 @@ impl CountSegment {
         CountSegment { starts_at_boundary: counts.is_boundary(&from), from, end, keys_max }
     }
 
-    /// Returns the end of the segment if the walk has reached it at key `prefix`, having counted `count` keys.
+    /// Returns the end of the segment if the walk has reached it at key `prefix`, having counted
+    /// `count` keys.
     fn stop(&self, prefix: &[u8], count: u32) -> Option<Vec<u8>> {
         match prefix {
             _ if prefix >= &self.end[..] => Some(self.end.clone()),
@@ -237,15 +260,18 @@ impl CountSegment {
 
     /// Records that the walk counted `count` keys before `stop`.
     ///
-    /// If the walk stopped at `keys_max`, `stop` becomes a new boundary. The count is only cached if it covers a whole
-    /// segment, from one boundary to the next.
+    /// If the walk stopped at `keys_max`, `stop` becomes a new boundary. The count is only cached
+    /// if it covers a whole segment, from one boundary to the next.
     fn cache_count(&self, counts: &mut CountCache, stop: &[u8], count: u32) {
         let is_split = count >= self.keys_max && stop < &self.end[..];
         if is_split {
             counts.split(stop);
         }
         // `split` may have cleared all boundaries to stay within its memory limit.
-        if self.starts_at_boundary && (is_split || stop == &self.end[..]) && counts.is_boundary(&self.from) {
+        if self.starts_at_boundary
+            && (is_split || stop == &self.end[..])
+            && counts.is_boundary(&self.from)
+        {
             counts.set_count(&self.from, count);
         }
     }
@@ -281,7 +307,8 @@ impl SliceReader<'_> {
         }
     }
 
-    /// Reads a single key. Like the other methods that `advance` calls, it returns true when the range is finished.
+    /// Reads a single key. Like the other methods that `advance` calls, it returns true when the
+    /// range is finished.
     fn single(&mut self) -> Result<bool, StoreError> {
         let prefix = format::key_prefix(&self.request.range.key);
         let prefix_len = prefix.len();
@@ -294,9 +321,11 @@ impl SliceReader<'_> {
         Ok(true)
     }
 
-    /// Returns rows, from the row cache where possible, until the limit is exceeded. Then counts the remaining keys.
+    /// Returns rows, from the row cache where possible, until the limit is exceeded. Then counts
+    /// the remaining keys.
     fn ascending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
-        // Only the start of a range is worth caching. A client that reads further reads everything, and only once.
+        // Only the start of a range is worth caching. A client that reads further reads everything,
+        // and only once.
         let fills_cache = *returned == 0 && !self.request.keys_only && !self.request.has_filters();
         while !self.totals.more {
             if bounds.from() >= bounds.until() {
@@ -313,14 +342,16 @@ impl SliceReader<'_> {
         self.count(bounds)
     }
 
-    /// Takes rows from a cached block until the block ends, the request's limit is reached, or the slice is full.
+    /// Takes rows from a cached block until the block ends, the request's limit is reached, or the
+    /// slice is full.
     fn read_cached(&mut self, block: &CacheBlock, bounds: &mut Bounds, returned: &mut u64) {
         let mut end = block.end().min(bounds.until()).to_vec();
         for row in block.between(bounds.from(), bounds.until()) {
             self.examined += 1;
             let found = KeyVersion::from_record(&row);
             if self.count_and_filter(&found, returned) {
-                let output = if self.request.keys_only { found.without_value(row.key) } else { row };
+                let output =
+                    if self.request.keys_only { found.without_value(row.key) } else { row };
                 self.push(&output);
             }
             if self.totals.more || !self.has_budget() {
@@ -331,7 +362,8 @@ impl SliceReader<'_> {
         bounds.start_at(&end);
     }
 
-    /// Reads uncached rows until the next cached block starts, the request's limit is reached, or the slice is full.
+    /// Reads uncached rows until the next cached block starts, the request's limit is reached, or
+    /// the slice is full.
     fn read_uncached(
         &mut self,
         bounds: &mut Bounds,
@@ -341,7 +373,8 @@ impl SliceReader<'_> {
         let start = bounds.from().to_vec();
         let block = self.caches.as_ref().and_then(|caches| caches.rows.next_start(&start));
         let until = block.map_or(bounds.until(), |start| start.min(bounds.until())).to_vec();
-        let mut builder = (fills_cache && self.caches.is_some()).then(|| BlockBuilder::starting_at(&start));
+        let mut builder =
+            (fills_cache && self.caches.is_some()).then(|| BlockBuilder::starting_at(&start));
         let mut walk = KeyWalk::new(self.view, &bounds.up_to(&until), self.at)?;
         // `end` is where the new cache block ends: the builder has every row before it.
         let mut end = start;
@@ -390,8 +423,9 @@ impl SliceReader<'_> {
         Ok(true)
     }
 
-    /// Counts keys from the start of `bounds` using only the caches. Returns the end position and the count. The result
-    /// covers either whole segments, or the part of one segment whose rows are cached.
+    /// Counts keys from the start of `bounds` using only the caches. Returns the end position and
+    /// the count. The result covers either whole segments, or the part of one segment whose rows
+    /// are cached.
     fn cached_count(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
         let Caches { counts, rows, .. } = self.caches.as_deref()?;
         let (from, until) = (bounds.from(), bounds.until());
@@ -406,7 +440,8 @@ impl SliceReader<'_> {
         Some((end.to_vec(), block.between(from, end).count() as u64))
     }
 
-    /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is full.
+    /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is
+    /// full.
     fn count_segment(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
         let segment = self.caches.as_deref().map(|caches| CountSegment::at(&caches.counts, bounds));
         let mut walk = KeyWalk::new(self.view, bounds, self.at)?;
@@ -446,14 +481,19 @@ impl SliceReader<'_> {
     }
 
     /// Counts a key, and adds its row to the slice if it belongs in the response.
-    fn visit(&mut self, prefix: &[u8], found: &KeyVersion, returned: &mut u64) -> Result<(), StoreError> {
+    fn visit(
+        &mut self,
+        prefix: &[u8],
+        found: &KeyVersion,
+        returned: &mut u64,
+    ) -> Result<(), StoreError> {
         if self.count_and_filter(found, returned) { self.emit(prefix, found) } else { Ok(()) }
     }
 
     /// Counts one more key, and returns whether it belongs in the response.
     ///
-    /// A key that passes the filters increments `returned`. If the limit was already reached, it sets `totals.more`
-    /// instead.
+    /// A key that passes the filters increments `returned`. If the limit was already reached, it
+    /// sets `totals.more` instead.
     fn count_and_filter(&mut self, found: &KeyVersion, returned: &mut u64) -> bool {
         self.totals.count += 1;
         if self.totals.more || !passes_filters(self.request, found) {
@@ -480,7 +520,11 @@ impl SliceReader<'_> {
         // The rows of a range tend to have similar sizes.
         let expected = match self.request.range.end() {
             RangeEnd::Single => 0,
-            _ => self.request.rows_max().unwrap_or(EXPECTED_ROWS).saturating_sub(self.rows.len() as u64 + 1),
+            _ => self
+                .request
+                .rows_max()
+                .unwrap_or(EXPECTED_ROWS)
+                .saturating_sub(self.rows.len() as u64 + 1),
         };
         let rows_left = self.limits.bytes.saturating_sub(self.bytes) / weight_bytes;
         self.rows.push(row, expected.min(rows_left) as usize);

@@ -1,26 +1,30 @@
 //! The receiving side of a store transfer. The `transfer` module describes the protocol.
 //!
-//! Between `receive_begin` and `receive_finish`, the database holds a `ReceiveMark`. The store is then incomplete, so
-//! it serves no reads and applies no entries. Each step is one synced transaction that also updates the mark. After a
-//! crash, the store can resume from its cursor, with the same sender or a different one.
+//! Between `receive_begin` and `receive_finish`, the database holds a `ReceiveMark`. The store is
+//! then incomplete, so it serves no reads and applies no entries. Each step is one synced
+//! transaction that also updates the mark. After a crash, the store can resume from its cursor,
+//! with the same sender or a different one.
 //!
-//! The receiver keeps and extends its existing records if that is safe. It has everything up to its cursor, c. The
-//! danger is a tombstone that the sender has already removed and therefore does not send:
+//! The receiver keeps and extends its existing records if that is safe. It has everything up to its
+//! cursor, c. The danger is a tombstone that the sender has already removed and therefore does not
+//! send:
 //!
-//! - A tombstone at or before c is harmless, because the receiver's own records up to c are complete.
-//! - A missing tombstone after c would bring a deleted put from before c back to life. The exception is when the
-//!   records up to c came from boards that had already removed everything up to that tombstone, including the put.
+//! - A tombstone at or before c is harmless, because the receiver's own records up to c are
+//!   complete.
+//! - A missing tombstone after c would bring a deleted put from before c back to life. The
+//!   exception is when the records up to c came from boards that had already removed everything up
+//!   to that tombstone, including the put.
 //!
-//! So the sender's `reach` must be at or before the position that follows c. When a transfer resumes, it may instead
-//! be at or before the lowest `done` of the boards that the records came from. Otherwise the receiver starts from
-//! scratch.
+//! So the sender's `reach` must be at or before the position that follows c. When a transfer
+//! resumes, it may instead be at or before the lowest `done` of the boards that the records came
+//! from. Otherwise the receiver starts from scratch.
 //!
-//! `done` and `reach` are positions in history that describe a board's garbage collection. It is complete before
-//! `done`, and no tombstone at or after `reach` has been removed. A *slice* is a batch of records. The *tail* is the
-//! last message, with everything else: the applied entry, the members, leases and alarms.
+//! `done` and `reach` are positions in history that describe a board's garbage collection. It is
+//! complete before `done`, and no tombstone at or after `reach` has been removed. A *slice* is a
+//! batch of records. The *tail* is the last message, with everything else: the applied entry, the
+//! members, leases and alarms.
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::Gather;
 use solder_base::types::{EntryId, KeyRev, LeaseId};
 
 use super::gc::GcProgress;
@@ -28,7 +32,8 @@ use super::state::{self, AppliedState, StoreState};
 use super::versions::{VersionWriter, Versions};
 use super::view::KeyVersion;
 use super::{
-    RevRecord, Store, StoreError, Table, Transaction, TransferBase, TransferSlice, TransferTail, format,
+    RevRecord, Store, StoreError, Table, Transaction, TransferBase, TransferSlice, TransferTail,
+    format,
 };
 
 /// The progress of an incoming transfer. It is stored in the database while the store catches up.
@@ -36,10 +41,11 @@ use super::{
 pub struct ReceiveMark {
     /// Everything up to here is stored.
     pub cursor: KeyRev,
-    /// The lowest `done` and the highest `reach` across this store's own records and everything received.
+    /// The lowest `done` and the highest `reach` across this store's own records and everything
+    /// received.
     pub base: TransferBase,
-    /// The last entry applied by this store or by any sender. It is committed. A leader that does not know this yet
-    /// must be told, because it may be waiting for this board's acknowledgement.
+    /// The last entry applied by this store or by any sender. It is committed. A leader that does
+    /// not know this yet must be told, because it may be waiting for this board's acknowledgement.
     pub committed: EntryId,
 }
 
@@ -48,7 +54,8 @@ pub struct ReceiveMark {
 pub enum ReceiveResult {
     /// The store is complete, as of the tail's entry.
     Done,
-    /// The sender has not applied as much as this store has received. Ask it for a tail again later.
+    /// The sender has not applied as much as this store has received. Ask it for a tail again
+    /// later.
     SenderBehind,
     /// Records before the tail are missing. Ask for slices from the cursor on.
     SliceMissing,
@@ -62,11 +69,12 @@ impl Store {
         self.receive_mark
     }
 
-    /// Starts or resumes a transfer from a sender with the given base, and returns the cursor to send from.
+    /// Starts or resumes a transfer from a sender with the given base, and returns the cursor to
+    /// send from.
     ///
-    /// The cursor is the start of history if the existing records cannot be extended. If an entry is partly applied
-    /// here, the cursor lies within that entry's revision. Pending changes are dropped, since the WAL has them. No
-    /// flush or defragmentation job may be running.
+    /// The cursor is the start of history if the existing records cannot be extended. If an entry
+    /// is partly applied here, the cursor lies within that entry's revision. Pending changes are
+    /// dropped, since the WAL has them. No flush or defragmentation job may be running.
     pub fn receive_begin(&mut self, sender: TransferBase) -> Result<KeyRev, StoreError> {
         assert_eq!(self.job, None, "a transfer began during a job");
         self.remove_orphans()?;
@@ -101,18 +109,20 @@ impl Store {
         Ok(mark.cursor)
     }
 
-    /// Stores a slice, and returns the cursor for the next slice. Records that already exist are skipped. The whole
-    /// slice is ignored if it is invalid, or if it starts after the cursor because an earlier slice was lost. Do not
-    /// call this after the transfer has finished.
+    /// Stores a slice, and returns the cursor for the next slice. Records that already exist are
+    /// skipped. The whole slice is ignored if it is invalid, or if it starts after the cursor
+    /// because an earlier slice was lost. Do not call this after the transfer has finished.
     pub fn receive_slice(&mut self, slice: &TransferSlice) -> Result<KeyRev, StoreError> {
-        let before =
-            self.receive_mark.unwrap_or_else(|| panic!("a slice up to {} without a beginning", slice.next));
+        let before = self
+            .receive_mark
+            .unwrap_or_else(|| panic!("a slice up to {} without a beginning", slice.next));
         if slice.after > before.cursor || !slice.is_valid() {
             return Ok(before.cursor);
         }
         let mut mark = before;
         self.backend.write(&mut |txn| {
-            mark = ReceiveMark { committed: later_entry(before.committed, slice.applied), ..before };
+            mark =
+                ReceiveMark { committed: later_entry(before.committed, slice.applied), ..before };
             for record in &slice.records {
                 if record.rev > mark.cursor {
                     insert_record(txn, record)?;
@@ -127,7 +137,9 @@ impl Store {
 
     /// Stores the tail. On success the store is complete, as of the tail's entry.
     pub fn receive_finish(&mut self, tail: &TransferTail) -> Result<ReceiveResult, StoreError> {
-        let mark = self.receive_mark.unwrap_or_else(|| panic!("a tail at {} without a beginning", tail.at));
+        let mark = self
+            .receive_mark
+            .unwrap_or_else(|| panic!("a tail at {} without a beginning", tail.at));
         if !tail.is_valid() {
             return Ok(ReceiveResult::Invalid);
         }
@@ -149,12 +161,12 @@ impl Store {
         Ok(ReceiveResult::Done)
     }
 
-    /// Returns whether this store has anything that the sender has not applied yet: entries, records, or a compaction
-    /// that removed records.
+    /// Returns whether this store has anything that the sender has not applied yet: entries,
+    /// records, or a compaction that removed records.
     fn is_ahead_of(&self, tail: &TransferTail, mark: &ReceiveMark) -> bool {
         let reach = mark.base.reach;
-        // A store that does not know its cluster yet accepts the tail, even if the sender has not applied anything
-        // either.
+        // A store that does not know its cluster yet accepts the tail, even if the sender has not
+        // applied anything either.
         let is_newer = tail.at.index > self.flushed().index || self.membership().is_unknown();
         !is_newer
             || tail.revision < mark.cursor.main
@@ -167,7 +179,8 @@ fn later_entry(a: EntryId, b: EntryId) -> EntryId {
     if a.index < b.index { b } else { a }
 }
 
-/// Adds a record to all tables. Records arrive in order, so any existing records of the same key are older.
+/// Adds a record to all tables. Records arrive in order, so any existing records of the same key
+/// are older.
 fn insert_record(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
     let RevRecord { rev, key, value, .. } = record;
     let version = KeyVersion::from_record(&record.as_record()).version;
@@ -206,7 +219,7 @@ fn state_of(tail: &TransferTail) -> StoreState {
         compacted: tail.compacted,
         hash: tail.state_hash,
         membership: tail.membership.clone(),
-        alarms: tail.alarms.iter().copied().gather(),
+        alarms: tail.alarms.iter().copied().collect(),
         leases: tail.leases.len() as u32,
     }
 }

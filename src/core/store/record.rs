@@ -55,8 +55,8 @@ impl From<RecordRef<'_>> for RevRecord {
     }
 }
 
-/// A list of records, packed into two allocations regardless of its length. This matters because a different thread
-/// frees it.
+/// A list of records, packed into two allocations regardless of its length. This matters because a
+/// different thread frees it.
 #[derive(Clone, Debug, Default)]
 pub struct RecordBuffer {
     metas: Vec<RecordMeta>,
@@ -105,7 +105,8 @@ impl RecordBuffer {
         self.metas.capacity() * size_of::<RecordMeta>() + self.bytes.capacity()
     }
 
-    /// Appends a record. `more` is a capacity hint: the number of further records of similar size to expect.
+    /// Appends a record. `more` is a capacity hint: the number of further records of similar size
+    /// to expect.
     pub(super) fn push(&mut self, record: &RecordRef<'_>, more: usize) {
         let RecordRef { rev, key, value, create, version, lease, tombstone } = *record;
         let (key_len, value_len) = (key.len() as u32, value.len() as u32);

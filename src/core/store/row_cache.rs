@@ -5,19 +5,22 @@
 //!   blocks:          32 rows     14 rows    unknown   32 rows
 //! ```
 //!
-//! Each row of a range read costs two database lookups, and uncompacted history lies between the keys. Boards often
-//! poll the same few prefixes, so caching the rows pays off.
+//! Each row of a range read costs two database lookups, and uncompacted history lies between the
+//! keys. Boards often poll the same few prefixes, so caching the rows pays off.
 //!
-//! - A block holds the current version of every existing key within its bounds. Blocks do not overlap.
+//! - A block holds the current version of every existing key within its bounds. Blocks do not
+//!   overlap.
 //! - Changing a key evicts the block that covers it. Blocks are never updated.
 //! - Only small rows are cached, and their total size is limited.
 //!
 //! The cache holds no older revisions and does not survive a restart.
 //!
-//! A *position* is a byte string in the order of the `keys` table. A key's position is its encoded form, which is
-//! called its *prefix*.
+//! A *position* is a byte string in the order of the `keys` table. A key's position is its encoded
+//! form, which is called its *prefix*.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
 
 use super::{RecordBuffer, RecordRef, format};
 
@@ -27,8 +30,8 @@ const BLOCK_ROWS: usize = 32;
 /// Larger rows are not cached, because looking them up costs little compared with copying them.
 const ROW_BYTES_MAX: u64 = 2 << 10;
 
-/// The limit on the total size of all blocks: about 10 000 rows of 150 bytes. A board's device state is far smaller.
-/// Memory is only allocated as ranges are read.
+/// The limit on the total size of all blocks: about 10 000 rows of 150 bytes. A board's device
+/// state is far smaller. Memory is only allocated as ranges are read.
 const BYTES_MAX: usize = 2 << 20;
 
 /// The memory overhead of a block: its slot in the tree (half empty at worst) and four allocations.
@@ -141,7 +144,8 @@ impl BlockBuilder {
             *self = BlockBuilder::starting_at(&format::after_prefix(prefix));
             return;
         }
-        // The second argument is a capacity hint: the rows that still fit into the block after this one.
+        // The second argument is a capacity hint: the rows that still fit into the block after this
+        // one.
         self.rows.push(row, BLOCK_ROWS - 1 - self.rows.len());
         if self.rows.len() == BLOCK_ROWS {
             let end = format::after_prefix(prefix);
@@ -150,7 +154,8 @@ impl BlockBuilder {
         }
     }
 
-    /// Finishes the current block. The walk has reached `end`, and there are no more rows before `end`.
+    /// Finishes the current block. The walk has reached `end`, and there are no more rows before
+    /// `end`.
     pub(super) fn finish(&mut self, cache: &mut RowCache, end: &[u8]) {
         // Empty ranges are cached too, so that they are not searched again.
         if self.start.as_slice() < end {
@@ -161,8 +166,9 @@ impl BlockBuilder {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::KeyRev;
+
+    use super::*;
 
     fn record(key: &str, value_len: usize) -> (Vec<u8>, Vec<u8>) {
         (key.as_bytes().to_vec(), vec![b'v'; value_len])
@@ -209,7 +215,11 @@ mod tests {
         assert_eq!(keys(&cache, "b", "c"), strings(&["b1", "b2", "b3"]));
         assert_eq!(keys(&cache, "b2", "b3"), strings(&["b2"]));
         assert_eq!(keys(&cache, "b20", "z"), strings(&["b3"]));
-        assert_eq!((keys(&cache, "a", "z"), keys(&cache, "c", "z")), (None, None), "nobody walked there");
+        assert_eq!(
+            (keys(&cache, "a", "z"), keys(&cache, "c", "z")),
+            (None, None),
+            "nobody walked there"
+        );
         cache.invalidate(&position("c"));
         cache.invalidate(&position("az"));
         assert!(keys(&cache, "b", "c").is_some(), "these lie outside");
@@ -228,7 +238,10 @@ mod tests {
         assert_eq!(keys(&cache, "k", "l").map(|keys| keys.len()), Some(32));
         assert_eq!(keys(&cache, "k31", "l"), strings(&["k31"]));
         assert_eq!(keys(&cache, "k33", "l"), None);
-        assert_eq!(cache.next_start(&position("k33")), Some(&format::after_prefix(&position("k63"))[..]));
+        assert_eq!(
+            cache.next_start(&position("k33")),
+            Some(&format::after_prefix(&position("k63"))[..])
+        );
 
         walk(&mut cache, "m", &[("m1", 1), ("m2", 4000), ("m3", 1)], "n");
         assert_eq!(keys(&cache, "m", "n"), strings(&["m1"]));
@@ -245,7 +258,8 @@ mod tests {
             walk(&mut cache, &from, &[(&key, 200)], &end);
             assert!(cache.bytes <= BYTES_MAX);
         }
-        let bytes: usize = cache.blocks.iter().map(|(start, block)| start.len() + block.bytes()).sum();
+        let bytes: usize =
+            cache.blocks.iter().map(|(start, block)| start.len() + block.bytes()).sum();
         assert_eq!(cache.bytes, bytes);
         assert!(bytes > BYTES_MAX / 2);
         assert!(keys(&cache, "k19999", "k19999b").is_some(), "the last one is there");

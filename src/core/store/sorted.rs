@@ -1,7 +1,8 @@
 //! Ranges that are sorted by something other than the key.
 //!
-//! Sorting needs all rows, but a range may cover the whole store and not fit in memory. The range is therefore scanned
-//! in several passes. Each pass selects the next rows in sort order, as many as fit in a slice, and returns them.
+//! Sorting needs all rows, but a range may cover the whole store and not fit in memory. The range
+//! is therefore scanned in several passes. Each pass selects the next rows in sort order, as many
+//! as fit in a slice, and returns them.
 //!
 //! ```text
 //!   pass 1:  walk all keys, buffer the first n in sort order  -> return them
@@ -10,12 +11,15 @@
 //!
 //! Ties are broken by key in ascending order, even in a descending sort.
 
-use std::{cmp::Ordering, collections::BTreeSet};
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use solder_base::types::{KeyRange, RangeRequest, SortOrder, SortTarget};
 
+use super::StoreError;
+use super::range::SliceReader;
+use super::view::KeyVersion;
 use super::walk::{Bounds, KeyWalk};
-use super::{StoreError, range::SliceReader, view::KeyVersion};
 
 /// The memory overhead of a buffered row.
 const ROW_OVERHEAD_BYTES: u64 = 160;
@@ -24,13 +28,14 @@ const ROW_OVERHEAD_BYTES: u64 = 160;
 #[derive(Clone, Default)]
 pub(super) struct SortState {
     bounds: Bounds,
-    /// The second part of a range that was split to skip the cluster's private keys. Each pass reads it after the
-    /// first.
+    /// The second part of a range that was split to skip the cluster's private keys. Each pass
+    /// reads it after the first.
     second: Option<KeyRange>,
     /// This pass has reached `second`.
     in_second: bool,
-    /// Only this many rows at the start of the range are sorted. The rest are only counted. This copies a quirk of
-    /// etcd: with a sort target but no sort order or filters, it fetches only `limit + 1` keys before it sorts.
+    /// Only this many rows at the start of the range are sorted. The rest are only counted. This
+    /// copies a quirk of etcd: with a sort target but no sort order or filters, it fetches only
+    /// `limit + 1` keys before it sorts.
     window: u64,
     /// The number of keys in this pass so far.
     seen: u64,
@@ -40,7 +45,8 @@ pub(super) struct SortState {
     first_pass: bool,
     /// The pass has walked all keys, and is now returning the buffered rows.
     is_emitting: bool,
-    /// The first row that did not fit into this pass. It and all later rows are left for later passes.
+    /// The first row that did not fit into this pass. It and all later rows are left for later
+    /// passes.
     first_dropped: Option<SortRow>,
     buffer: BTreeSet<SortRow>,
     buffer_bytes: u64,
@@ -88,13 +94,14 @@ impl SortRow {
 impl SortState {
     pub(super) fn new(request: &RangeRequest, second: Option<KeyRange>) -> SortState {
         let quirk = request.sort_order == SortOrder::None && !request.has_filters();
-        let window = request.rows_max().filter(|_| quirk).map_or(u64::MAX, |limit| limit.saturating_add(1));
+        let window =
+            request.rows_max().filter(|_| quirk).map_or(u64::MAX, |limit| limit.saturating_add(1));
         let bounds = Bounds::from_range(&request.range);
         SortState { bounds, second, window, first_pass: true, ..SortState::default() }
     }
 
-    /// Buffers a row, then drops the last rows in sort order until the buffer fits into `bytes_max` or has one row
-    /// left.
+    /// Buffers a row, then drops the last rows in sort order until the buffer fits into `bytes_max`
+    /// or has one row left.
     fn push(&mut self, row: SortRow, bytes_max: u64) {
         if self.first_dropped.as_ref().is_some_and(|first| row > *first) {
             return;
@@ -119,8 +126,8 @@ impl SortState {
 }
 
 impl SliceReader<'_> {
-    /// Does one slice of work: either walks keys or returns buffered rows. Returns true when the range is finished,
-    /// which is when the buffer is empty and no row was left for a later pass.
+    /// Does one slice of work: either walks keys or returns buffered rows. Returns true when the
+    /// range is finished, which is when the buffer is empty and no row was left for a later pass.
     pub(super) fn sorted(&mut self, sorted: &mut SortState) -> Result<bool, StoreError> {
         if !sorted.is_emitting {
             self.select(sorted)?;

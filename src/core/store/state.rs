@@ -1,7 +1,8 @@
 //! The store's global state, and its rows in the `meta` table.
 //!
-//! The `state` row is always written in the same transaction as the data that it describes. If the data were behind the
-//! applied index, entries would be lost. If it were ahead, entries would be applied twice.
+//! The `state` row is always written in the same transaction as the data that it describes. If the
+//! data were behind the applied index, entries would be lost. If it were ahead, entries would be
+//! applied twice.
 //!
 //! The rows are:
 //!
@@ -9,11 +10,13 @@
 //! - `state`: the `StoreState` after the last fully applied entry.
 //! - `unfinished`: the progress of the next entry, only if that entry is partly applied.
 //! - `progress`: how far garbage collection has deleted compacted records.
-//! - `receive`: the progress of an incoming copy of another board's store, only until that copy is complete.
+//! - `receive`: the progress of an incoming copy of another board's store, only until that copy is
+//!   complete.
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, NodeId, Revision};
 
 use super::format::{decode_meta, encode_meta};
@@ -23,7 +26,8 @@ use super::{Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usag
 
 /// The on-disk format version. Increment it when the encoding of any row changes.
 ///
-/// 2: a row of `keys` may hold several versions (`versions`). All rows of format 1 are valid in format 2.
+/// 2: a row of `keys` may hold several versions (`versions`). All rows of format 1 are valid in
+/// format 2.
 const FORMAT: u16 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +37,8 @@ pub(super) struct StoreState {
     pub(super) revision: Revision,
     /// -1: never compacted.
     pub(super) compacted: Revision,
-    /// A running checksum of everything that was ever applied: equal on all members at the same applied index.
+    /// A running checksum of everything that was ever applied: equal on all members at the same
+    /// applied index.
     pub(super) hash: u32,
     pub(super) membership: Membership,
     pub(super) alarms: BTreeSet<(NodeId, AlarmKind)>,
@@ -61,8 +66,8 @@ impl StoreState {
     }
 }
 
-/// The state that the database or a sealed layer represents: the state after some entry, plus the progress of the next
-/// entry if that is partly applied.
+/// The state that the database or a sealed layer represents: the state after some entry, plus the
+/// progress of the next entry if that is partly applied.
 #[derive(Clone, Debug)]
 pub(super) struct AppliedState {
     pub(super) state: StoreState,
@@ -75,8 +80,8 @@ impl AppliedState {
         self.partial_apply.as_ref().map_or(self.state.applied, |partial_apply| partial_apply.entry)
     }
 
-    /// The position of the last change in this state. A partly applied entry has made its changes in the next revision,
-    /// with sub-revisions counted from 0.
+    /// The position of the last change in this state. A partly applied entry has made its changes
+    /// in the next revision, with sub-revisions counted from 0.
     pub(super) fn last_change(&self) -> KeyRev {
         let revision = self.state.revision;
         match &self.partial_apply {
@@ -86,7 +91,8 @@ impl AppliedState {
     }
 }
 
-/// The layout of the file. LMDB's file depends on the page size and word size of the board that made it.
+/// The layout of the file. LMDB's file depends on the page size and word size of the board that
+/// made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Layout {
     format: u16,
@@ -152,15 +158,18 @@ fn put<T: Serialize>(txn: &mut dyn Transaction, name: &str, value: &T) -> Result
 }
 
 pub(super) fn put_layout(txn: &mut dyn Transaction, usage: &Usage) -> Result<(), StoreError> {
-    let layout = Layout { format: FORMAT, page_bytes: usage.page_bytes, word_bits: usage.word_bits };
+    let layout =
+        Layout { format: FORMAT, page_bytes: usage.page_bytes, word_bits: usage.word_bits };
     put(txn, "layout", &layout)
 }
 
-/// Updates the stored format version. Call this before writing any row that a reader of format 1 (the first 0.1.0,
-/// commit 952b495) could not read.
+/// Updates the stored format version. Call this before writing any row that a reader of format 1
+/// (the first 0.1.0, commit 952b495) could not read.
 pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> {
     match get::<Layout>(txn, "layout")? {
-        Some(layout) if layout.format < FORMAT => put(txn, "layout", &Layout { format: FORMAT, ..layout }),
+        Some(layout) if layout.format < FORMAT => {
+            put(txn, "layout", &Layout { format: FORMAT, ..layout })
+        }
         _ => Ok(()),
     }
 }
@@ -173,12 +182,18 @@ pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AppliedState) -> Resu
     }
 }
 
-pub(super) fn put_progress(txn: &mut dyn Transaction, progress: &GcProgress) -> Result<(), StoreError> {
+pub(super) fn put_progress(
+    txn: &mut dyn Transaction,
+    progress: &GcProgress,
+) -> Result<(), StoreError> {
     put(txn, "progress", progress)
 }
 
 /// Stores the progress of an incoming transfer. `None` marks the store as complete again.
-pub(super) fn put_mark(txn: &mut dyn Transaction, mark: Option<&ReceiveMark>) -> Result<(), StoreError> {
+pub(super) fn put_mark(
+    txn: &mut dyn Transaction,
+    mark: Option<&ReceiveMark>,
+) -> Result<(), StoreError> {
     match mark {
         Some(mark) => put(txn, "receive", mark),
         None => txn.delete(Table::Meta, b"receive"),

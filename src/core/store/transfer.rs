@@ -1,4 +1,5 @@
-//! The sending side of a store transfer, which copies this store's contents to a board that is catching up.
+//! The sending side of a store transfer, which copies this store's contents to a board that is
+//! catching up.
 //!
 //! ```text
 //!   sender                                        receiver
@@ -10,24 +11,28 @@
 //!   transfer_tail                 ------------->  receive_finish
 //! ```
 //!
-//! A slice holds the records of `revs` after the cursor, in ascending order. The only difference between a full and an
-//! incremental transfer is the starting cursor. A full transfer starts at the beginning of history.
+//! A slice holds the records of `revs` after the cursor, in ascending order. The only difference
+//! between a full and an incremental transfer is the starting cursor. A full transfer starts at the
+//! beginning of history.
 //!
-//! Invariant: the sender removes no tombstone after the cursor, because the tombstone may delete a put that the
-//! receiver has. GC therefore never passes the cursor of an active transfer. If GC has already passed the
-//! receiver's cursor, the receiver starts from the beginning.
+//! Invariant: the sender removes no tombstone after the cursor, because the tombstone may delete a
+//! put that the receiver has. GC therefore never passes the cursor of an active transfer. If GC has
+//! already passed the receiver's cursor, the receiver starts from the beginning.
 //!
-//! A *record* is one change of a key, and the `revs` table holds them in order of revision. GC (garbage collection)
-//! deletes the records that a compaction has made unreachable. *Pinning* a transfer makes GC stop at its cursor.
+//! A *record* is one change of a key, and the `revs` table holds them in order of revision. GC
+//! (garbage collection) deletes the records that a compaction has made unreachable. *Pinning* a
+//! transfer makes GC stop at its cursor.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, limits,
 };
 
-use super::{Job, Lease, RevRecord, Store, StoreError, Table, format, gc::TransferId};
+use super::gc::TransferId;
+use super::{Job, Lease, RevRecord, Store, StoreError, Table, format};
 
-/// How far GC has progressed on the sender. The receiver uses it to decide whether it can keep its records.
+/// How far GC has progressed on the sender. The receiver uses it to decide whether it can keep its
+/// records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferBase {
     /// GC is complete for all records before this position.
@@ -46,7 +51,8 @@ pub struct TransferSlice {
     pub records: Vec<RevRecord>,
     /// The cursor once these records are stored.
     pub next: KeyRev,
-    /// There was nothing after `next` when the slice was read. If no entry was applied since, the tail may follow.
+    /// There was nothing after `next` when the slice was read. If no entry was applied since, the
+    /// tail may follow.
     pub done: bool,
     /// The last entry that the sender has applied: it is committed.
     pub applied: EntryId,
@@ -68,10 +74,12 @@ pub struct TransferTail {
     pub leases: Vec<(LeaseId, Lease)>,
 }
 
-// Data from a peer is checksummed and comes from a known sender, but it may still be invalid. It must not be stored in
-// that case, because the store's contents are later compared with those of other members.
+// Data from a peer is checksummed and comes from a known sender, but it may still be invalid. It
+// must not be stored in that case, because the store's contents are later compared with those of
+// other members.
 
-/// A bound that no real cluster reaches: it would take 70 000 years at a million revisions per second.
+/// A bound that no real cluster reaches: it would take 70 000 years at a million revisions per
+/// second.
 const REVISION_MAX: i64 = 1 << 61;
 
 impl TransferSlice {
@@ -93,14 +101,16 @@ impl TransferTail {
         let revisions = (1..=REVISION_MAX).contains(&self.revision.0)
             && (-1..=self.revision.0).contains(&self.compacted.0)
             && self.last.main <= self.revision;
-        let leases = self.leases.len() <= limits::LEASES_MAX && self.leases.is_sorted_by(|a, b| a.0 < b.0);
+        let leases =
+            self.leases.len() <= limits::LEASES_MAX && self.leases.is_sorted_by(|a, b| a.0 < b.0);
         revisions && leases && self.at.index.0 <= REVISION_MAX as u64
     }
 }
 
 impl Store {
-    /// Starts a transfer, and returns the base to send to the receiver. GC pauses until `move_transfer` is called.
-    /// Returns `None` if a flush is removing records right now. In that case, retry after the flush.
+    /// Starts a transfer, and returns the base to send to the receiver. GC pauses until
+    /// `move_transfer` is called. Returns `None` if a flush is removing records right now. In that
+    /// case, retry after the flush.
     pub fn pin_transfer(&mut self, id: TransferId) -> Option<TransferBase> {
         if self.job == Some(Job::Flush { removes: true }) {
             return None;
@@ -110,31 +120,45 @@ impl Store {
     }
 
     pub(super) fn transfer_base(&self) -> TransferBase {
-        TransferBase { done: self.gc_progress.done, reach: self.gc_progress.reach, applied: self.applied() }
+        TransferBase {
+            done: self.gc_progress.done,
+            reach: self.gc_progress.reach,
+            applied: self.applied(),
+        }
     }
 
-    /// Lets GC advance to `cursor`, up to which the receiver has stored everything. The cursor never moves back.
+    /// Lets GC advance to `cursor`, up to which the receiver has stored everything. The cursor
+    /// never moves back.
     pub fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
         let pinned = self.pins.transfers.get_mut(&id);
-        let pinned = pinned.unwrap_or_else(|| panic!("{id:?} moves to {cursor} without having been pinned"));
+        let pinned =
+            pinned.unwrap_or_else(|| panic!("{id:?} moves to {cursor} without having been pinned"));
         *pinned = cursor.max(*pinned);
     }
 
-    /// Releases the pin of a finished or abandoned transfer. The transfer cannot be resumed afterwards.
+    /// Releases the pin of a finished or abandoned transfer. The transfer cannot be resumed
+    /// afterwards.
     pub fn unpin_transfer(&mut self, id: TransferId) {
         self.pins.transfers.remove(&id);
     }
 
-    /// Reads the records after `after`, up to `bytes_max`. Returns at least one record if there is any.
-    pub fn transfer_slice(&self, after: KeyRev, bytes_max: u64) -> Result<TransferSlice, StoreError> {
+    /// Reads the records after `after`, up to `bytes_max`. Returns at least one record if there is
+    /// any.
+    pub fn transfer_slice(
+        &self,
+        after: KeyRev,
+        bytes_max: u64,
+    ) -> Result<TransferSlice, StoreError> {
         let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Revs, &format::rev_key(after.next()))?;
         let applied = self.applied();
-        let mut slice = TransferSlice { after, records: Vec::new(), next: after, done: false, applied };
+        let mut slice =
+            TransferSlice { after, records: Vec::new(), next: after, done: false, applied };
         let mut bytes = 0;
         while let Some((row, record)) = rows.next()? {
             let rev = format::decode_rev(row)?;
-            // Skip the changes of a partly applied command. The sender's state and the tail do not include them.
+            // Skip the changes of a partly applied command. The sender's state and the tail do not
+            // include them.
             if rev.main > self.revision() {
                 break;
             }
@@ -150,7 +174,8 @@ impl Store {
         Ok(slice)
     }
 
-    /// Builds the tail. Call it right after reading the `done` slice, with no entry applied in between.
+    /// Builds the tail. Call it right after reading the `done` slice, with no entry applied in
+    /// between.
     pub fn transfer_tail(&self) -> Result<TransferTail, StoreError> {
         let state = self.state();
         let snapshot = self.db_snapshot()?;

@@ -1,21 +1,23 @@
 //! Applies transactions, in the same three phases as etcd (server/etcdserver/txn):
 //!
-//! 1. All compares, including nested ones, read the state before the transaction and choose the branches to run.
+//! 1. All compares, including nested ones, read the state before the transaction and choose the
+//!    branches to run.
 //! 2. Every operation in the chosen branches is checked, puts first.
 //! 3. The operations are executed. The transaction can no longer be rejected at this point.
 //!
-//! A large transaction may pause in phase 3, and is then executed again from the start (see `partial_apply`). It reuses
-//! the saved results of phase 1 and skips phase 2. A range operation reads no rows here: its outcome names the position
-//! in history at which they are read later.
+//! A large transaction may pause in phase 3, and is then executed again from the start (see
+//! `partial_apply`). It reuses the saved results of phase 1 and skips phase 2. A range operation
+//! reads no rows here: its outcome names the position in history at which they are read later.
 
 use solder_base::types::{
-    Bytes, Compare, CompareValue, DeleteRangeRequest, Error, KeyRev, OpOutcome, PutRequest, RangeAt,
-    RangeEnd, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
+    Bytes, Compare, CompareValue, DeleteRangeRequest, Error, KeyRev, OpOutcome, PutRequest,
+    RangeAt, RangeEnd, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
 };
 
+use super::StoreError;
 use super::apply::{Applier, ApplyError};
+use super::view::KeyVersion;
 use super::walk::{Bounds, KeyWalk};
-use super::{StoreError, view::KeyVersion};
 
 /// The branch that a transaction's compares have chosen, with nested transactions resolved too.
 struct Branch<'r> {
@@ -78,9 +80,11 @@ impl Applier<'_> {
         Ok(true)
     }
 
-    /// A compare holds if it holds for every key in its range. For a range without keys, `holds_without_key` decides.
+    /// A compare holds if it holds for every key in its range. For a range without keys,
+    /// `holds_without_key` decides.
     fn evaluate(&self, compare: &Compare) -> Result<bool, StoreError> {
-        let mut walk = KeyWalk::new(self.view(), &Bounds::from_range(&compare.range), self.position())?;
+        let mut walk =
+            KeyWalk::new(self.view(), &Bounds::from_range(&compare.range), self.position())?;
         let Some(first) = walk.next()? else { return Ok(compare.holds_without_key()) };
         let mut next = Some(first);
         while let Some(found) = next {
@@ -106,16 +110,22 @@ impl Applier<'_> {
 
     /// Checks the preconditions of a put.
     ///
-    /// `deleted_from` is the lowest start key of the open-ended deletes so far. All keys from there on will be gone,
-    /// and etcd panics if a put then needs the previous value or lease. `check_txn` handles conflicts with other
-    /// deletes.
-    fn check_put<'r>(&self, op: &'r TxnOp, deleted_from: &mut Option<&'r Bytes>) -> Result<(), ApplyError> {
+    /// `deleted_from` is the lowest start key of the open-ended deletes so far. All keys from there
+    /// on will be gone, and etcd panics if a put then needs the previous value or lease.
+    /// `check_txn` handles conflicts with other deletes.
+    fn check_put<'r>(
+        &self,
+        op: &'r TxnOp,
+        deleted_from: &mut Option<&'r Bytes>,
+    ) -> Result<(), ApplyError> {
         if let TxnOp::DeleteRange(DeleteRangeRequest { range, .. }) = op
             && range.end() == RangeEnd::Open
         {
             *deleted_from = Some(deleted_from.map_or(&range.key, |from| from.min(&range.key)));
         }
-        let TxnOp::Put(PutRequest { key, lease, ignore_value, ignore_lease, .. }) = op else { return Ok(()) };
+        let TxnOp::Put(PutRequest { key, lease, ignore_value, ignore_lease, .. }) = op else {
+            return Ok(());
+        };
         if *ignore_value || *ignore_lease {
             let is_gone = deleted_from.is_some_and(|from| key >= from);
             if is_gone || self.view().live_at(key, self.position())?.is_none() {
@@ -130,7 +140,8 @@ impl Applier<'_> {
         if *revision > self.state.revision {
             return Err(Error::FutureRevision.into());
         }
-        // As in etcd, negative revisions are rejected, except for -1 on a store that was never compacted.
+        // As in etcd, negative revisions are rejected, except for -1 on a store that was never
+        // compacted.
         if revision.0 != 0 && *revision < self.state.compacted {
             return Err(Error::Compacted(self.state.compacted).into());
         }
@@ -142,9 +153,10 @@ impl Applier<'_> {
         for step in &branch.steps {
             parts.push(match step {
                 BranchStep::Op(op) => self.execute_op(op)?,
-                BranchStep::Txn(inner) => {
-                    OpOutcome::Txn { succeeded: inner.succeeded, parts: self.execute_branch(inner)? }
-                }
+                BranchStep::Txn(inner) => OpOutcome::Txn {
+                    succeeded: inner.succeeded,
+                    parts: self.execute_branch(inner)?,
+                },
             });
         }
         Ok(parts)
@@ -154,8 +166,11 @@ impl Applier<'_> {
         self.maybe_pause(None)?;
         match op {
             TxnOp::Range(request) => {
-                let at =
-                    if request.revision.0 > 0 { KeyRev::end_of(request.revision) } else { self.position() };
+                let at = if request.revision.0 > 0 {
+                    KeyRev::end_of(request.revision)
+                } else {
+                    self.position()
+                };
                 let range = RangeAt { request: request.clone(), at };
                 Ok(OpOutcome::Range { revision: self.revision(), range })
             }

@@ -1,6 +1,6 @@
-//! Stateless validation of commands. It runs before a command is proposed, to keep invalid commands out of the Raft
-//! log, and again when the command is applied. The rules are etcd's (server/etcdserver/api/v3rpc/key.go), plus limits
-//! on key length and nesting depth.
+//! Stateless validation of commands. It runs before a command is proposed, to keep invalid commands
+//! out of the Raft log, and again when the command is applied. The rules are etcd's
+//! (server/etcdserver/api/v3rpc/key.go), plus limits on key length and nesting depth.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,11 +77,15 @@ fn check_keys(range: &KeyRange) -> Result<(), Error> {
 }
 
 fn check_length(key: &[u8]) -> Result<(), Error> {
-    if key.len() > limits::KEY_BYTES_MAX { Err(Error::KeyTooLong { bytes: key.len() }) } else { Ok(()) }
+    if key.len() > limits::KEY_BYTES_MAX {
+        Err(Error::KeyTooLong { bytes: key.len() })
+    } else {
+        Ok(())
+    }
 }
 
-/// Checks each operation and the operation limit. A nested transaction's limit is its parent's limit minus the length
-/// of the parent's longest list.
+/// Checks each operation and the operation limit. A nested transaction's limit is its parent's
+/// limit minus the length of the parent's longest list.
 fn check_ops(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Error> {
     let ops = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     if ops > ops_max || depth > limits::TXN_DEPTH_MAX {
@@ -120,13 +124,13 @@ struct BranchWrites<'a> {
     deletes: RangeSet<'a>,
 }
 
-/// A union of key ranges, sorted, with overlapping ranges merged. Nested transactions can hold 100 000 deletes and as
-/// many puts, so comparing each key with every range would be too slow.
+/// A union of key ranges, sorted, with overlapping ranges merged. Nested transactions can hold 100
+/// 000 deletes and as many puts, so comparing each key with every range would be too slow.
 #[derive(Default)]
 struct RangeSet<'a>(BTreeMap<&'a [u8], RangeLimit<'a>>);
 
-/// The end of a range: a key, and whether that key belongs to the range (`true`) or not (`false`). For the same key,
-/// the inclusive end sorts after the exclusive one.
+/// The end of a range: a key, and whether that key belongs to the range (`true`) or not (`false`).
+/// For the same key, the inclusive end sorts after the exclusive one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RangeLimit<'a>(&'a [u8], bool);
 
@@ -136,8 +140,8 @@ impl<'a> RangeSet<'a> {
         let until = match range.end() {
             RangeEnd::Single => RangeLimit(&range.key, true),
             RangeEnd::Before(end) => RangeLimit(end, false),
-            // etcd treats the zero byte literally here, as an end before every key. As a result, an open-ended delete
-            // does not conflict with puts in the same transaction.
+            // etcd treats the zero byte literally here, as an end before every key. As a result, an
+            // open-ended delete does not conflict with puts in the same transaction.
             RangeEnd::Open => return,
         };
         if !range.is_empty() {
@@ -166,8 +170,8 @@ impl<'a> RangeSet<'a> {
 }
 
 impl<'a> BranchWrites<'a> {
-    /// Records a put. A key may be put only once, and not if it is also deleted. Two mutually exclusive branches may
-    /// both put the same key.
+    /// Records a put. A key may be put only once, and not if it is also deleted. Two mutually
+    /// exclusive branches may both put the same key.
     fn put(&mut self, key: &'a Bytes, other_branch: &BTreeSet<&'a Bytes>) -> Result<(), Error> {
         let twice = !self.puts.insert(key) && !other_branch.contains(key);
         if twice || self.deletes.contains(key) {
@@ -177,8 +181,9 @@ impl<'a> BranchWrites<'a> {
     }
 }
 
-/// Follows etcd's `checkIntervals`: this branch's deletes first, then nested transactions in order, then this branch's
-/// puts. As a result, a nested put followed by a nested delete of the same key passes, but the reverse order fails.
+/// Follows etcd's `checkIntervals`: this branch's deletes first, then nested transactions in order,
+/// then this branch's puts. As a result, a nested put followed by a nested delete of the same key
+/// passes, but the reverse order fails.
 fn check_duplicates(ops: &[TxnOp]) -> Result<BranchWrites<'_>, Error> {
     let mut writes = BranchWrites::default();
     for op in ops {
@@ -188,7 +193,8 @@ fn check_duplicates(ops: &[TxnOp]) -> Result<BranchWrites<'_>, Error> {
     }
     for op in ops {
         if let TxnOp::Txn(inner) = op {
-            let (success, failure) = (check_duplicates(&inner.success)?, check_duplicates(&inner.failure)?);
+            let (success, failure) =
+                (check_duplicates(&inner.success)?, check_duplicates(&inner.failure)?);
             for key in &success.puts {
                 writes.put(key, &BTreeSet::new())?;
             }
@@ -217,7 +223,10 @@ mod tests {
     }
 
     fn delete(key: &str, range_end: &str) -> TxnOp {
-        TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::new(key, range_end), prev_kv: false })
+        TxnOp::DeleteRange(DeleteRangeRequest {
+            range: KeyRange::new(key, range_end),
+            prev_kv: false,
+        })
     }
 
     fn range(key: &str) -> TxnOp {
@@ -238,9 +247,20 @@ mod tests {
         assert_eq!(of(vec![put("a"), put("b"), range("a")]), Ok(()));
         assert_eq!(of(vec![put("a"), put("a")]), refused);
         assert_eq!(of(vec![put("a"), nested(vec![put("a")], vec![])]), refused);
-        assert_eq!(of(vec![nested(vec![put("a")], vec![put("a")])]), Ok(()), "either the one or the other");
-        assert_eq!(of(vec![nested(vec![put("a")], vec![]), nested(vec![], vec![put("a")])]), refused);
-        let both = TxnRequest { success: vec![put("a")], failure: vec![put("a")], ..TxnRequest::default() };
+        assert_eq!(
+            of(vec![nested(vec![put("a")], vec![put("a")])]),
+            Ok(()),
+            "either the one or the other"
+        );
+        assert_eq!(
+            of(vec![nested(vec![put("a")], vec![]), nested(vec![], vec![put("a")])]),
+            refused
+        );
+        let both = TxnRequest {
+            success: vec![put("a")],
+            failure: vec![put("a")],
+            ..TxnRequest::default()
+        };
         assert_eq!(check_txn(&both), Ok(()));
     }
 
@@ -253,7 +273,8 @@ mod tests {
         assert_eq!(of(vec![delete("a", "\0"), put("c")]), Ok(()), "as etcd has it");
         assert_eq!(of(vec![delete("a", "\0"), delete("b", ""), put("b")]), refused);
         assert_eq!(of(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
-        let (puts, deletes) = (|| nested(vec![put("a")], vec![]), || nested(vec![delete("a", "")], vec![]));
+        let (puts, deletes) =
+            (|| nested(vec![put("a")], vec![]), || nested(vec![delete("a", "")], vec![]));
         assert_eq!(of(vec![deletes(), puts()]), refused);
         assert_eq!(of(vec![puts(), deletes()]), Ok(()), "as etcd has it");
         assert_eq!(of(vec![puts(), delete("a", "")]), refused);
@@ -281,7 +302,8 @@ mod tests {
         }
     }
 
-    /// Uses as many operations as fit into a command. Comparing them pairwise would stall every board for minutes.
+    /// Uses as many operations as fit into a command. Comparing them pairwise would stall every
+    /// board for minutes.
     #[test]
     fn many_deletes_and_many_puts_are_quick() {
         let mut number = 0u32;
@@ -318,7 +340,8 @@ mod tests {
     /// Every member can decode a command that passes this check.
     #[test]
     fn the_deepest_accepted_command_can_be_decoded() {
-        let deep = (0..limits::TXN_DEPTH_MAX).fold(Vec::new(), |inner, _| vec![nested(inner, vec![])]);
+        let deep =
+            (0..limits::TXN_DEPTH_MAX).fold(Vec::new(), |inner, _| vec![nested(inner, vec![])]);
         let command = Command::Txn(TxnRequest { success: deep, ..TxnRequest::default() });
         assert_eq!(check(&command), Ok(()));
         assert_eq!(Command::decode(&command.encode()), Ok(command));

@@ -10,29 +10,33 @@
 //!         | 2 * back + 1 | sub | postcard(Version) |  any other
 //! ```
 //!
-//! A put modifies the page that holds its key. Packing keeps the table small, so that many puts in a flush share a
-//! page. Most versions take two or three bytes here, whereas a separate row per version would repeat the key.
+//! A put modifies the page that holds its key. Packing keeps the table small, so that many puts in
+//! a flush share a page. Most versions take two or three bytes here, whereas a separate row per
+//! version would repeat the key.
 //!
-//! - All versions in a row are at or after the revision in the row's key. The versions in the next row are all older.
-//!   One seek therefore finds the row for any position in history.
-//! - If no version in that row is old enough, the key did not exist at that position: its tombstone was removed,
-//!   together with all the versions that it hid.
-//! - In format 1, every row holds a single version. Such rows are still valid, and later versions are added to them.
+//! - All versions in a row are at or after the revision in the row's key. The versions in the next
+//!   row are all older. One seek therefore finds the row for any position in history.
+//! - If no version in that row is old enough, the key did not exist at that position: its tombstone
+//!   was removed, together with all the versions that it hid.
+//! - In format 1, every row holds a single version. Such rows are still valid, and later versions
+//!   are added to them.
 //!
-//! In the diagram, `main ahead` is the newest version's revision minus the revision in the row's key, and `sub` numbers
-//! the changes within a revision. The short form of `older` is used if the version differs from the next newer one only
-//! by a version number that is one lower.
+//! In the diagram, `main ahead` is the newest version's revision minus the revision in the row's
+//! key, and `sub` numbers the changes within a revision. The short form of `older` is used if the
+//! version differs from the next newer one only by a version number that is one lower.
 //!
-//! `Versions` decodes a row, `VersionWriter` adds versions, and `remove` deletes them. A key's *prefix* is its encoded
-//! form, with which all its row keys start.
+//! `Versions` decodes a row, `VersionWriter` adds versions, and `remove` deletes them. A key's
+//! *prefix* is its encoded form, with which all its row keys start.
 
 use serde::de::DeserializeOwned;
 use solder_base::types::{KeyRev, Revision};
 
 use super::format::{self, Version};
-use super::{StoreError, Table, Transaction, view::KeyVersion};
+use super::view::KeyVersion;
+use super::{StoreError, Table, Transaction};
 
-/// The maximum size of the packed versions in one row. With the longest key, the row still fits into a 4 KiB page.
+/// The maximum size of the packed versions in one row. With the longest key, the row still fits
+/// into a 4 KiB page.
 const ROW_BYTES_MAX: usize = 384;
 
 /// An iterator over the versions in a row, newest first.
@@ -57,7 +61,11 @@ impl<'a> Versions<'a> {
             (rev, older) = (KeyRev { main: Revision(main), sub }, rest);
         }
         let last = KeyVersion { rev, version };
-        if rev < first { Err(bad_row()) } else { Ok(Versions { first, last, is_newest: true, older }) }
+        if rev < first {
+            Err(bad_row())
+        } else {
+            Ok(Versions { first, last, is_newest: true, older })
+        }
     }
 
     pub(super) fn newest(&self) -> KeyVersion {
@@ -66,14 +74,16 @@ impl<'a> Versions<'a> {
 
     /// The newest version that is not newer than `at`.
     pub(super) fn at(mut self, at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
-        self.find(|found| found.as_ref().is_ok_and(|found| found.rev <= at) || found.is_err()).transpose()
+        self.find(|found| found.as_ref().is_ok_and(|found| found.rev <= at) || found.is_err())
+            .transpose()
     }
 
-    /// Decodes the version before `last`. An odd code means that its fields follow, and an even code that they are as
-    /// predicted.
+    /// Decodes the version before `last`. An odd code means that its fields follow, and an even
+    /// code that they are as predicted.
     fn take_older(&mut self) -> Result<KeyVersion, StoreError> {
         let (code, mut rest) = take::<u64>(self.older)?;
-        let main = Revision(self.last.rev.main.0.checked_sub_unsigned(code / 2).ok_or_else(bad_row)?);
+        let main =
+            Revision(self.last.rev.main.0.checked_sub_unsigned(code / 2).ok_or_else(bad_row)?);
         let mut found = predict_older(&self.last, main);
         if code % 2 == 1 {
             (found.rev.sub, found.version, rest) =
@@ -105,7 +115,8 @@ impl Iterator for Versions<'_> {
     }
 }
 
-/// Predicts the predecessor of `newer` in the common case: the same fields, with the version number one lower.
+/// Predicts the predecessor of `newer` in the common case: the same fields, with the version number
+/// one lower.
 fn predict_older(newer: &KeyVersion, main: Revision) -> KeyVersion {
     let version = newer.version.version.saturating_sub(1);
     KeyVersion { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
@@ -156,8 +167,8 @@ struct PackedRow {
 }
 
 impl VersionWriter {
-    /// Adds a version. `key` and `version` are a row of a layer. Does nothing if the table already has the version,
-    /// which happens when a flush is retried.
+    /// Adds a version. `key` and `version` are a row of a layer. Does nothing if the table already
+    /// has the version, which happens when a flush is retried.
     pub(super) fn add(
         &mut self,
         txn: &mut dyn Transaction,
@@ -193,12 +204,18 @@ impl PackedRow {
         let row = txn.seek(Table::Keys, prefix)?.filter(|(key, _)| key.starts_with(prefix));
         row.map(|(key, versions)| {
             let first = format::decode_version_rev(key, prefix.len())?;
-            Ok(PackedRow { key: key.to_vec(), first, versions: versions.to_vec(), is_changed: false })
+            Ok(PackedRow {
+                key: key.to_vec(),
+                first,
+                versions: versions.to_vec(),
+                is_changed: false,
+            })
         })
         .transpose()
     }
 
-    /// Adds a version to the row, unless the row's newest version is at least as new. Returns false if it does not fit.
+    /// Adds a version to the row, unless the row's newest version is at least as new. Returns false
+    /// if it does not fit.
     fn add(&mut self, new: &KeyVersion) -> Result<bool, StoreError> {
         let Versions { last, older, .. } = Versions::parse(self.first, &self.versions)?;
         if last.rev >= new.rev {
@@ -262,10 +279,10 @@ mod tests {
     use std::collections::BTreeMap;
 
     use fastrand::Rng;
+    use solder_base::types::LeaseId;
 
     use super::*;
     use crate::store::{Backend, SimBackend};
-    use solder_base::types::LeaseId;
 
     const KEYS: [&[u8]; 3] = [b"a", b"a\0", b"boards/kitchen/lamp"];
 
@@ -303,7 +320,8 @@ mod tests {
                 let stays = |found: &KeyVersion| {
                     found.rev > newest.rev || (found.rev == newest.rev && !newest.version.tombstone)
                 };
-                let gone = versions.iter().rev().filter(|found| !stays(found)).map(|found| found.rev);
+                let gone =
+                    versions.iter().rev().filter(|found| !stays(found)).map(|found| found.rev);
                 removed.push((key, gone.collect()));
                 versions.retain(stays);
             }
@@ -319,14 +337,18 @@ mod tests {
                 Version { lease: LeaseId(rng.i64(..)), version: version.version + 1, ..version }
             }
             (Some(version), _) => Version { version: version.version + 1, ..version },
-            (None, _) => Version { tombstone: false, create: rev.main, version: 1, lease: LeaseId::NONE },
+            (None, _) => {
+                Version { tombstone: false, create: rev.main, version: 1, lease: LeaseId::NONE }
+            }
         }
     }
 
     fn write(backend: &SimBackend, changes: &[(&'static [u8], KeyVersion)]) {
         let mut rows: Vec<(Vec<u8>, Vec<u8>)> = changes
             .iter()
-            .map(|(key, found)| (format::version_key(key, found.rev), format::encode_version(&found.version)))
+            .map(|(key, found)| {
+                (format::version_key(key, found.rev), format::encode_version(&found.version))
+            })
             .collect();
         rows.sort();
         let write = |txn: &mut dyn Transaction| {
@@ -364,7 +386,8 @@ mod tests {
     #[test]
     fn rows_hold_what_was_added_and_not_removed() {
         for seed in 0..300 {
-            let (backend, mut model, mut rng) = (SimBackend::new(), Model::default(), Rng::with_seed(seed));
+            let (backend, mut model, mut rng) =
+                (SimBackend::new(), Model::default(), Rng::with_seed(seed));
             let mut compacted = KeyRev::default();
             for _ in 0..rng.u32(1..30) {
                 let changes = model.change(&mut rng);
@@ -383,7 +406,11 @@ mod tests {
                     assert_eq!(&versions(&backend, key), expected, "seed {seed}");
                     let at = KeyRev::end_of(Revision(rng.i64(compacted.main.0..=model.main)));
                     let expected = expected.iter().rev().find(|found| found.rev <= at).copied();
-                    assert_eq!(newest_at(&backend, key, at), expected, "seed {seed}, {key:?} at {at}");
+                    assert_eq!(
+                        newest_at(&backend, key, at),
+                        expected,
+                        "seed {seed}, {key:?} at {at}"
+                    );
                 }
             }
         }
@@ -391,7 +418,8 @@ mod tests {
 
     #[test]
     fn a_version_takes_few_bytes() {
-        let version = |version| Version { tombstone: false, create: Revision(9), version, lease: LeaseId(7) };
+        let version =
+            |version| Version { tombstone: false, create: Revision(9), version, lease: LeaseId(7) };
         let first = KeyRev::new(1000, 0);
         let mut row = PackedRow {
             key: Vec::new(),
@@ -422,7 +450,10 @@ mod tests {
                 let Ok(versions) = Versions::parse(first, &damaged) else { continue };
                 let revs: Vec<KeyRev> =
                     versions.map_while(|found| found.ok()).map(|found| found.rev).collect();
-                assert!(revs.iter().rev().is_sorted() && revs.iter().all(|rev| *rev >= first), "bit {bit}");
+                assert!(
+                    revs.iter().rev().is_sorted() && revs.iter().all(|rev| *rev >= first),
+                    "bit {bit}"
+                );
             }
         }
     }

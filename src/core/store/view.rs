@@ -1,17 +1,20 @@
-//! A merged view of the pending layers and the database. The newest layer wins, and deletion markers hide older rows.
+//! A merged view of the pending layers and the database. The newest layer wins, and deletion
+//! markers hide older rows.
 //!
-//! The pending layers are in-memory changes that have not been flushed yet. Besides plain row lookups and scans, the
-//! view finds the version of a key at a position in history, and reads leases.
+//! The pending layers are in-memory changes that have not been flushed yet. Besides plain row
+//! lookups and scans, the view finds the version of a key at a position in history, and reads
+//! leases.
 //!
-//! The `revs` table holds one record, with the value, per change. The `keys` table lists each key's versions, newest
-//! first. Its row key is the encoded user key (the *prefix*), followed by a revision. A row in the database may pack
-//! several versions, none older than that revision.
+//! The `revs` table holds one record, with the value, per change. The `keys` table lists each key's
+//! versions, newest first. Its row key is the encoded user key (the *prefix*), followed by a
+//! revision. A row in the database may pack several versions, none older than that revision.
 
 use solder_base::types::{KeyRev, LeaseId};
 
 use super::format::{self, Version};
 use super::layer::{Layer, LayerRow, PendingLayers};
-use super::{Lease, RecordRef, Row, Rows, Snapshot, StoreError, Table, versions::Versions};
+use super::versions::Versions;
+use super::{Lease, RecordRef, Row, Rows, Snapshot, StoreError, Table};
 
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
@@ -38,12 +41,18 @@ impl<'a> View<'a> {
     /// The last row before `key`.
     ///
     /// If that row is a deletion marker, the search continues before it.
-    pub(super) fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'a>>, StoreError> {
+    pub(super) fn seek_before(
+        &self,
+        table: Table,
+        key: &[u8],
+    ) -> Result<Option<Row<'a>>, StoreError> {
         let mut before = key;
         loop {
             let base = self.base.seek_before(table, before)?.map(|(key, value)| (key, Some(value)));
-            let rows = self.pending.layers().map(|layer| layer.row_before(table, before)).chain([base]);
-            // `max_by_key` returns the last of equal rows. As the order is reversed, that is the newest layer's.
+            let rows =
+                self.pending.layers().map(|layer| layer.row_before(table, before)).chain([base]);
+            // `max_by_key` returns the last of equal rows. As the order is reversed, that is the
+            // newest layer's.
             match rows.flatten().collect::<Vec<_>>().into_iter().rev().max_by_key(|&(key, _)| key) {
                 Some((key, Some(value))) => return Ok(Some((key, value))),
                 Some((key, None)) => before = key,
@@ -52,8 +61,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The first row of `keys` at or after `key`. This relies on two facts: layers never delete from `keys`, and no
-    /// version is in two layers.
+    /// The first row of `keys` at or after `key`. This relies on two facts: layers never delete
+    /// from `keys`, and no version is in two layers.
     pub(super) fn seek_version(&self, key: &[u8]) -> Result<Option<Row<'a>>, StoreError> {
         let mut first = self.base.seek(Table::Keys, key)?;
         for layer in self.pending.layers() {
@@ -70,19 +79,25 @@ impl<'a> View<'a> {
     pub(super) fn scan(&self, table: Table, key: &[u8]) -> Result<MergedRows<'a>, StoreError> {
         let base = self.base.scan(table, key)?;
         let layers = self.pending.layers().map(|layer| MergeSource::from_layer(layer, table, key));
-        let mut sources: Vec<MergeSource<'a>> = layers.filter(|source| source.head.is_some()).collect();
+        let mut sources: Vec<MergeSource<'a>> =
+            layers.filter(|source| source.head.is_some()).collect();
         sources.push(MergeSource::from_base(base)?);
         Ok(MergedRows { sources })
     }
 
     /// The newest version of `key` at or before `at`. It may be a tombstone.
-    pub(super) fn newest_at(&self, key: &[u8], at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
+    pub(super) fn newest_at(
+        &self,
+        key: &[u8],
+        at: KeyRev,
+    ) -> Result<Option<KeyVersion>, StoreError> {
         let prefix = format::key_prefix(key);
         let prefix_len = prefix.len();
         self.newest_from(&format::with_rev(prefix, at), prefix_len, at)
     }
 
-    /// Like `newest_at`, but takes the encoded row key to seek to: a prefix of `prefix_len` bytes, followed by `at`.
+    /// Like `newest_at`, but takes the encoded row key to seek to: a prefix of `prefix_len` bytes,
+    /// followed by `at`.
     pub(super) fn newest_from(
         &self,
         from: &[u8],
@@ -90,7 +105,8 @@ impl<'a> View<'a> {
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
         let prefix = &from[..prefix_len];
-        // A layer's versions are newer than those in older layers, so the first match is the newest version.
+        // A layer's versions are newer than those in older layers, so the first match is the newest
+        // version.
         for layer in self.pending.layers() {
             if let Some((key, Some(value))) = layer.rows_from(Table::Keys, from).next()
                 && key.starts_with(prefix)
@@ -106,16 +122,18 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The newest version in a row of `keys` that is not newer than `at`. `first`: the revision in the row's key.
+    /// The newest version in a row of `keys` that is not newer than `at`. `first`: the revision in
+    /// the row's key.
     pub(super) fn newest_in(
         &self,
         first: KeyRev,
         versions: &[u8],
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
-        // `state` is the last change that readers may see in the database. An interrupted flush can leave newer
-        // versions there. Pending versions are newer than `state`, so a row that starts at or before it comes from the
-        // database, and any versions in it after `state` must be ignored.
+        // `state` is the last change that readers may see in the database. An interrupted flush can
+        // leave newer versions there. Pending versions are newer than `state`, so a row that starts
+        // at or before it comes from the database, and any versions in it after `state` must be
+        // ignored.
         let state = self.base.state();
         Versions::parse(first, versions)?.at(if first <= state { at.min(state) } else { at })
     }
@@ -133,7 +151,10 @@ impl<'a> View<'a> {
     /// The record that belongs to a row of `keys`.
     pub(super) fn record_of(&self, found: &KeyVersion) -> Result<RecordRef<'a>, StoreError> {
         self.record(found.rev)?.ok_or_else(|| StoreError::Corrupt {
-            what: format!("table keys names revision {}, but table revs has no such record", found.rev),
+            what: format!(
+                "table keys names revision {}, but table revs has no such record",
+                found.rev
+            ),
         })
     }
 
@@ -230,7 +251,8 @@ impl<'a> MergeSource<'a> {
         Ok(source)
     }
 
-    /// Takes the next row when the database is the only source. The database has no deletion markers.
+    /// Takes the next row when the database is the only source. The database has no deletion
+    /// markers.
     fn take(&mut self) -> Result<Option<Row<'a>>, StoreError> {
         let row = self.head.and_then(|(key, value)| value.map(|value| (key, value)));
         self.advance()?;
@@ -240,7 +262,9 @@ impl<'a> MergeSource<'a> {
     fn advance(&mut self) -> Result<(), StoreError> {
         self.head = match &mut self.rest {
             SourceRows::Layer(rows) => rows.next(),
-            SourceRows::Base(rows) => rows.next().transpose()?.map(|(key, value)| (key, Some(value))),
+            SourceRows::Base(rows) => {
+                rows.next().transpose()?.map(|(key, value)| (key, Some(value)))
+            }
         };
         Ok(())
     }

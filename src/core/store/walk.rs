@@ -1,16 +1,18 @@
 //! Iterates over the keys of a range as of one position in history, in either direction.
 //!
-//! In the `keys` table, a row key is the encoded user key (its *prefix*), followed by a revision. A key can have
-//! several rows, newest first, and a row holds versions from its revision on. For each key, a walk skips the rows that
-//! are newer than the position, takes the version from the next row, and skips the older rows. Keys whose version is a
-//! tombstone are left out.
+//! In the `keys` table, a row key is the encoded user key (its *prefix*), followed by a revision. A
+//! key can have several rows, newest first, and a row holds versions from its revision on. For each
+//! key, a walk skips the rows that are newer than the position, takes the version from the next
+//! row, and skips the older rows. Keys whose version is a tombstone are left out.
 //!
-//! A walk also measures the distance between keys. Deletes use it to estimate how many pages a flush will write.
+//! A walk also measures the distance between keys. Deletes use it to estimate how many pages a
+//! flush will write.
 
 use solder_base::types::{KeyRange, KeyRev, RangeEnd};
 
+use super::layer::PAGE_GAP_BYTES;
 use super::view::{KeyVersion, MergedRows, View};
-use super::{Row, StoreError, Table, format, layer::PAGE_GAP_BYTES};
+use super::{Row, StoreError, Table, format};
 
 /// The bounds of a walk, as prefixes of `keys`.
 #[derive(Clone, Debug, Default)]
@@ -64,8 +66,8 @@ impl Bounds {
     }
 }
 
-/// An ascending walk. It steps from row to row while keys have few versions, and seeks from key to key if they have
-/// many.
+/// An ascending walk. It steps from row to row while keys have few versions, and seeks from key to
+/// key if they have many.
 pub(super) struct KeyWalk<'a> {
     view: View<'a>,
     /// The open scan while the walk steps. `None` while it seeks.
@@ -87,17 +89,32 @@ pub(super) struct KeyWalk<'a> {
 /// The per-row overhead in a database page.
 const ROW_OVERHEAD_BYTES: u64 = 10;
 
-/// A seek costs about as much as this many steps, so seeking is faster once more steps are wasted per key.
+/// A seek costs about as much as this many steps, so seeking is faster once more steps are wasted
+/// per key.
 const STEPS_PER_SEEK: u32 = 4;
 
 /// After this many keys, a seeking walk tries stepping again.
 const KEYS_PER_TRIAL: u32 = 128;
 
 impl<'a> KeyWalk<'a> {
-    pub(super) fn new(view: View<'a>, bounds: &Bounds, at: KeyRev) -> Result<KeyWalk<'a>, StoreError> {
+    pub(super) fn new(
+        view: View<'a>,
+        bounds: &Bounds,
+        at: KeyRev,
+    ) -> Result<KeyWalk<'a>, StoreError> {
         let stepping = Some(view.scan(Table::Keys, &bounds.from)?);
         let (from, until, last_prefix) = (Vec::new(), bounds.until.clone(), Vec::new());
-        Ok(KeyWalk { view, stepping, from, until, at, last_prefix, keys: 0, wasted: 0, gap_bytes: 0 })
+        Ok(KeyWalk {
+            view,
+            stepping,
+            from,
+            until,
+            at,
+            last_prefix,
+            keys: 0,
+            wasted: 0,
+            gap_bytes: 0,
+        })
     }
 
     /// The version of the next existing key. Its prefix is `self.prefix()`.
@@ -134,7 +151,8 @@ impl<'a> KeyWalk<'a> {
         &self.last_prefix
     }
 
-    /// The distance between the last found key and the one before it: the bytes of the rows between them.
+    /// The distance between the last found key and the one before it: the bytes of the rows between
+    /// them.
     pub(super) fn gap_bytes(&self) -> u64 {
         if self.stepping.is_some() { self.gap_bytes } else { PAGE_GAP_BYTES }
     }
@@ -146,13 +164,15 @@ impl<'a> KeyWalk<'a> {
         }
     }
 
-    /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such rows of this key.
+    /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such
+    /// rows of this key.
     ///
-    /// For a row that is too new, `at` is the position to seek to within the same key. For a row that is too old, it is
-    /// `None`, and the seek goes to the next key.
+    /// For a row that is too new, `at` is the position to seek to within the same key. For a row
+    /// that is too old, it is `None`, and the seek goes to the next key.
     fn skip_row(&mut self, prefix: &[u8], at: Option<KeyRev>) {
         self.wasted += 1;
-        // The allowance of two extra keys keeps the first few skipped rows from ending the stepping.
+        // The allowance of two extra keys keeps the first few skipped rows from ending the
+        // stepping.
         if self.stepping.is_some() && self.wasted <= STEPS_PER_SEEK * (self.keys + 2) {
             return;
         }
@@ -180,7 +200,8 @@ impl<'a> KeyWalk<'a> {
     }
 }
 
-/// Estimates the distance in bytes between the rows of key `earlier` and key `prefix`, for callers without a `KeyWalk`.
+/// Estimates the distance in bytes between the rows of key `earlier` and key `prefix`, for callers
+/// without a `KeyWalk`.
 pub(super) fn gap_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Result<u64, StoreError> {
     /// The maximum number of rows to examine.
     const ROWS_MAX: u32 = 8;
@@ -196,8 +217,8 @@ pub(super) fn gap_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Resul
     Ok(PAGE_GAP_BYTES)
 }
 
-/// The last existing key in the bounds. Its prefix becomes the new `until`. Needs two seeks for each key that it looks
-/// at.
+/// The last existing key in the bounds. Its prefix becomes the new `until`. Needs two seeks for
+/// each key that it looks at.
 pub(super) fn last_key(
     view: &View<'_>,
     bounds: &mut Bounds,
@@ -210,7 +231,8 @@ pub(super) fn last_key(
         let (prefix, _) = format::split_version_key(row)?;
         bounds.end_before(prefix);
         let from = format::with_rev(prefix.to_vec(), at);
-        let found = view.newest_from(&from, prefix.len(), at)?.filter(|found| !found.version.tombstone);
+        let found =
+            view.newest_from(&from, prefix.len(), at)?.filter(|found| !found.version.tombstone);
         if found.is_some() {
             return Ok(found);
         }

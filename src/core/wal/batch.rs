@@ -14,7 +14,8 @@
 //!     ..  zeros, covered by no crc
 //! ```
 //!
-//! The header has its own CRC, so that a batch with a lost payload still proves that the previous batch was synced.
+//! The header has its own CRC, so that a batch with a lost payload still proves that the previous
+//! batch was synced.
 
 use super::format::{crc, u32_at, u64_at};
 
@@ -32,7 +33,13 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    pub(super) fn new(sequence: u64, number: u64, records: u32, payload: &[u8], seed: u32) -> BatchHeader {
+    pub(super) fn new(
+        sequence: u64,
+        number: u64,
+        records: u32,
+        payload: &[u8],
+        seed: u32,
+    ) -> BatchHeader {
         let payload_bytes = u32::try_from(payload.len()).expect("a batch fits in a segment");
         BatchHeader { sequence, number, payload_bytes, records, payload_crc: crc(seed, &[payload]) }
     }
@@ -67,16 +74,16 @@ impl BatchHeader {
     }
 }
 
-/// Returns whether `block` is the damaged start of the expected batch. It is enough for two of the three unseeded
-/// fields to match, since the third may be the damaged one. Stale data from an earlier use of the file has a different
-/// sequence and a different number.
+/// Returns whether `block` is the damaged start of the expected batch. It is enough for two of the
+/// three unseeded fields to match, since the third may be the damaged one. Stale data from an
+/// earlier use of the file has a different sequence and a different number.
 pub(super) fn is_torn_batch(block: &[u8], sequence: u64, number: u64) -> bool {
     let fields = [&block[..8] == MAGIC, u64_at(block, 8) == sequence, u64_at(block, 16) == number];
     fields.into_iter().filter(|&same| same).count() >= 2
 }
 
-/// Returns the segment sequence in a block that looks like the start of a batch. It does not check the CRC, because it
-/// is meant for segments whose seed is lost.
+/// Returns the segment sequence in a block that looks like the start of a batch. It does not check
+/// the CRC, because it is meant for segments whose seed is lost.
 pub(super) fn claimed_sequence(block: &[u8]) -> Option<u64> {
     (&block[..8] == MAGIC).then(|| u64_at(block, 8))
 }

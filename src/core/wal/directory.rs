@@ -5,9 +5,11 @@
 //!   wal/02.new                      a segment being created; deleted if found
 //! ```
 //!
-//! Only the owner can read the files, since values may be secrets. A file is renamed to `.seg` only after it has been
-//! filled with zeros and synced, so a `.seg` file that is too short must be damaged.
+//! Only the owner can read the files, since values may be secrets. A file is renamed to `.seg` only
+//! after it has been filled with zeros and synced, so a `.seg` file that is too short must be
+//! damaged.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
@@ -15,7 +17,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
-use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::system::{
     create_private, disable_copy_on_write, is_copy_on_write, rename_durably, restrict_to_owner,
     sync_directory,
@@ -26,8 +27,8 @@ use super::disk::{Disk, Slot};
 /// Zeros are written in pieces of this size.
 const ZEROS_BYTES: usize = 64 << 10;
 
-/// A segment that is created in the background is synced in chunks of this size, so that the WAL's own writes do not
-/// wait long. One chunk takes about 20 ms on a slow SD card.
+/// A segment that is created in the background is synced in chunks of this size, so that the WAL's
+/// own writes do not wait long. One chunk takes about 20 ms on a slow SD card.
 const SYNC_CHUNK_BYTES: u64 = 128 << 10;
 
 /// A WAL directory and its open segment files.
@@ -35,7 +36,7 @@ const SYNC_CHUNK_BYTES: u64 = 128 << 10;
 pub struct WalDirectory {
     path: PathBuf,
     writable: bool,
-    files: VecMap<Slot, File>,
+    files: BTreeMap<Slot, File>,
 }
 
 impl WalDirectory {
@@ -48,14 +49,14 @@ impl WalDirectory {
         }
         restrict_to_owner(&path);
         disable_copy_on_write(&path);
-        Ok(WalDirectory { path, writable: true, files: VecMap::new() })
+        Ok(WalDirectory { path, writable: true, files: BTreeMap::new() })
     }
 
     /// Opens the directory read-only. Another process may be writing the WAL at the same time.
     pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<WalDirectory> {
         let path = path.into();
         fs::read_dir(&path)?;
-        Ok(WalDirectory { path, writable: false, files: VecMap::new() })
+        Ok(WalDirectory { path, writable: false, files: BTreeMap::new() })
     }
 
     /// The file of a slot.
@@ -72,7 +73,11 @@ impl WalDirectory {
     }
 
     fn new_slot(&self, slot: Slot, bytes: u64) -> PendingSegment {
-        PendingSegment { temp_path: self.path.join(format!("{slot}.new")), path: self.path(slot), bytes }
+        PendingSegment {
+            temp_path: self.path.join(format!("{slot}.new")),
+            path: self.path(slot),
+            bytes,
+        }
     }
 
     /// The slot of a file name.
@@ -91,14 +96,20 @@ pub struct PendingSegment {
 }
 
 impl PendingSegment {
-    /// Creates the file in small chunks. It calls `proceed` between chunks, which may sleep, or return false to abort.
+    /// Creates the file in small chunks. It calls `proceed` between chunks, which may sleep, or
+    /// return false to abort.
     pub fn create(&self, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
         self.create_in_chunks(SYNC_CHUNK_BYTES, proceed)
     }
 
-    fn create_in_chunks(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        let created =
-            self.fill(chunk_bytes, proceed).and_then(|()| rename_durably(&self.temp_path, &self.path));
+    fn create_in_chunks(
+        &self,
+        chunk_bytes: u64,
+        proceed: &mut dyn FnMut() -> bool,
+    ) -> io::Result<()> {
+        let created = self
+            .fill(chunk_bytes, proceed)
+            .and_then(|()| rename_durably(&self.temp_path, &self.path));
         // Delete the temporary file to free its space. If that fails too, `list` tries again.
         created.inspect_err(|_| drop(fs::remove_file(&self.temp_path)))
     }
@@ -141,11 +152,12 @@ impl Disk for WalDirectory {
                     restrict_to_owner(&path);
                 }
                 slots.push((slot, file.metadata()?.len()));
-            } else if self.writable && path.extension().is_some_and(|extension| extension == "new") {
+            } else if self.writable && path.extension().is_some_and(|extension| extension == "new")
+            {
                 fs::remove_file(&path)?;
             }
         }
-        slots.compact_sort();
+        slots.sort();
         Ok(slots)
     }
 
@@ -166,7 +178,8 @@ impl Disk for WalDirectory {
     }
 
     fn sync(&mut self, slot: Slot) -> io::Result<()> {
-        // Syncing the data is enough, because the file's size and blocks never change after creation.
+        // Syncing the data is enough, because the file's size and blocks never change after
+        // creation.
         self.open_file(slot)?.sync_data()
     }
 

@@ -1,14 +1,15 @@
 //! The file system operations that the WAL needs.
 //!
-//! A `Disk` holds segments in numbered slots and does not interpret their bytes. All operations are blocking and are
-//! never retried. `WalDirectory` is the real implementation. `SimDisk` in `tests/support` can lose writes, tear them
-//! and fail on demand.
+//! A `Disk` holds segments in numbered slots and does not interpret their bytes. All operations are
+//! blocking and are never retried. `WalDirectory` is the real implementation. `SimDisk` in
+//! `tests/support` can lose writes, tear them and fail on demand.
 
 use std::io;
 
 use super::directory::PendingSegment;
 
-/// The number of a segment file: `00.seg`, `01.seg`, ... A slot is reused for many segments over time.
+/// The number of a segment file: `00.seg`, `01.seg`, ... A slot is reused for many segments over
+/// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[display("{_0:02}")]
 pub struct Slot(pub u16);
@@ -18,15 +19,16 @@ pub trait Disk {
     /// The slots that exist and their sizes in bytes, in order of their numbers.
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>>;
 
-    /// Creates a slot of `bytes` zeros, and syncs it along with its directory entry. The zeros are really written, not
-    /// just reserved, so that overwriting them needs no new extents.
+    /// Creates a slot of `bytes` zeros, and syncs it along with its directory entry. The zeros are
+    /// really written, not just reserved, so that overwriting them needs no new extents.
     ///
-    /// Even after a crash, the slot either has its full size or does not exist, so a short slot must be damaged. On a
-    /// full disk this returns `StorageFull` or `QuotaExceeded` and leaves nothing behind.
+    /// Even after a crash, the slot either has its full size or does not exist, so a short slot
+    /// must be damaged. On a full disk this returns `StorageFull` or `QuotaExceeded` and leaves
+    /// nothing behind.
     fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()>;
 
-    /// Like `allocate`, but returns the work for another thread to do, so that this thread can keep writing. Returns
-    /// `None` if the disk only supports `allocate`.
+    /// Like `allocate`, but returns the work for another thread to do, so that this thread can keep
+    /// writing. Returns `None` if the disk only supports `allocate`.
     fn allocate_later(&mut self, _: Slot, _bytes: u64) -> Option<PendingSegment> {
         None
     }
@@ -34,17 +36,21 @@ pub trait Disk {
     /// Fills `buffer` from `offset`. Reading past the end fails with `UnexpectedEof`.
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Overwrites whole existing blocks. Until `sync` returns, a crash may preserve any part of the write.
+    /// Overwrites whole existing blocks. Until `sync` returns, a crash may preserve any part of the
+    /// write.
     fn write(&mut self, slot: Slot, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes all writes to the slot durable. Never retry after an error, because the state of the disk is then unknown.
+    /// Makes all writes to the slot durable. Never retry after an error, because the state of the
+    /// disk is then unknown.
     fn sync(&mut self, slot: Slot) -> io::Result<()>;
 
-    /// Syncs the slot and drops its cached pages, so that `read` returns what is really on the disk. An earlier process
-    /// may have left unsynced writes, and after a failed write-back Linux keeps serving the page as if it were on disk.
+    /// Syncs the slot and drops its cached pages, so that `read` returns what is really on the
+    /// disk. An earlier process may have left unsynced writes, and after a failed write-back Linux
+    /// keeps serving the page as if it were on disk.
     fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()>;
 
-    /// Returns whether the slot can be overwritten on a full disk. If not, it is replaced once the WAL releases it.
+    /// Returns whether the slot can be overwritten on a full disk. If not, it is replaced once the
+    /// WAL releases it.
     fn is_overwritten_in_place(&self, _: Slot) -> bool {
         true
     }

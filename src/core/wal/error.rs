@@ -7,17 +7,19 @@ use solder_base::types::{ClusterId, Index, NodeId};
 use super::disk::{Disk, Slot};
 use super::format::VERSION;
 
-/// A WAL failure. Every variant except `Full` is fatal: the process must exit without acknowledging anything more.
+/// A WAL failure. Every variant except `Full` is fatal: the process must exit without acknowledging
+/// anything more.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalError {
-    /// There is no space to create a segment, or to overwrite one on a copy-on-write file system. Nothing was written.
-    /// The WAL works again once there is space.
+    /// There is no space to create a segment, or to overwrite one on a copy-on-write file system.
+    /// Nothing was written. The WAL works again once there is space.
     #[error(
         "no space for the WAL: {directory} needs {needed_bytes} more bytes ({reason}). Free some space on \
          this board"
     )]
     Full { directory: String, needed_bytes: u64, reason: String },
-    /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never retried.
+    /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never
+    /// retried.
     #[error("{verb} {file} failed: {reason}. {}", io_advice(verb))]
     Io { verb: &'static str, file: String, reason: String },
     /// Data that was already synced is corrupt.
@@ -40,7 +42,9 @@ pub enum WalError {
     )]
     Missing { directory: String, applied: Index },
     /// The WAL was written by a newer version of Solder.
-    #[error("{file} has format {version}, but this version supports up to {VERSION}. Upgrade Solder")]
+    #[error(
+        "{file} has format {version}, but this version supports up to {VERSION}. Upgrade Solder"
+    )]
     Version { file: String, version: u32 },
     /// The WAL belongs to another member or cluster.
     #[error(
@@ -62,8 +66,14 @@ impl WalError {
         WalError::Io { verb, file, reason: error.to_string() }
     }
 
-    /// Converts a write error. A full disk becomes the retryable `Full`, and anything else becomes the fatal `Io`.
-    pub(super) fn from_write<D: Disk>(disk: &D, slot: Slot, bytes: usize, error: &io::Error) -> WalError {
+    /// Converts a write error. A full disk becomes the retryable `Full`, and anything else becomes
+    /// the fatal `Io`.
+    pub(super) fn from_write<D: Disk>(
+        disk: &D,
+        slot: Slot,
+        bytes: usize,
+        error: &io::Error,
+    ) -> WalError {
         if !is_full(error) {
             return WalError::io("writing", disk.file(slot), error);
         }
@@ -71,7 +81,8 @@ impl WalError {
         WalError::Full { directory, needed_bytes: bytes as u64, reason }
     }
 
-    /// Turns `Full` into a fatal error. This is for a multi-batch write that has already written some of its batches.
+    /// Turns `Full` into a fatal error. This is for a multi-batch write that has already written
+    /// some of its batches.
     pub(super) fn into_fatal(self) -> WalError {
         match self {
             WalError::Full { directory, reason, .. } => {

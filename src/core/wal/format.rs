@@ -1,17 +1,18 @@
 //! Constants and helpers for the WAL's on-disk format.
 
-/// The unit of writes. To write part of a block, a flash card has to rewrite all of it, and it may lose the whole block
-/// if the power fails.
+/// The unit of writes. To write part of a block, a flash card has to rewrite all of it, and it may
+/// lose the whole block if the power fails.
 pub const BLOCK: u64 = 4096;
 
 /// The format version of new segments.
 ///
 /// - 1: the layout shown in `header`, `batch` and `record`, without `Record::Committed`.
-/// - 2: adds `Record::Committed`. A reader that only supports format 1 would mistake that record for corruption, so it
-///   must reject the segment.
+/// - 2: adds `Record::Committed`. A reader that only supports format 1 would mistake that record
+///   for corruption, so it must reject the segment.
 pub const VERSION: u32 = 2;
 
-/// The oldest readable format. Old segments are left unchanged, and the next write starts a new segment.
+/// The oldest readable format. Old segments are left unchanged, and the next write starts a new
+/// segment.
 pub(super) const VERSION_MIN: u32 = 1;
 
 /// The offset of a segment's first batch, after the two copies of the header.

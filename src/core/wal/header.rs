@@ -23,18 +23,17 @@
 //!     ..  zeros
 //! ```
 //!
-//! The random seed ensures that neither stale data from an earlier use of the file nor bytes that a client puts into a
-//! value can pass as a valid batch.
+//! The random seed ensures that neither stale data from an earlier use of the file nor bytes that a
+//! client puts into a value can pass as a valid batch.
 
-use solder_base::collections::Gather;
 use solder_base::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term};
 
 use super::format::{BLOCK, VERSION, VERSION_MIN, crc, u16_at, u32_at, u64_at};
 
 const MAGIC: &[u8; 8] = b"SolderWl";
 const IDS_OFFSET: usize = 96;
-/// The maximum number of member ids in a header, far more than any real cluster has. The stored counts are exact
-/// regardless, and show whether there is more than one voter.
+/// The maximum number of member ids in a header, far more than any real cluster has. The stored
+/// counts are exact regardless, and show whether there is more than one voter.
 const IDS_MAX: usize = 400;
 
 /// The header of a segment.
@@ -75,7 +74,9 @@ impl SegmentHeader {
         for number in [self.sequence, self.first_batch, self.cluster.0, self.member.0] {
             out.extend(number.to_le_bytes());
         }
-        for number in [self.preceding.index.0, self.preceding.term.0, self.hard_state.term.0, vote.0] {
+        for number in
+            [self.preceding.index.0, self.preceding.term.0, self.hard_state.term.0, vote.0]
+        {
             out.extend(number.to_le_bytes());
         }
         out.extend(self.crc_seed.to_le_bytes());
@@ -109,9 +110,10 @@ impl SegmentHeader {
     fn decode_fields(block: &[u8]) -> SegmentHeader {
         let vote = NodeId(u64_at(block, 72));
         let (voters, learners) = (u16_at(block, 88).into(), u16_at(block, 90).into());
-        let mut ids = block[IDS_OFFSET..].chunks_exact(8).take(IDS_MAX).map(|id| NodeId(u64_at(id, 0)));
-        let voters = ids.by_ref().take(voters).gather();
-        let learners = ids.take(learners).gather();
+        let mut ids =
+            block[IDS_OFFSET..].chunks_exact(8).take(IDS_MAX).map(|id| NodeId(u64_at(id, 0)));
+        let voters = ids.by_ref().take(voters).collect();
+        let learners = ids.take(learners).collect();
         SegmentHeader {
             version: u32_at(block, 8),
             sequence: u64_at(block, 16),

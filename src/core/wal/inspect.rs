@@ -1,21 +1,28 @@
-//! Read-only inspection of a whole WAL, for `solder wal`. It works even while another process is writing.
+//! Read-only inspection of a whole WAL, for `solder wal`. It works even while another process is
+//! writing.
 //!
-//! Concurrent writes must not be reported as corruption. A batch that looks broken is read again after a pause. A
-//! segment whose header has changed is reported as reused, which the writer may do at any time.
+//! Concurrent writes must not be reported as corruption. A batch that looks broken is read again
+//! after a pause. A segment whose header has changed is reported as reused, which the writer may do
+//! at any time.
 //!
 //! Memory use is bounded by the largest batch.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
-//! header, then numbered *batches* of records. The *chain* is the consecutive segments that make up the WAL. A *torn*
-//! batch is one whose write was interrupted. A *commit mark* is a record of the commit index.
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
+//! holds two copies of its header, then numbered *batches* of records. The *chain* is the
+//! consecutive segments that make up the WAL. A *torn* batch is one whose write was interrupted. A
+//! *commit mark* is a record of the commit index.
 
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
+use super::batch::BatchHeader;
+use super::disk::Disk;
+use super::error::WalError;
+use super::header::SegmentHeader;
 use super::layout::{Segment, SegmentLayout};
 use super::record::{Record, records};
 use super::recovery::{TornTail, check_header};
+use super::replay::Replay;
 use super::scan::{Batch, NextBatch, SegmentCursor};
-use super::{batch::BatchHeader, disk::Disk, error::WalError, header::SegmentHeader, replay::Replay};
 
 /// An item that the inspector reports. Items are reported in WAL order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +84,8 @@ impl Inspector<'_> {
     /// Reads the whole WAL. Fails if it is corrupt or the disk is unreadable.
     pub fn inspect<D: Disk>(&mut self, disk: &mut D) -> Result<WalSummary, WalError> {
         let layout = self.load_layout(disk)?;
-        let mut summary = WalSummary { spares: layout.spares.len() as u64, ..WalSummary::default() };
+        let mut summary =
+            WalSummary { spares: layout.spares.len() as u64, ..WalSummary::default() };
         self.read_chain(disk, &layout.chain, &mut summary)?;
         Ok(summary)
     }
@@ -135,8 +143,9 @@ impl Inspector<'_> {
         self.load_layout(disk).is_ok_and(|layout| !layout.chain.iter().any(same))
     }
 
-    /// Reports one segment's batches, and how the WAL ends if there is no `next` segment. A batch that holds only a
-    /// commit mark is reported one step late, once it is known not to have been overwritten.
+    /// Reports one segment's batches, and how the WAL ends if there is no `next` segment. A batch
+    /// that holds only a commit mark is reported one step late, once it is known not to have been
+    /// overwritten.
     fn read_segment<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -150,8 +159,9 @@ impl Inspector<'_> {
         let mut mark: Option<Batch> = None;
         loop {
             let found = self.next_batch(disk, &mut cursor, next);
-            // Version 0.1 wrote an unsynced commit mark where the next batch would go. If the real batch has since
-            // overwritten the mark, discard what was read after it and read again from there.
+            // Version 0.1 wrote an unsynced commit mark where the next batch would go. If the real
+            // batch has since overwritten the mark, discard what was read after it and read again
+            // from there.
             if let Some(mark) = mark.take() {
                 let mut reread = cursor.clone();
                 reread.seek(mark.offset, mark.header.number);
@@ -176,13 +186,16 @@ impl Inspector<'_> {
             if next.is_none() {
                 let (file, offset) = (disk.file(segment.slot), cursor.offset);
                 summary.torn = torn.map(|torn| TornTail::new(disk, &cursor, &torn));
-                (self.on_item)(summary.torn.clone().map_or(WalItem::End { file, offset }, WalItem::Torn));
+                (self.on_item)(
+                    summary.torn.clone().map_or(WalItem::End { file, offset }, WalItem::Torn),
+                );
             }
             return Ok(());
         }
     }
 
-    /// Reads the next batch. Anything that looks torn or corrupt is read a second time before it is reported.
+    /// Reads the next batch. Anything that looks torn or corrupt is read a second time before it is
+    /// reported.
     fn next_batch<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -247,8 +260,8 @@ impl WalSummary {
         }
     }
 
-    /// Applies an entry's membership change, even if the entry was later replaced. This approximation is good enough to
-    /// distinguish one voter from several.
+    /// Applies an entry's membership change, even if the entry was later replaced. This
+    /// approximation is good enough to distinguish one voter from several.
     pub(super) fn apply_membership(&mut self, payload: &Payload) {
         if let Payload::Membership { change, .. } = payload
             && let Some(members) = self.members.with_change(*change)

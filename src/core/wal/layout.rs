@@ -1,25 +1,26 @@
-//! Reads the segment headers to find out which slots hold the WAL, in which order, and which slots are spare.
+//! Reads the segment headers to find out which slots hold the WAL, in which order, and which slots
+//! are spare.
 //!
 //! ```text
 //!   slot 02      slot 00      slot 03      slot 01
 //!   seq 7   ->   seq 8   ->   seq 9        (spare)      a chain without gaps; the last may still grow
 //! ```
 //!
-//! The *chain* is the sequence of segments that make up the WAL. Slots are reused oldest first, so its newest segments
-//! always remain.
+//! The *chain* is the sequence of segments that make up the WAL. Slots are reused oldest first, so
+//! its newest segments always remain.
 //!
-//! A slot without a readable header only counts as spare if none of its batches could belong to the chain or follow it.
-//! A header is synced before its segment's first batch, so a torn header can only be followed by zeros or stale data.
+//! A slot without a readable header only counts as spare if none of its batches could belong to the
+//! chain or follow it. A header is synced before its segment's first batch, so a torn header can
+//! only be followed by zeros or stale data.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
-//! header, then numbered *batches* of records.
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
+//! holds two copies of its header, then numbered *batches* of records.
 
-use solder_base::collections::CompactSort as _;
-
+use super::batch::claimed_sequence;
 use super::disk::{Disk, Slot};
+use super::error::WalError;
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN};
 use super::header::{HeaderCopy, SegmentHeader};
-use super::{batch::claimed_sequence, error::WalError};
 
 /// The size of one read while searching.
 pub(super) const READ_BYTES: u64 = 16 * BLOCK;
@@ -52,12 +53,13 @@ pub(super) struct SegmentLayout {
 
 impl SegmentLayout {
     pub(super) fn load<D: Disk>(disk: &mut D) -> Result<SegmentLayout, WalError> {
-        let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+        let slots =
+            disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
         let mut layout = SegmentLayout::default();
         for (slot, bytes) in slots {
             layout.add(disk, slot, bytes)?;
         }
-        layout.chain.compact_sort_by_key(|segment| segment.header.sequence);
+        layout.chain.sort_by_key(|segment| segment.header.sequence);
         layout.check_chain(disk)?;
         layout.check_spares(disk)?;
         Ok(layout)
@@ -66,13 +68,19 @@ impl SegmentLayout {
     /// Reads the header of a slot, and adds the slot to the chain or to the spares.
     fn add<D: Disk>(&mut self, disk: &mut D, slot: Slot, bytes: u64) -> Result<(), WalError> {
         let copies = [header_copy(disk, slot, bytes, 0)?, header_copy(disk, slot, bytes, 1)?];
-        if let [HeaderCopy::Unsupported(version), _] | [_, HeaderCopy::Unsupported(version)] = copies {
+        if let [HeaderCopy::Unsupported(version), _] | [_, HeaderCopy::Unsupported(version)] =
+            copies
+        {
             return Err(WalError::Version { file: disk.file(slot), version });
         }
         match segment(slot, copies) {
             None => self.spares.push(scan_spare(disk, slot, bytes)?),
-            Some(segment) if u64::from(segment.header.segment_bytes) == bytes => self.chain.push(segment),
-            Some(segment) => return Err(wrong_size(disk, slot, bytes, segment.header.segment_bytes.into())),
+            Some(segment) if u64::from(segment.header.segment_bytes) == bytes => {
+                self.chain.push(segment)
+            }
+            Some(segment) => {
+                return Err(wrong_size(disk, slot, bytes, segment.header.segment_bytes.into()));
+            }
         }
         Ok(())
     }
@@ -108,7 +116,9 @@ impl SegmentLayout {
     /// Slots without a header that may hold a part of the chain.
     fn headerless_segments(&self) -> impl Iterator<Item = &Spare> {
         let oldest = self.chain.first().map_or(0, |segment| segment.header.sequence);
-        self.spares.iter().filter(move |spare| spare.max_sequence.is_some_and(|claimed| claimed >= oldest))
+        self.spares
+            .iter()
+            .filter(move |spare| spare.max_sequence.is_some_and(|claimed| claimed >= oldest))
     }
 }
 
@@ -126,7 +136,8 @@ pub(super) struct ReadableSegments {
 
 impl ReadableSegments {
     pub(super) fn load<D: Disk>(disk: &mut D) -> Result<ReadableSegments, WalError> {
-        let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+        let slots =
+            disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
         let (mut layout, mut headerless, mut damage) = (SegmentLayout::default(), Vec::new(), None);
         for (slot, bytes) in slots {
             match layout.add(disk, slot, bytes) {
@@ -138,7 +149,7 @@ impl ReadableSegments {
                 Err(error) => return Err(error),
             }
         }
-        layout.chain.compact_sort_by_key(|segment| segment.header.sequence);
+        layout.chain.sort_by_key(|segment| segment.header.sequence);
         for check in [layout.check_spares(disk), layout.check_chain(disk)] {
             match check {
                 Ok(()) => {}
@@ -155,13 +166,15 @@ impl ReadableSegments {
     }
 }
 
-/// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or left from the slot's
-/// previous segment because the power failed between the two writes.
+/// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or
+/// left from the slot's previous segment because the power failed between the two writes.
 fn segment(slot: Slot, copies: [HeaderCopy; 2]) -> Option<Segment> {
     let [one, two] = copies;
     let (header, stale_copy) = match (one, two) {
         (HeaderCopy::Valid(one), HeaderCopy::Valid(two)) if one == two => (one, None),
-        (HeaderCopy::Valid(one), HeaderCopy::Valid(two)) if one.sequence < two.sequence => (two, Some(0)),
+        (HeaderCopy::Valid(one), HeaderCopy::Valid(two)) if one.sequence < two.sequence => {
+            (two, Some(0))
+        }
         (HeaderCopy::Valid(one), _) => (one, Some(1)),
         (_, HeaderCopy::Valid(two)) => (two, Some(0)),
         _ => return None,
@@ -169,7 +182,12 @@ fn segment(slot: Slot, copies: [HeaderCopy; 2]) -> Option<Segment> {
     Some(Segment { slot, header, stale_copy })
 }
 
-fn header_copy<D: Disk>(disk: &mut D, slot: Slot, bytes: u64, copy: u64) -> Result<HeaderCopy, WalError> {
+fn header_copy<D: Disk>(
+    disk: &mut D,
+    slot: Slot,
+    bytes: u64,
+    copy: u64,
+) -> Result<HeaderCopy, WalError> {
     if (copy + 1) * BLOCK > bytes {
         return Ok(HeaderCopy::Invalid);
     }
@@ -198,8 +216,14 @@ pub(super) fn wrong_size<D: Disk>(disk: &D, slot: Slot, bytes: u64, written: u64
     WalError::Damaged { file: disk.file(slot), offset: bytes, what }
 }
 
-pub(super) fn read<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: u64) -> Result<Vec<u8>, WalError> {
+pub(super) fn read<D: Disk>(
+    disk: &mut D,
+    slot: Slot,
+    offset: u64,
+    bytes: u64,
+) -> Result<Vec<u8>, WalError> {
     let mut buffer = vec![0; usize::try_from(bytes).expect("one read fits in memory")];
-    disk.read(slot, offset, &mut buffer).map_err(|error| WalError::io("reading", disk.file(slot), &error))?;
+    disk.read(slot, offset, &mut buffer)
+        .map_err(|error| WalError::io("reading", disk.file(slot), &error))?;
     Ok(buffer)
 }

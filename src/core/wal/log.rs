@@ -7,15 +7,17 @@
 //! ```
 //!
 //! Invariants:
-//! - A batch is only written once the previous batch is durable. A segment's header is durable before its first batch.
+//! - A batch is only written once the previous batch is durable. A segment's header is durable
+//!   before its first batch.
 //! - After an error other than `Full`, every call fails: the state of the disk is unknown.
 //! - `Full` means that nothing was written.
 //!
 //! Opening and reading the WAL is in `recovery`.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
-//! header, then numbered *batches* of records. A *spare* is a slot that is ready for the next segment. A *commit mark*
-//! is a record of the commit index. `Bug` switches turn on deliberate faults, which show that the tests detect them.
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
+//! holds two copies of its header, then numbered *batches* of records. A *spare* is a slot that is
+//! ready for the next segment. A *commit mark* is a record of the commit index. `Bug` switches turn
+//! on deliberate faults, which show that the tests detect them.
 
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
@@ -31,8 +33,9 @@ use super::recovery::{self, Recovered, StoreCheckpoint};
 use super::ring::{LiveSegment, SegmentRing};
 use super::scan::batch_alignment;
 
-/// The maximum size of a batch, which bounds the encoded copy in memory. A larger group of records is split into
-/// several batches, each synced before the next is written. A single larger record gets its own batch.
+/// The maximum size of a batch, which bounds the encoded copy in memory. A larger group of records
+/// is split into several batches, each synced before the next is written. A single larger record
+/// gets its own batch.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
 /// Most records fit into this, so writing one allocates once.
@@ -41,8 +44,8 @@ const TYPICAL_RECORD_BYTES: usize = 256;
 /// The settings of a WAL.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The size of new segments, a multiple of the block size. Only tests may go below `SEGMENT_BYTES_MIN`, because
-    /// large entries would not fit.
+    /// The size of new segments, a multiple of the block size. Only tests may go below
+    /// `SEGMENT_BYTES_MIN`, because large entries would not fit.
     pub segment_bytes: u32,
     pub cluster: ClusterId,
     pub member: NodeId,
@@ -50,7 +53,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// The default segment size: large enough that segment switches are rare, and small enough for a small SD card.
+    /// The default segment size: large enough that segment switches are rare, and small enough for
+    /// a small SD card.
     pub const SEGMENT_BYTES: u32 = 4 << 20;
     /// Holds any entry that a cluster accepts (`limits::COMMAND_BYTES_MAX`).
     pub const SEGMENT_BYTES_MIN: u32 = 2 << 20;
@@ -93,8 +97,9 @@ pub(super) struct WalTail {
 impl<D: Disk> Wal<D> {
     /// Opens the WAL on the disk, or creates one if there is none.
     ///
-    /// Everything returned is durable: data that an earlier process left unsynced has now been synced or is lost. A
-    /// torn last batch is discarded with a warning. Any other damage is an error and leaves the files unchanged.
+    /// Everything returned is durable: data that an earlier process left unsynced has now been
+    /// synced or is lost. A torn last batch is discarded with a warning. Any other damage is an
+    /// error and leaves the files unchanged.
     pub fn open(
         disk: D,
         options: Options,
@@ -124,7 +129,19 @@ impl<D: Disk> Wal<D> {
     ) -> Wal<D> {
         let WalTail { header, end, next_batch, last, hard_state } = tail;
         let (unsynced, failed) = (false, None);
-        Wal { disk, options, rng, ring, header, end, next_batch, last, hard_state, unsynced, failed }
+        Wal {
+            disk,
+            options,
+            rng,
+            ring,
+            header,
+            end,
+            next_batch,
+            last,
+            hard_state,
+            unsynced,
+            failed,
+        }
     }
 
     /// Creates a new WAL with its first segment.
@@ -147,15 +164,22 @@ impl<D: Disk> Wal<D> {
         Ok(wal)
     }
 
-    /// Appends records in order, as one batch or, if they are large, as several. They are durable after the next
-    /// `sync`. If a new segment starts, its header stores `members`, the cluster's current membership.
+    /// Appends records in order, as one batch or, if they are large, as several. They are durable
+    /// after the next `sync`. If a new segment starts, its header stores `members`, the cluster's
+    /// current membership.
     ///
-    /// The previous write must have been synced. After `Full`, nothing was written and the call may be retried.
+    /// The previous write must have been synced. After `Full`, nothing was written and the call may
+    /// be retried.
     pub fn write(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
         self.check_not_failed()?;
-        assert!(!self.unsynced, "batch {} is written before the one before is durable", self.next_batch);
-        // A format 1 segment must not get commit marks, because the version that started it cannot read them. Start a
-        // new segment early instead. If there is no spare segment, as on a full disk, write without marks.
+        assert!(
+            !self.unsynced,
+            "batch {} is written before the one before is durable",
+            self.next_batch
+        );
+        // A format 1 segment must not get commit marks, because the version that started it cannot
+        // read them. Start a new segment early instead. If there is no spare segment, as on a full
+        // disk, write without marks.
         let is_old = self.header.version < VERSION;
         let upgrades = is_old && self.ring.usable_spares(self.options.segment_bytes) > 0;
         let with_marks = !is_old || upgrades;
@@ -163,7 +187,8 @@ impl<D: Disk> Wal<D> {
         if batches.is_empty() {
             return Ok(());
         }
-        let reserved = self.reserve_segments(&batches, if upgrades { 0 } else { self.segment_remaining() });
+        let reserved =
+            self.reserve_segments(&batches, if upgrades { 0 } else { self.segment_remaining() });
         self.latch_error(reserved)?;
         if upgrades {
             let rolled = self.roll(members);
@@ -172,14 +197,17 @@ impl<D: Disk> Wal<D> {
         for (index, batch) in batches.into_iter().enumerate() {
             self.sync()?;
             let written = self.write_batch(batch, members);
-            // `Full` promises that nothing was written, so any error after the first batch is fatal.
-            self.latch_error(written.map_err(|error| if index == 0 { error } else { error.into_fatal() }))?;
+            // `Full` promises that nothing was written, so any error after the first batch is
+            // fatal.
+            self.latch_error(
+                written.map_err(|error| if index == 0 { error } else { error.into_fatal() }),
+            )?;
         }
         Ok(())
     }
 
-    /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests use it to check
-    /// that its WALs are still readable.
+    /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
+    /// use it to check that its WALs are still readable.
     #[cfg(feature = "testing")]
     pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
         self.check_not_failed()?;
@@ -187,12 +215,13 @@ impl<D: Disk> Wal<D> {
         if self.header.version < VERSION || self.segment_remaining() < BLOCK {
             return Ok(());
         }
-        let written = self.pack(&[Record::Committed(committed)], true).iter().try_for_each(|mark| {
-            let (slot, start, bytes) = self.encode_batch(mark)?;
-            self.disk
-                .write(slot, start, &bytes)
-                .map_err(|error| WalError::from_write(&self.disk, slot, bytes.len(), &error))
-        });
+        let written =
+            self.pack(&[Record::Committed(committed)], true).iter().try_for_each(|mark| {
+                let (slot, start, bytes) = self.encode_batch(mark)?;
+                self.disk
+                    .write(slot, start, &bytes)
+                    .map_err(|error| WalError::from_write(&self.disk, slot, bytes.len(), &error))
+            });
         match written {
             // The mark is optional.
             Err(WalError::Full { .. }) => Ok(()),
@@ -211,37 +240,41 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Reports that all entries up to `applied` are durable in the store. Segments with no later entries become spare.
+    /// Reports that all entries up to `applied` are durable in the store. Segments with no later
+    /// entries become spare.
     ///
-    /// Without this call the WAL grows up to `SLOTS_MAX` segments. The caller must limit the unapplied entries.
+    /// Without this call the WAL grows up to `SLOTS_MAX` segments. The caller must limit the
+    /// unapplied entries.
     pub fn release(&mut self, applied: Index) {
         self.ring.release(applied);
     }
 
-    /// The bytes that can be written without allocating a segment. Note that each batch is rounded up to whole blocks.
+    /// The bytes that can be written without allocating a segment. Note that each batch is rounded
+    /// up to whole blocks.
     pub fn available_bytes(&self) -> u64 {
         let spare = u64::from(self.options.segment_bytes) - BATCHES_START;
-        self.segment_remaining() + self.ring.usable_spares(self.options.segment_bytes) as u64 * spare
+        self.segment_remaining()
+            + self.ring.usable_spares(self.options.segment_bytes) as u64 * spare
     }
 
-    /// Ensures that there is a spare segment, and deletes surplus segments. On `Full`, retry later. This is free if
-    /// there is nothing to do. Call it after `sync`, when no request is waiting.
+    /// Ensures that there is a spare segment, and deletes surplus segments. On `Full`, retry later.
+    /// This is free if there is nothing to do. Call it after `sync`, when no request is waiting.
     pub fn ensure_spare(&mut self) -> Result<(), WalError> {
         self.check_not_failed()?;
         let reserved = self.ring.ensure_spare(&mut self.disk, self.options.segment_bytes);
         self.latch_error(reserved)
     }
 
-    /// Like `ensure_spare`, but does not wait for a new segment. Create the returned slot on another thread, then call
-    /// `on_spare_created`.
+    /// Like `ensure_spare`, but does not wait for a new segment. Create the returned slot on
+    /// another thread, then call `on_spare_created`.
     pub fn prepare_spare(&mut self) -> Result<Option<PendingSegment>, WalError> {
         self.check_not_failed()?;
         let reserved = self.ring.prepare_spare(&mut self.disk, self.options.segment_bytes);
         self.latch_error(reserved)
     }
 
-    /// Reports whether another thread has created the slot from `prepare_spare`. If it failed, `ensure_spare`
-    /// returns the reason.
+    /// Reports whether another thread has created the slot from `prepare_spare`. If it failed,
+    /// `ensure_spare` returns the reason.
     pub fn on_spare_created(&mut self, exists: bool) {
         self.ring.on_spare_created(exists, self.options.segment_bytes);
     }
@@ -269,13 +302,15 @@ impl<D: Disk> Wal<D> {
     }
 
     fn disk_bytes(&self, payload: &[u8]) -> u64 {
-        ((BATCH_HEADER_BYTES + payload.len()) as u64).next_multiple_of(batch_alignment(self.options.bugs))
+        ((BATCH_HEADER_BYTES + payload.len()) as u64)
+            .next_multiple_of(batch_alignment(self.options.bugs))
     }
 
-    /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into one segment. Commit
-    /// marks are left out unless `with_marks` is set.
+    /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into
+    /// one segment. Commit marks are left out unless `with_marks` is set.
     fn pack(&self, records: &[Record], with_marks: bool) -> Vec<PackedBatch> {
-        let capacity = u64::from(self.options.segment_bytes) - BATCHES_START - BATCH_HEADER_BYTES as u64;
+        let capacity =
+            u64::from(self.options.segment_bytes) - BATCHES_START - BATCH_HEADER_BYTES as u64;
         let mut batches: Vec<PackedBatch> = Vec::new();
         let (mut last, mut hard_state) = (self.last, self.hard_state);
         let mut bytes = Vec::new();
@@ -287,7 +322,11 @@ impl<D: Disk> Wal<D> {
             bytes.clear();
             bytes.reserve(TYPICAL_RECORD_BYTES);
             record.encode(&mut bytes);
-            assert!(bytes.len() as u64 <= capacity, "{} bytes of a record in {capacity}", bytes.len());
+            assert!(
+                bytes.len() as u64 <= capacity,
+                "{} bytes of a record in {capacity}",
+                bytes.len()
+            );
             match record {
                 Record::HardState(state) => hard_state = *state,
                 Record::LogStart(id) => last = *id,
@@ -300,7 +339,10 @@ impl<D: Disk> Wal<D> {
             }
             // A few more bytes are no reason for another sync.
             let bytes_max = if is_mark { capacity } else { BATCH_BYTES_MAX.min(capacity) };
-            match batches.last_mut().filter(|batch| (batch.payload.len() + bytes.len()) as u64 <= bytes_max) {
+            match batches
+                .last_mut()
+                .filter(|batch| (batch.payload.len() + bytes.len()) as u64 <= bytes_max)
+            {
                 Some(batch) => batch.add(&bytes, last, hard_state),
                 None => {
                     let payload = std::mem::take(&mut bytes);
@@ -311,8 +353,13 @@ impl<D: Disk> Wal<D> {
         batches
     }
 
-    /// Allocates enough spare segments for these batches, given that `remaining` bytes are free in the current segment.
-    fn reserve_segments(&mut self, batches: &[PackedBatch], mut remaining: u64) -> Result<(), WalError> {
+    /// Allocates enough spare segments for these batches, given that `remaining` bytes are free in
+    /// the current segment.
+    fn reserve_segments(
+        &mut self,
+        batches: &[PackedBatch],
+        mut remaining: u64,
+    ) -> Result<(), WalError> {
         let mut segments = 0;
         for batch in batches {
             let bytes = self.disk_bytes(&batch.payload);
@@ -328,7 +375,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes one batch without syncing it. Starts the next segment first if the batch does not fit.
+    /// Writes one batch without syncing it. Starts the next segment first if the batch does not
+    /// fit.
     fn write_batch(&mut self, batch: PackedBatch, members: &Membership) -> Result<(), WalError> {
         if self.disk_bytes(&batch.payload) > self.segment_remaining() {
             self.roll(members)?;
@@ -352,19 +400,27 @@ impl<D: Disk> Wal<D> {
     fn encode_batch(&mut self, batch: &PackedBatch) -> Result<(Slot, u64, Vec<u8>), WalError> {
         let slot = self.ring.current();
         let start = self.end / BLOCK * BLOCK;
-        let mut bytes = Vec::with_capacity(BATCH_HEADER_BYTES + batch.payload.len() + BLOCK as usize);
+        let mut bytes =
+            Vec::with_capacity(BATCH_HEADER_BYTES + batch.payload.len() + BLOCK as usize);
         if self.options.bugs.has(Bug::BatchesShareBlock) {
             bytes = read(&mut self.disk, slot, start, self.end - start)?;
         }
         let seed = self.header.crc_seed;
-        BatchHeader::new(self.header.sequence, self.next_batch, batch.records, &batch.payload, seed)
-            .encode(seed, &mut bytes);
+        BatchHeader::new(
+            self.header.sequence,
+            self.next_batch,
+            batch.records,
+            &batch.payload,
+            seed,
+        )
+        .encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
-        solder_base::collections::pad_to(bytes.len().next_multiple_of(BLOCK as usize), &mut bytes);
+        bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
         Ok((slot, start, bytes))
     }
 
-    /// Starts the next segment. All earlier batches must be durable. The new header is durable when this returns.
+    /// Starts the next segment. All earlier batches must be durable. The new header is durable when
+    /// this returns.
     fn roll(&mut self, members: &Membership) -> Result<(), WalError> {
         assert!(!self.unsynced, "segment {} ends before it is durable", self.header.sequence);
         let slot = self.ring.take_spare(&mut self.disk, self.options.segment_bytes)?;
@@ -383,7 +439,8 @@ impl<D: Disk> Wal<D> {
         let block = header.encode();
         let copies = [&block[..], &block[..]].concat();
         if let Err(error) = self.disk.write(slot, 0, &copies) {
-            // Part of the header may be on disk. It records where the current segment ends, so write no more there.
+            // Part of the header may be on disk. It records where the current segment ends, so
+            // write no more there.
             self.end = self.header.segment_bytes.into();
             self.ring.return_spare(slot, self.options.segment_bytes);
             return Err(WalError::from_write(&self.disk, slot, copies.len(), &error));
@@ -409,7 +466,8 @@ impl PackedBatch {
     }
 }
 
-// An entry with the largest command, including ids and lengths, fits into the smallest segment that a board may have.
+// An entry with the largest command, including ids and lengths, fits into the smallest segment that
+// a board may have.
 const _: () = assert!(
     solder_base::types::limits::COMMAND_BYTES_MAX + 4096
         < Options::SEGMENT_BYTES_MIN as usize - BATCHES_START as usize

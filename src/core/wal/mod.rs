@@ -1,4 +1,5 @@
-//! The write-ahead log (WAL). It makes Raft entries, terms and votes durable before a member acknowledges them.
+//! The write-ahead log (WAL). It makes Raft entries, terms and votes durable before a member
+//! acknowledges them.
 //!
 //! ```text
 //!   records --write--> batch, whole blocks --sync--> durable --release--> reused
@@ -13,30 +14,35 @@
 //!   | header   | len, postcard | ..  |                               |
 //! ```
 //!
-//! For example, a batch with a single 200-byte record takes one block: a 40-byte header, a 4-byte length, the record,
-//! and about 3850 zeros. It is written once and synced once. `header.rs` and `batch.rs` show the fields.
+//! For example, a batch with a single 200-byte record takes one block: a 40-byte header, a 4-byte
+//! length, the record, and about 3850 zeros. It is written once and synced once. `header.rs` and
+//! `batch.rs` show the fields.
 //!
 //! Rules:
-//! 1. A batch occupies whole blocks and is never rewritten once synced, so a torn block cannot damage earlier data.
-//!    (Version 0.1 wrote an unsynced commit mark where the next batch would go: see `Wal::write_unsynced_mark`.)
-//! 2. Batch n+1 is only written after batch n is synced. Any batch after a damaged batch therefore proves that the
-//!    damaged batch was durable.
-//! 3. A segment's header is stored twice, and is durable before the segment's first batch is written.
-//! 4. Files are filled with zeros once and then overwritten, so a sync writes only data, not extents or file sizes.
-//! 5. Segment and batch numbers never repeat in acknowledged data, and each use of a file gets a new random checksum
-//!    seed. Stale data from an earlier use can therefore never pass as current.
-//! 6. Only the last batch can be torn. It is discarded with a warning. Any other damage is an error that names the file
-//!    and offset.
+//! 1. A batch occupies whole blocks and is never rewritten once synced, so a torn block cannot
+//!    damage earlier data. (Version 0.1 wrote an unsynced commit mark where the next batch would
+//!    go: see `Wal::write_unsynced_mark`.)
+//! 2. Batch n+1 is only written after batch n is synced. Any batch after a damaged batch therefore
+//!    proves that the damaged batch was durable.
+//! 3. A segment's header is stored twice, and is durable before the segment's first batch is
+//!    written.
+//! 4. Files are filled with zeros once and then overwritten, so a sync writes only data, not
+//!    extents or file sizes.
+//! 5. Segment and batch numbers never repeat in acknowledged data, and each use of a file gets a
+//!    new random checksum seed. Stale data from an earlier use can therefore never pass as current.
+//! 6. Only the last batch can be torn. It is discarded with a warning. Any other damage is an error
+//!    that names the file and offset.
 //! 7. After a failed write or sync, every call fails and the process must exit.
-//! 8. A segment is reused once the store has flushed everything before the next segment. The next segment's header
-//!    repeats what is still needed: the preceding entry's id and the hard state.
+//! 8. A segment is reused once the store has flushed everything before the next segment. The next
+//!    segment's header repeats what is still needed: the preceding entry's id and the hard state.
 //!
-//! A board cannot tell whether its last batch was torn before the sync or damaged afterwards. Nor can it tell whether
-//! its newest segment was deleted. In a cluster, the other members can. A single board only gets the warning, or starts
-//! from an older state.
+//! A board cannot tell whether its last batch was torn before the sync or damaged afterwards. Nor
+//! can it tell whether its newest segment was deleted. In a cluster, the other members can. A
+//! single board only gets the warning, or starts from an older state.
 //!
-//! The WAL keeps little in memory: an encoded copy of one `write`, and at startup the entries that the store lacks. It
-//! uses no threads or clocks and makes no Raft decisions. A single thread calls it, and every call blocks.
+//! The WAL keeps little in memory: an encoded copy of one `write`, and at startup the entries that
+//! the store lacks. It uses no threads or clocks and makes no Raft decisions. A single thread calls
+//! it, and every call blocks.
 
 mod batch;
 mod directory;

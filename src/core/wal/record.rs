@@ -22,9 +22,11 @@ pub enum Record {
     HardState(HardState),
     /// Discards all earlier entries. The log restarts after this entry, which the store has.
     LogStart(EntryId),
-    /// Appends an entry. If its index already exists, it replaces that entry and drops all later ones.
+    /// Appends an entry. If its index already exists, it replaces that entry and drops all later
+    /// ones.
     Entry(Entry),
-    /// A commit mark: all entries up to this one were known to be committed when the batch was written. Since format 2.
+    /// A commit mark: all entries up to this one were known to be committed when the batch was
+    /// written. Since format 2.
     Committed(EntryId),
 }
 
@@ -37,12 +39,14 @@ impl Record {
         let start = out.len();
         out.extend([0; PREFIX_BYTES]);
         *out = postcard::to_io(self, std::mem::take(out)).expect("writing to a Vec cannot fail");
-        let bytes = u32::try_from(out.len() - start - PREFIX_BYTES).expect("a record is far below 4 GiB");
+        let bytes =
+            u32::try_from(out.len() - start - PREFIX_BYTES).expect("a record is far below 4 GiB");
         out[start..start + PREFIX_BYTES].copy_from_slice(&bytes.to_le_bytes());
     }
 }
 
-/// The records of a batch's payload. An error is the offset of an invalid record, and ends the iteration.
+/// The records of a batch's payload. An error is the offset of an invalid record, and ends the
+/// iteration.
 pub(super) fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record, usize>> {
     let mut rest = payload;
     std::iter::from_fn(move || {
@@ -62,8 +66,9 @@ fn split_first(bytes: &[u8]) -> Option<(Record, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::Payload;
+
+    use super::*;
 
     #[test]
     fn the_bytes_of_an_entry() {
@@ -88,7 +93,9 @@ mod tests {
         let mut bytes = Vec::new();
         Record::LogStart(EntryId::new(1, 1)).encode(&mut bytes);
         let whole = bytes.len();
-        for bad in [&[1, 0, 0][..], &[9, 0, 0, 0, 2], &[1, 0, 0, 0, 9], &[5, 0, 0, 0, 2, 2, 7, 0, 0]] {
+        for bad in
+            [&[1, 0, 0][..], &[9, 0, 0, 0, 2], &[1, 0, 0, 0, 9], &[5, 0, 0, 0, 2, 2, 7, 0, 0]]
+        {
             bytes.truncate(whole);
             bytes.extend(bad);
             let records: Vec<_> = records(&bytes).collect();

@@ -1,12 +1,13 @@
-//! Recovers the WAL at startup: syncs the files, replays them, discards a torn tail, and finds where to continue.
+//! Recovers the WAL at startup: syncs the files, replays them, discards a torn tail, and finds
+//! where to continue.
 //!
-//! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards an incomplete last
-//! batch. All other damage is an error.
+//! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards
+//! an incomplete last batch. All other damage is an error.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
-//! header, then numbered *batches* of records. The *chain* is the consecutive segments that make up the WAL, and the
-//! other slots are *spares*. A *torn tail* is a last batch whose write was interrupted. A *commit mark* is a record of
-//! the commit index.
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
+//! holds two copies of its header, then numbered *batches* of records. The *chain* is the
+//! consecutive segments that make up the WAL, and the other slots are *spares*. A *torn tail* is a
+//! last batch whose write was interrupted. A *commit mark* is a record of the commit index.
 
 use std::fmt;
 
@@ -14,11 +15,14 @@ use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership
 
 use super::disk::{Disk, Slot};
 use super::error::{WalError, is_full};
+use super::format::BLOCK;
+use super::header::SegmentHeader;
 use super::layout::{Segment, SegmentLayout, read};
 use super::log::{Options, Wal, WalTail};
+use super::record::records;
+use super::replay::Replay;
 use super::ring::{LiveSegment, SegmentRing};
 use super::scan::{Batch, NextBatch, SegmentCursor, TornBatch};
-use super::{format::BLOCK, header::SegmentHeader, record::records, replay::Replay};
 
 /// The store's checkpoint, which tells recovery which entries are still needed.
 #[derive(Clone, Copy, Debug)]
@@ -35,8 +39,9 @@ pub struct StoreCheckpoint<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     pub hard_state: HardState,
-    /// The entry before `entries`. Normally this is the entry at `StoreCheckpoint::applied`, with the term that it has
-    /// in the WAL. It is earlier if the WAL ends before that index, and later only while catching up.
+    /// The entry before `entries`. Normally this is the entry at `StoreCheckpoint::applied`, with
+    /// the term that it has in the WAL. It is earlier if the WAL ends before that index, and later
+    /// only while catching up.
     pub start: EntryId,
     /// The entries that the store does not have, without gaps.
     pub entries: Vec<Entry>,
@@ -54,7 +59,8 @@ impl Recovered {
     }
 }
 
-/// An incomplete last batch that was discarded. It held nothing acknowledged, unless the disk lost synced data.
+/// An incomplete last batch that was discarded. It held nothing acknowledged, unless the disk lost
+/// synced data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     pub file: String,
@@ -106,8 +112,11 @@ pub(super) fn recover<D: Disk>(
     check_owner(&disk, &options, &layout)?;
     // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.
     let usable_bytes = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
-    let spares =
-        layout.spares.iter().map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes))).collect();
+    let spares = layout
+        .spares
+        .iter()
+        .map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes)))
+        .collect();
     let live = |&Segment { slot, ref header, .. }: &Segment| {
         let bytes = usable_bytes(slot, header.segment_bytes.into());
         LiveSegment { slot, preceding: header.preceding.index, bytes }
@@ -117,7 +126,8 @@ pub(super) fn recover<D: Disk>(
         return create(disk, options, checkpoint, rng, SegmentRing::new(Vec::new(), spares));
     }
     check_no_gap(&disk, &checkpoint, &layout)?;
-    let (replay, mut tail, warning) = read_chain(&mut disk, &options, checkpoint.applied, &layout.chain)?;
+    let (replay, mut tail, warning) =
+        read_chain(&mut disk, &options, checkpoint.applied, &layout.chain)?;
     let repaired = repair(&mut disk, &layout.chain, &mut tail, warning.is_some())?;
     if !layout.chain.last().is_some_and(|last| disk.is_overwritten_in_place(last.slot)) {
         // The next batch goes into a new segment.
@@ -127,8 +137,9 @@ pub(super) fn recover<D: Disk>(
     Ok((wal, recovered(replay, warning, repaired)))
 }
 
-/// Reads a WAL that no process has open, without modifying it. Returns the newest header and what `Wal::open` would
-/// recover, or `None` if there is no WAL. A torn tail is skipped but left in place.
+/// Reads a WAL that no process has open, without modifying it. Returns the newest header and what
+/// `Wal::open` would recover, or `None` if there is no WAL. A torn tail is skipped but left in
+/// place.
 pub fn peek<D: Disk>(
     disk: &mut D,
     checkpoint: StoreCheckpoint<'_>,
@@ -142,22 +153,32 @@ pub fn peek<D: Disk>(
     Ok(Some((tail.header, recovered(replay, warning, Vec::new()))))
 }
 
-fn recovered(replay: Replay, warning: Option<TornTail>, repaired: Vec<RepairedHeader>) -> Recovered {
+fn recovered(
+    replay: Replay,
+    warning: Option<TornTail>,
+    repaired: Vec<RepairedHeader>,
+) -> Recovered {
     let committed = replay.committed();
     let Replay { hard_state, start, entries, .. } = replay;
     Recovered { hard_state, start, entries, committed, warning, repaired }
 }
 
-/// Syncs all slots, so that recovery does not rely on data that an earlier process left in the page cache.
+/// Syncs all slots, so that recovery does not rely on data that an earlier process left in the page
+/// cache.
 fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
     let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
     for (slot, _) in slots {
-        disk.sync_and_drop_cache(slot).map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
+        disk.sync_and_drop_cache(slot)
+            .map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
     }
     Ok(())
 }
 
-fn check_owner<D: Disk>(disk: &D, options: &Options, layout: &SegmentLayout) -> Result<(), WalError> {
+fn check_owner<D: Disk>(
+    disk: &D,
+    options: &Options,
+    layout: &SegmentLayout,
+) -> Result<(), WalError> {
     match layout.chain.last().map(|segment| (segment.header.cluster, segment.header.member)) {
         Some((cluster, member)) if (cluster, member) != (options.cluster, options.member) => {
             Err(WalError::Foreign { file: disk.directory(), cluster, member })
@@ -166,9 +187,9 @@ fn check_owner<D: Disk>(disk: &D, options: &Options, layout: &SegmentLayout) -> 
     }
 }
 
-/// Checks that there is no gap between the store and the WAL: some segment must start at or before the store's last
-/// entry. That need not be the oldest segment. A released segment that is not yet reused may start later than its
-/// successor, if entries were replaced in between.
+/// Checks that there is no gap between the store and the WAL: some segment must start at or before
+/// the store's last entry. That need not be the oldest segment. A released segment that is not yet
+/// reused may start later than its successor, if entries were replaced in between.
 fn check_no_gap<D: Disk>(
     disk: &D,
     checkpoint: &StoreCheckpoint<'_>,
@@ -177,7 +198,11 @@ fn check_no_gap<D: Disk>(
     let begins = layout.chain.iter().map(|segment| segment.header.preceding.index);
     match begins.min() {
         Some(begins_after) if begins_after > checkpoint.applied && !checkpoint.catching_up => {
-            Err(WalError::Gap { directory: disk.directory(), begins_after, applied: checkpoint.applied })
+            Err(WalError::Gap {
+                directory: disk.directory(),
+                begins_after,
+                applied: checkpoint.applied,
+            })
         }
         _ => Ok(()),
     }
@@ -194,13 +219,15 @@ fn create<D: Disk>(
         return Err(WalError::Missing { directory: disk.directory(), applied: checkpoint.applied });
     }
     let wal = Wal::create(disk, options, checkpoint.members, rng, ring)?;
-    let replay = Replay::new(EntryId::default(), HardState::default(), checkpoint.applied, Bugs::default());
+    let replay =
+        Replay::new(EntryId::default(), HardState::default(), checkpoint.applied, Bugs::default());
     Ok((wal, recovered(replay, None, Vec::new())))
 }
 
 type ChainContents = (Replay, WalTail, Option<TornTail>);
 
-/// Replays all segments, oldest first. Returns the replayed state, where writing continues, and a torn tail, if any.
+/// Replays all segments, oldest first. Returns the replayed state, where writing continues, and a
+/// torn tail, if any.
 fn read_chain<D: Disk>(
     disk: &mut D,
     options: &Options,
@@ -287,8 +314,9 @@ fn read_batch<D: Disk>(
     Ok(())
 }
 
-/// Rewrites bad header copies, and zeroes a torn tail so that a later crash cannot mix its remains with a new batch. If
-/// the disk is full, the headers are left for the next start, and nothing more is written to the torn segment.
+/// Rewrites bad header copies, and zeroes a torn tail so that a later crash cannot mix its remains
+/// with a new batch. If the disk is full, the headers are left for the next start, and nothing more
+/// is written to the torn segment.
 fn repair<D: Disk>(
     disk: &mut D,
     chain: &[Segment],
@@ -316,7 +344,12 @@ fn repair<D: Disk>(
 }
 
 /// Writes and syncs `bytes`. Returns false, having changed nothing, if the disk is full.
-fn overwrite<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: &[u8]) -> Result<bool, WalError> {
+fn overwrite<D: Disk>(
+    disk: &mut D,
+    slot: Slot,
+    offset: u64,
+    bytes: &[u8],
+) -> Result<bool, WalError> {
     match disk.write(slot, offset, bytes) {
         Err(error) if is_full(&error) => return Ok(false),
         written => written.map_err(|error| WalError::io("writing", disk.file(slot), &error))?,

@@ -1,10 +1,12 @@
-//! Replays WAL records to rebuild the hard state and the entries that the store does not have yet. It does no I/O.
+//! Replays WAL records to rebuild the hard state and the entries that the store does not have yet.
+//! It does no I/O.
 //!
-//! Entries that the store already has are dropped, so memory use depends on the unapplied entries, not on the WAL size.
+//! Entries that the store already has are dropped, so memory use depends on the unapplied entries,
+//! not on the WAL size.
 //!
-//! The *hard state* is Raft's term and vote. A *commit mark* is a record of the commit index. `Record::LogStart`
-//! discards the log so far and restarts it after a given entry. `Bug` switches turn on deliberate faults, which show
-//! that the tests detect them.
+//! The *hard state* is Raft's term and vote. A *commit mark* is a record of the commit index.
+//! `Record::LogStart` discards the log so far and restarts it after a given entry. `Bug` switches
+//! turn on deliberate faults, which show that the tests detect them.
 
 use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index};
 
@@ -27,7 +29,12 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Begins after `preceding`. Entries up to `applied` are read, but not kept.
-    pub(super) fn new(preceding: EntryId, hard_state: HardState, applied: Index, bugs: Bugs) -> Replay {
+    pub(super) fn new(
+        preceding: EntryId,
+        hard_state: HardState,
+        applied: Index,
+        bugs: Bugs,
+    ) -> Replay {
         let (entries, marks) = (Vec::new(), Vec::new());
         Replay { hard_state, start: preceding, entries, last: preceding, marks, applied, bugs }
     }
@@ -45,8 +52,9 @@ impl Replay {
 
     /// The last of the kept entries that is known to be committed.
     ///
-    /// A mark whose entry is missing or has a different term belongs to a replaced log and is ignored. Marks are not
-    /// always ascending, because a member that copies another member's store restarts from what its own store has.
+    /// A mark whose entry is missing or has a different term belongs to a replaced log and is
+    /// ignored. Marks are not always ascending, because a member that copies another member's store
+    /// restarts from what its own store has.
     pub(super) fn committed(&self) -> Option<EntryId> {
         if self.bugs.has(Bug::MarksIgnored) {
             return None;
@@ -60,7 +68,8 @@ impl Replay {
         entry.is_some_and(|entry| entry.id == id)
     }
 
-    /// Records a commit mark, unless it is a repeat or the store has its entry. A batch contributes at most one mark.
+    /// Records a commit mark, unless it is a repeat or the store has its entry. A batch contributes
+    /// at most one mark.
     fn push_mark(&mut self, id: EntryId) {
         if id.index > self.applied && self.marks.last() != Some(&id) {
             self.marks.push(id);
@@ -84,8 +93,9 @@ impl Replay {
             return Err(format!("entry {id} follows entry {}", self.last));
         }
         if id.index <= self.start.index || id.index <= self.applied {
-            // The store has this entry and all before it. Or the store is being copied from a peer, and this entry lies
-            // before the start of the oldest segment. Either way, keep only the entries after it.
+            // The store has this entry and all before it. Or the store is being copied from a peer,
+            // and this entry lies before the start of the oldest segment. Either way, keep only the
+            // entries after it.
             self.restart(id);
             return Ok(());
         }
@@ -93,7 +103,8 @@ impl Replay {
         if self.bugs.has(Bug::TruncatedSuffixKept) && kept < self.entries.len() {
             self.entries[kept] = entry;
         } else {
-            // Raft thesis 3.5: an entry that replaces another also removes all that follow that one.
+            // Raft thesis 3.5: an entry that replaces another also removes all that follow that
+            // one.
             self.entries.truncate(kept);
             self.entries.push(entry);
         }
@@ -104,8 +115,9 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{Payload, Term};
+
+    use super::*;
 
     fn entry(term: u64, index: u64) -> Record {
         Record::Entry(Entry { id: EntryId::new(term, index), payload: Payload::Empty })
@@ -132,14 +144,18 @@ mod tests {
     #[test]
     fn applied_entries_are_not_kept() {
         let replay = replay(2, vec![entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)]);
-        assert_eq!((replay.start, ids(&replay)), (EntryId::new(1, 2), vec!["3@1".into(), "4@1".into()]));
+        assert_eq!(
+            (replay.start, ids(&replay)),
+            (EntryId::new(1, 2), vec!["3@1".into(), "4@1".into()])
+        );
     }
 
     #[test]
     fn a_restarted_log_has_no_earlier_entries() {
         let state = Record::HardState(HardState { term: Term(3), vote: None });
         let at = EntryId::new(3, 50);
-        let replay = replay(0, vec![entry(1, 1), entry(1, 2), state, Record::LogStart(at), entry(3, 51)]);
+        let replay =
+            replay(0, vec![entry(1, 1), entry(1, 2), state, Record::LogStart(at), entry(3, 51)]);
         assert_eq!((replay.start, ids(&replay)), (at, vec!["51@3".into()]));
         assert_eq!(replay.hard_state.term, Term(3));
     }
@@ -150,7 +166,8 @@ mod tests {
 
     #[test]
     fn the_newest_mark_counts() {
-        let records = || vec![entry(1, 1), mark(1, 1), entry(1, 2), entry(1, 3), mark(1, 2), mark(1, 1)];
+        let records =
+            || vec![entry(1, 1), mark(1, 1), entry(1, 2), entry(1, 3), mark(1, 2), mark(1, 1)];
         for applied in 0..2 {
             assert_eq!(replay(applied, records()).committed(), Some(EntryId::new(1, 2)));
         }

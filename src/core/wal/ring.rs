@@ -6,11 +6,11 @@
 //!   release moves the oldest live ones to the end of the spares
 //! ```
 //!
-//! Spare slots still hold their old segments. They are reused or deleted oldest first, so that a crash always leaves a
-//! chain of segments without gaps.
+//! Spare slots still hold their old segments. They are reused or deleted oldest first, so that a
+//! crash always leaves a chain of segments without gaps.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one segment after another. A segment is *live* until the store
-//! has *flushed* its entries, that is, made them durable in its own file.
+//! A *slot* is one of the WAL's files, and is reused for one segment after another. A segment is
+//! *live* until the store has *flushed* its entries, that is, made them durable in its own file.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind};
@@ -21,16 +21,19 @@ use super::PendingSegment;
 use super::disk::{Disk, Slot};
 use super::error::{WalError, is_full};
 
-/// The number of spare segments that are never deleted as surplus. One is for the next segment switch. The other keeps
-/// a slightly lagging store from forcing an allocation at every second switch.
+/// The number of spare segments that are never deleted as surplus. One is for the next segment
+/// switch. The other keeps a slightly lagging store from forcing an allocation at every second
+/// switch.
 const SPARES_MIN: usize = 2;
 
-/// The maximum number of spare segments. The ring keeps as many as the last flush released, because it will need about
-/// as many before the next flush. Allocating new segments instead would write everything twice.
+/// The maximum number of spare segments. The ring keeps as many as the last flush released, because
+/// it will need about as many before the next flush. Allocating new segments instead would write
+/// everything twice.
 pub const SPARES_MAX: usize = 8;
 
-/// The maximum number of segments, including spares. Beyond it, the WAL returns `Full`. At the default size this is 1
-/// GiB of unflushed entries, far above the caller's limits on unapplied data.
+/// The maximum number of segments, including spares. Beyond it, the WAL returns `Full`. At the
+/// default size this is 1 GiB of unflushed entries, far above the caller's limits on unapplied
+/// data.
 pub const SLOTS_MAX: u16 = 256;
 
 /// A segment that is in use.
@@ -45,7 +48,8 @@ pub(super) struct LiveSegment {
 /// The live and spare slots of a WAL.
 pub(super) struct SegmentRing {
     live: VecDeque<LiveSegment>,
-    /// The spare slots and their sizes. A size can differ from that of new segments after a settings change.
+    /// The spare slots and their sizes. A size can differ from that of new segments after a
+    /// settings change.
     spares: VecDeque<(Slot, u64)>,
     /// How many spare segments are kept.
     spares_target: usize,
@@ -55,7 +59,12 @@ pub(super) struct SegmentRing {
 
 impl SegmentRing {
     pub(super) fn new(live: Vec<LiveSegment>, spares: Vec<(Slot, u64)>) -> SegmentRing {
-        SegmentRing { live: live.into(), spares: spares.into(), spares_target: SPARES_MIN, creating: None }
+        SegmentRing {
+            live: live.into(),
+            spares: spares.into(),
+            spares_target: SPARES_MIN,
+            creating: None,
+        }
     }
 
     /// The slot of the current segment.
@@ -77,8 +86,8 @@ impl SegmentRing {
         self.live.push_back(live);
     }
 
-    /// Releases all segments before the newest one whose preceding entry is applied. They are not needed, because every
-    /// later entry that is still in the log was written after them.
+    /// Releases all segments before the newest one whose preceding entry is applied. They are not
+    /// needed, because every later entry that is still in the log was written after them.
     pub(super) fn release(&mut self, applied: Index) {
         let keep = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
         if keep > 0 {
@@ -88,7 +97,11 @@ impl SegmentRing {
     }
 
     /// The next segment to write to. A spare one must be ready.
-    pub(super) fn take_spare<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<Slot, WalError> {
+    pub(super) fn take_spare<D: Disk>(
+        &mut self,
+        disk: &mut D,
+        segment_bytes: u32,
+    ) -> Result<Slot, WalError> {
         loop {
             let &(slot, bytes) = self.spares.front().expect("a spare segment was secured");
             if bytes == u64::from(segment_bytes) {
@@ -104,8 +117,13 @@ impl SegmentRing {
         self.spares.push_front((slot, segment_bytes.into()));
     }
 
-    /// Keeps at least one spare segment, and no more than are likely to be needed, all of the right size.
-    pub(super) fn ensure_spare<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<(), WalError> {
+    /// Keeps at least one spare segment, and no more than are likely to be needed, all of the right
+    /// size.
+    pub(super) fn ensure_spare<D: Disk>(
+        &mut self,
+        disk: &mut D,
+        segment_bytes: u32,
+    ) -> Result<(), WalError> {
         self.remove_surplus(disk, segment_bytes)?;
         if self.usable_spares(segment_bytes) == 0 {
             self.allocate(disk, segment_bytes)?;
@@ -113,7 +131,8 @@ impl SegmentRing {
         Ok(())
     }
 
-    /// Like `ensure_spare`, but leaves creating the spare segment to another thread if the disk supports that.
+    /// Like `ensure_spare`, but leaves creating the spare segment to another thread if the disk
+    /// supports that.
     pub(super) fn prepare_spare<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -124,7 +143,8 @@ impl SegmentRing {
             return Ok(None);
         }
         self.creating = self.free_slot();
-        let started = self.creating.and_then(|slot| disk.allocate_later(slot, segment_bytes.into()));
+        let started =
+            self.creating.and_then(|slot| disk.allocate_later(slot, segment_bytes.into()));
         if started.is_none() {
             self.creating = None;
             self.allocate(disk, segment_bytes)?;
@@ -141,20 +161,32 @@ impl SegmentRing {
         }
     }
 
-    fn remove_surplus<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<(), WalError> {
+    fn remove_surplus<D: Disk>(
+        &mut self,
+        disk: &mut D,
+        segment_bytes: u32,
+    ) -> Result<(), WalError> {
         let has_wrong_size = |&(_, bytes): &(Slot, u64)| bytes != u64::from(segment_bytes);
-        while self.spares.len() > self.spares_target || self.spares.front().is_some_and(has_wrong_size) {
+        while self.spares.len() > self.spares_target
+            || self.spares.front().is_some_and(has_wrong_size)
+        {
             self.remove_oldest(disk)?;
         }
         Ok(())
     }
 
     /// Allocates a new spare segment.
-    pub(super) fn allocate<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<(), WalError> {
+    pub(super) fn allocate<D: Disk>(
+        &mut self,
+        disk: &mut D,
+        segment_bytes: u32,
+    ) -> Result<(), WalError> {
         let bytes = u64::from(segment_bytes);
         let allocated = match self.free_slot() {
             Some(slot) => disk.allocate(slot, bytes).map(|()| slot),
-            None => Err(Error::new(ErrorKind::StorageFull, format!("{SLOTS_MAX} segments are in use"))),
+            None => {
+                Err(Error::new(ErrorKind::StorageFull, format!("{SLOTS_MAX} segments are in use")))
+            }
         };
         match allocated {
             // A new slot holds no old segment, so it is used first.
@@ -163,7 +195,9 @@ impl SegmentRing {
                 let (directory, reason) = (disk.directory(), error.to_string());
                 return Err(WalError::Full { directory, needed_bytes: bytes, reason });
             }
-            Err(error) => return Err(WalError::io("allocating a segment in", disk.directory(), &error)),
+            Err(error) => {
+                return Err(WalError::io("allocating a segment in", disk.directory(), &error));
+            }
         }
         Ok(())
     }

@@ -1,24 +1,23 @@
-//! Salvages the damaged WAL of a single board by discarding everything from the damage on. The user must decide to do
-//! this.
+//! Salvages the damaged WAL of a single board by discarding everything from the damage on. The user
+//! must decide to do this.
 //!
 //! ```text
 //!   | batch 17 | batch 18 | (damage) | batch 20 | batch 21 |     segment 4 ..
 //!   kept                  ^ discarded from here                  deleted
 //! ```
 //!
-//! Data after the damage cannot be kept, because the entries before it are missing. Whatever is still readable there is
-//! reported in advance, and again when it is discarded.
+//! Data after the damage cannot be kept, because the entries before it are missing. Whatever is
+//! still readable there is reported in advance, and again when it is discarded.
 //!
-//! The WAL is truncated from the end backwards. After a crash, it is therefore either still rejected as damaged, or
-//! completely salvaged.
+//! The WAL is truncated from the end backwards. After a crash, it is therefore either still
+//! rejected as damaged, or completely salvaged.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
-//! header, then numbered *batches* of records. The *chain* is the consecutive segments from the oldest up to the first
-//! gap.
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
+//! holds two copies of its header, then numbered *batches* of records. The *chain* is the
+//! consecutive segments from the oldest up to the first gap.
 
 use std::io;
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::Bugs;
 
 use super::disk::{Disk, Slot};
@@ -34,9 +33,11 @@ use super::scan::{NextBatch, SegmentCursor};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SalvagePlan {
     pub damage: WalError,
-    /// A summary of the WAL after salvaging. Its members come from the whole WAL, as far as that is readable.
+    /// A summary of the WAL after salvaging. Its members come from the whole WAL, as far as that is
+    /// readable.
     pub kept: WalSummary,
-    /// The parts to fill with zeros: the end of the last segment that is kept, and the missing ends of truncated files.
+    /// The parts to fill with zeros: the end of the last segment that is kept, and the missing ends
+    /// of truncated files.
     zeros: Vec<ZeroRange>,
     /// The segments after the damage, newest first.
     remove: Vec<Slot>,
@@ -50,8 +51,8 @@ struct ZeroRange {
 }
 
 impl SalvagePlan {
-    /// Checks the WAL, and returns `None` if it is undamaged. Passes everything readable that would be discarded to
-    /// `on_discard`.
+    /// Checks the WAL, and returns `None` if it is undamaged. Passes everything readable that would
+    /// be discarded to `on_discard`.
     pub fn build<D: Disk>(
         disk: &mut D,
         on_discard: &mut dyn FnMut(WalItem<'_>),
@@ -61,7 +62,8 @@ impl SalvagePlan {
             ReadableSegments::load(&mut disk)?;
         let (mut zeros, truncation) = truncated_ranges(&mut disk, &chain)?;
         let mut kept = WalSummary::default();
-        let ((end_file, end_offset), batch_damage) = find_readable_end(&mut disk, &chain, &mut kept)?;
+        let ((end_file, end_offset), batch_damage) =
+            find_readable_end(&mut disk, &chain, &mut kept)?;
         let Some(damage) = batch_damage.or(layout_damage).or(truncation) else { return Ok(None) };
         // `at` is the last segment that is kept. If there is none, nothing can be salvaged.
         let Some(at) = chain.iter().position(|segment| disk.file(segment.slot) == end_file) else {
@@ -85,7 +87,7 @@ impl SalvagePlan {
     pub fn slots(&self) -> Vec<Slot> {
         let changed = self.zeros.iter().map(|zeros| zeros.slot);
         let mut slots: Vec<Slot> = changed.chain(self.remove.iter().copied()).collect();
-        slots.compact_sort();
+        slots.sort();
         slots.dedup();
         slots
     }
@@ -128,8 +130,9 @@ fn truncated_ranges<D: Disk>(
     let (mut zeros, mut error) = (Vec::new(), None);
     for Segment { slot, header, .. } in chain {
         let to = u64::from(header.segment_bytes);
-        let from =
-            disk.real_size(*slot).map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+        let from = disk
+            .real_size(*slot)
+            .map_err(|error| WalError::io("listing", disk.directory(), &error))?;
         if from < to {
             error.get_or_insert(wrong_size(disk, *slot, from, to));
             zeros.push(ZeroRange { slot: *slot, from, to });
@@ -195,7 +198,8 @@ fn report_discarded<D: Disk>(
 struct PaddedDisk<'a, D>(&'a mut D);
 
 impl<D: Disk> PaddedDisk<'_, D> {
-    /// The segment's size according to its header, or `bytes` if that is larger or there is no valid header.
+    /// The segment's size according to its header, or `bytes` if that is larger or there is no
+    /// valid header.
     fn size(&mut self, slot: Slot, bytes: u64) -> io::Result<u64> {
         for copy in 0..bytes.min(BATCHES_START) / BLOCK {
             let mut block = [0; BLOCK as usize];
@@ -209,7 +213,11 @@ impl<D: Disk> PaddedDisk<'_, D> {
 
     fn real_size(&mut self, slot: Slot) -> io::Result<u64> {
         let slots = self.0.list()?;
-        slots.iter().find(|found| found.0 == slot).map(|found| found.1).ok_or(io::ErrorKind::NotFound.into())
+        slots
+            .iter()
+            .find(|found| found.0 == slot)
+            .map(|found| found.1)
+            .ok_or(io::ErrorKind::NotFound.into())
     }
 }
 
@@ -220,7 +228,8 @@ impl<D: Disk> Disk for PaddedDisk<'_, D> {
     }
 
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let present = self.real_size(slot)?.saturating_sub(offset).min(buffer.len() as u64) as usize;
+        let present =
+            self.real_size(slot)?.saturating_sub(offset).min(buffer.len() as u64) as usize;
         buffer[present..].fill(0);
         match present {
             0 => Ok(()),

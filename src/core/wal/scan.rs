@@ -1,4 +1,5 @@
-//! Reads and verifies a segment's batches in order, and distinguishes the end of the WAL from corruption.
+//! Reads and verifies a segment's batches in order, and distinguishes the end of the WAL from
+//! corruption.
 //!
 //! ```text
 //!   | batch 17 | batch 18 | anything but batch 19 | ...
@@ -7,22 +8,23 @@
 //!        a later batch or segment follows: batch 19 had been synced, so it is corrupt
 //! ```
 //!
-//! A batch is only written after the previous batch is synced, so even its header alone proves that the previous batch
-//! was durable.
+//! A batch is only written after the previous batch is synced, so even its header alone proves that
+//! the previous batch was durable.
 //!
 //! This module only reads. Interpreting the records is left to `replay`.
 //!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
-//! header, then numbered *batches* of records. A batch is *torn* if its write was interrupted. A *commit mark* is a
-//! record of the commit index.
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
+//! holds two copies of its header, then numbered *batches* of records. A batch is *torn* if its
+//! write was interrupted. A *commit mark* is a record of the commit index.
 
 use solder_base::types::{Bug, Bugs};
 
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, is_torn_batch};
+use super::disk::Disk;
+use super::error::WalError;
 use super::format::{BATCHES_START, BLOCK};
 use super::layout::{READ_BYTES, Segment, read};
 use super::record::{Record, records};
-use super::{disk::Disk, error::WalError};
 
 /// A position in a segment.
 #[derive(Clone, Debug)]
@@ -63,8 +65,14 @@ pub(super) struct TornBatch {
 }
 
 impl Batch {
-    /// Builds the error for a batch with a valid checksum but invalid content. Its writer had a bug or was newer.
-    pub(super) fn corruption<D: Disk>(&self, disk: &D, cursor: &SegmentCursor<'_>, what: &str) -> WalError {
+    /// Builds the error for a batch with a valid checksum but invalid content. Its writer had a bug
+    /// or was newer.
+    pub(super) fn corruption<D: Disk>(
+        &self,
+        disk: &D,
+        cursor: &SegmentCursor<'_>,
+        what: &str,
+    ) -> WalError {
         let (file, offset) = (disk.file(cursor.segment.slot), self.offset);
         WalError::Damaged {
             file,
@@ -100,26 +108,30 @@ impl<'a> SegmentCursor<'a> {
         SegmentCursor { segment, offset, number, follows_mark: false, bugs }
     }
 
-    /// Moves to `offset` and expects batch `number` there. Pass number 0 to search for any batch with `later_batch`.
+    /// Moves to `offset` and expects batch `number` there. Pass number 0 to search for any batch
+    /// with `later_batch`.
     pub(super) fn seek(&mut self, offset: u64, number: u64) {
         (self.offset, self.number, self.follows_mark) = (offset, number, false);
     }
 
     /// Reads the next batch. The cursor moves on if it is complete.
     pub(super) fn next<D: Disk>(&mut self, disk: &mut D) -> Result<NextBatch, WalError> {
-        let (seed, size) = (self.segment.header.crc_seed, u64::from(self.segment.header.segment_bytes));
+        let (seed, size) =
+            (self.segment.header.crc_seed, u64::from(self.segment.header.segment_bytes));
         let remaining = size - self.offset;
         if remaining < BATCH_HEADER_BYTES as u64 {
             return Ok(NextBatch::Absent);
         }
         let header_bytes = read(disk, self.segment.slot, self.offset, BATCH_HEADER_BYTES as u64)?;
-        let Some(header) = BatchHeader::decode(&header_bytes, seed).filter(|header| self.expects(header))
+        let Some(header) =
+            BatchHeader::decode(&header_bytes, seed).filter(|header| self.expects(header))
         else {
             let is_torn = is_torn_batch(&header_bytes, self.segment.header.sequence, self.number);
             let torn = TornBatch { payload_bytes: None, records: None };
             return Ok(if is_torn { NextBatch::Torn(torn) } else { NextBatch::Absent });
         };
-        let torn = TornBatch { payload_bytes: Some(header.payload_bytes), records: Some(header.records) };
+        let torn =
+            TornBatch { payload_bytes: Some(header.payload_bytes), records: Some(header.records) };
         let bytes = BATCH_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
         if bytes > remaining {
             return Ok(NextBatch::Torn(torn));
@@ -140,13 +152,20 @@ impl<'a> SegmentCursor<'a> {
         (header.sequence, header.number) == (self.segment.header.sequence, self.number)
     }
 
-    /// Searches for the first batch header with a higher number than expected. Returns its `(offset, number)`.
-    pub(super) fn later_batch<D: Disk>(&self, disk: &mut D) -> Result<Option<(u64, u64)>, WalError> {
-        let (size, alignment) = (u64::from(self.segment.header.segment_bytes), batch_alignment(self.bugs));
+    /// Searches for the first batch header with a higher number than expected. Returns its
+    /// `(offset, number)`.
+    pub(super) fn later_batch<D: Disk>(
+        &self,
+        disk: &mut D,
+    ) -> Result<Option<(u64, u64)>, WalError> {
+        let (size, alignment) =
+            (u64::from(self.segment.header.segment_bytes), batch_alignment(self.bugs));
         let mut offset = self.offset;
         while offset < size {
             let chunk = read(disk, self.segment.slot, offset, READ_BYTES.min(size - offset))?;
-            for (at, bytes) in (offset..).step_by(alignment as usize).zip(chunk.chunks(alignment as usize)) {
+            for (at, bytes) in
+                (offset..).step_by(alignment as usize).zip(chunk.chunks(alignment as usize))
+            {
                 let header = BatchHeader::decode(bytes, self.segment.header.crc_seed);
                 if let Some(header) = header.filter(|header| self.is_later(header)) {
                     return Ok(Some((at, header.number)));
@@ -161,22 +180,30 @@ impl<'a> SegmentCursor<'a> {
         header.sequence == self.segment.header.sequence && header.number > self.number
     }
 
-    /// Checks that the segment may end at the cursor. `next` is the following segment, or `None` for the last one.
+    /// Checks that the segment may end at the cursor. `next` is the following segment, or `None`
+    /// for the last one.
     ///
-    /// It may if the next segment starts with the expected batch number. The last segment may end if no later batch is
-    /// found in it.
-    pub(super) fn check_end<D: Disk>(&self, disk: &mut D, next: Option<&Segment>) -> Result<(), WalError> {
+    /// It may if the next segment starts with the expected batch number. The last segment may end
+    /// if no later batch is found in it.
+    pub(super) fn check_end<D: Disk>(
+        &self,
+        disk: &mut D,
+        next: Option<&Segment>,
+    ) -> Result<(), WalError> {
         let later = match next {
             Some(next) if next.header.first_batch == self.number => return Ok(()),
-            // Version 0.1's unsynced commit mark shares its number with the next batch, which went to the next
-            // segment.
+            // Version 0.1's unsynced commit mark shares its number with the next batch, which went
+            // to the next segment.
             Some(next)
-                if self.follows_mark && next.header.first_batch.checked_add(1) == Some(self.number) =>
+                if self.follows_mark
+                    && next.header.first_batch.checked_add(1) == Some(self.number) =>
             {
                 return Ok(());
             }
             Some(next) => Some((disk.file(next.slot), BATCHES_START, next.header.first_batch)),
-            None => self.later_batch(disk)?.map(|(at, number)| (disk.file(self.segment.slot), at, number)),
+            None => self
+                .later_batch(disk)?
+                .map(|(at, number)| (disk.file(self.segment.slot), at, number)),
         };
         let Some((file, at, number)) = later else { return Ok(()) };
         let what = format!(

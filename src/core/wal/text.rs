@@ -13,11 +13,13 @@
 use std::fmt;
 
 use solder_base::types::{
-    AuthChange, AutopilotChange, Bytes, Command, DeleteRangeRequest, Entry, HardState, Index, KeyRange,
-    LeaseId, Membership, MembershipChange, NodeId, Payload, Permission, PutRequest, TxnOp, TxnRequest, hex,
+    AuthChange, AutopilotChange, Bytes, Command, DeleteRangeRequest, Entry, HardState, Index,
+    KeyRange, LeaseId, Membership, MembershipChange, NodeId, Payload, Permission, PutRequest,
+    TxnOp, TxnRequest, hex,
 };
 
-use super::{inspect::WalItem, record::Record};
+use super::inspect::WalItem;
+use super::record::Record;
 
 /// The maximum number of bytes shown of a key or value.
 const TEXT_BYTES_MAX: usize = 48;
@@ -47,7 +49,9 @@ impl fmt::Display for WalItem<'_> {
             Self::Record(record) => record.fmt(f),
             Self::Reused { file } => write!(f, "# {file} was overwritten while it was being read"),
             Self::Torn(torn) => write!(f, "# the WAL ends here: {torn}"),
-            Self::End { file, offset } => write!(f, "# the WAL ends here: {file} at offset {offset}"),
+            Self::End { file, offset } => {
+                write!(f, "# the WAL ends here: {file} at offset {offset}")
+            }
         }
     }
 }
@@ -104,8 +108,12 @@ fn command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         Command::Compact { revision } => write!(f, "compact {revision}"),
         Command::LeaseGrant { id, ttl_s } => write!(f, "lease-grant {id} ttl_s={ttl_s}"),
         Command::LeaseRevoke { id, only_in: None } => write!(f, "lease-revoke {id}"),
-        Command::LeaseRevoke { id, only_in: Some(term) } => write!(f, "lease-revoke {id} only_in={term}"),
-        Command::LeaseCheckpoint { leases, .. } => write!(f, "lease-checkpoint {} leases", leases.len()),
+        Command::LeaseRevoke { id, only_in: Some(term) } => {
+            write!(f, "lease-revoke {id} only_in={term}")
+        }
+        Command::LeaseCheckpoint { leases, .. } => {
+            write!(f, "lease-checkpoint {} leases", leases.len())
+        }
         Command::Alarm(request) => {
             write!(f, "alarm {:?} {:?} member={}", request.action, request.kind, request.member)
         }
@@ -147,7 +155,8 @@ fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
         AuthChange::AddRole { name } => write!(f, "role-add {name:?}"),
         AuthChange::DeleteRole { name } => write!(f, "role-delete {name:?}"),
         AuthChange::GrantPermission { role, permission: Permission { range, reads, writes } } => {
-            let (reads, writes) = (if *reads { "read" } else { "" }, if *writes { "write" } else { "" });
+            let (reads, writes) =
+                (if *reads { "read" } else { "" }, if *writes { "write" } else { "" });
             write!(f, "role-grant-permission {role:?} {reads}{writes} {}", range_text(range))
         }
         AuthChange::RevokePermission { role, range } => {
@@ -199,7 +208,12 @@ fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
 }
 
 fn delete(f: &mut fmt::Formatter<'_>, request: &DeleteRangeRequest) -> fmt::Result {
-    write!(f, "delete {}{}", range_text(&request.range), if request.prev_kv { " prev_kv" } else { "" })
+    write!(
+        f,
+        "delete {}{}",
+        range_text(&request.range),
+        if request.prev_kv { " prev_kv" } else { "" }
+    )
 }
 
 fn txn(f: &mut fmt::Formatter<'_>, request: &TxnRequest) -> fmt::Result {
@@ -217,7 +231,9 @@ fn branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
             TxnOp::Range(request) => write!(f, "range {}", range_text(&request.range))?,
             TxnOp::Put(request) => put(f, request)?,
             TxnOp::DeleteRange(request) => delete(f, request)?,
-            TxnOp::Txn(request) => write!(f, "txn of {}", request.success.len() + request.failure.len())?,
+            TxnOp::Txn(request) => {
+                write!(f, "txn of {}", request.success.len() + request.failure.len())?
+            }
         }
     }
     match ops.len().saturating_sub(OPS_MAX) {
@@ -274,11 +290,12 @@ fn members_text(members: &Membership) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{
-        AlarmAction, AlarmKind, AlarmRequest, EntryId, LeaseRemaining, ProposalId, RangeRequest, Revision,
-        Term,
+        AlarmAction, AlarmKind, AlarmRequest, EntryId, LeaseRemaining, ProposalId, RangeRequest,
+        Revision, Term,
     };
+
+    use super::*;
 
     fn line(data: Bytes) -> String {
         let id = ProposalId { origin: NodeId(10), number: 3 };
@@ -296,21 +313,33 @@ mod tests {
     fn commands() {
         let lease = PutRequest { lease: LeaseId(16), prev_kv: true, ..put_of(b"\x00k\"", "v") };
         let keep = PutRequest { ignore_value: true, ignore_lease: true, ..put_of(b"k", "") };
-        let alarm =
-            AlarmRequest { action: AlarmAction::Activate, member: NodeId(2), kind: AlarmKind::NoSpace };
+        let alarm = AlarmRequest {
+            action: AlarmAction::Activate,
+            member: NodeId(2),
+            kind: AlarmKind::NoSpace,
+        };
         let remaining = vec![LeaseRemaining { id: LeaseId(1), remaining_s: 5 }];
         let cases = [
             (Command::Put(lease), r#"put "\x00k\"" = "v" lease=10 prev_kv"#),
             (Command::Put(keep), r#"put "k" ignore_value ignore_lease"#),
             (
-                Command::DeleteRange(DeleteRangeRequest { range: KeyRange::prefix(b"a/"), prev_kv: false }),
+                Command::DeleteRange(DeleteRangeRequest {
+                    range: KeyRange::prefix(b"a/"),
+                    prev_kv: false,
+                }),
                 r#"delete ["a/", "a0")"#,
             ),
             (Command::Compact { revision: Revision(9) }, "compact 9"),
             (Command::LeaseGrant { id: LeaseId(255), ttl_s: 60 }, "lease-grant ff ttl_s=60"),
             (Command::LeaseRevoke { id: LeaseId(1), only_in: None }, "lease-revoke 1"),
-            (Command::LeaseRevoke { id: LeaseId(1), only_in: Some(Term(4)) }, "lease-revoke 1 only_in=4"),
-            (Command::LeaseCheckpoint { leases: remaining, only_in: None }, "lease-checkpoint 1 leases"),
+            (
+                Command::LeaseRevoke { id: LeaseId(1), only_in: Some(Term(4)) },
+                "lease-revoke 1 only_in=4",
+            ),
+            (
+                Command::LeaseCheckpoint { leases: remaining, only_in: None },
+                "lease-checkpoint 1 leases",
+            ),
             (Command::Alarm(alarm), "alarm Activate NoSpace member=2"),
         ];
         for (command, expected) in cases {
@@ -324,9 +353,14 @@ mod tests {
         let inner = TxnOp::Txn(Box::default());
         let success = vec![TxnOp::Range(range), TxnOp::Put(put_of(b"k", "v")), inner];
         let failure = vec![TxnOp::Put(put_of(b"k", "v")); OPS_MAX + 2];
-        let line = line(Command::Txn(TxnRequest { success, failure, ..TxnRequest::default() }).encode());
-        let begin = r#"txn 0 compares then [range "r", put "k" = "v", txn of 0] else [put "k" = "v", put"#;
-        assert!(line.starts_with(begin) && line.ends_with(r#"put "k" = "v", and 2 more]"#), "{line}");
+        let line =
+            line(Command::Txn(TxnRequest { success, failure, ..TxnRequest::default() }).encode());
+        let begin =
+            r#"txn 0 compares then [range "r", put "k" = "v", txn of 0] else [put "k" = "v", put"#;
+        assert!(
+            line.starts_with(begin) && line.ends_with(r#"put "k" = "v", and 2 more]"#),
+            "{line}"
+        );
     }
 
     #[test]

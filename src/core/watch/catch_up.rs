@@ -6,35 +6,41 @@
 //!                 slice for all ----->     then the next, from the lowest cursor
 //! ```
 //!
-//! History is read in slices. A slice starts at the lowest cursor of the waiting watchers, and serves every watcher
-//! whose cursor is inside it. The next slice is read once all of them have taken their events. A watcher that is too
-//! slow loses its share of the slice and waits for another scan.
+//! History is read in slices. A slice starts at the lowest cursor of the waiting watchers, and
+//! serves every watcher whose cursor is inside it. The next slice is read once all of them have
+//! taken their events. A watcher that is too slow loses its share of the slice and waits for
+//! another scan.
 //!
-//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the watches of one
-//! connection. A stream *waits* while its client is ready for a message. The *interest* is the key range whose new
-//! changes the store passes on to the hub. Watchers of the same key range form a *group*.
+//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
+//! watches of one connection. A stream *waits* while its client is ready for a message. The
+//! *interest* is the key range whose new changes the store passes on to the hub. Watchers of the
+//! same key range form a *group*.
 //!
-//! A slice may end inside a revision. The watcher then sends a *partial* message (`Fragment`), and is its stream's only
-//! sender until a later slice completes that revision.
+//! A slice may end inside a revision. The watcher then sends a *partial* message (`Fragment`), and
+//! is its stream's only sender until a later slice completes that revision.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use solder_base::types::{KeyRange, KeyRev, Revision};
 
+use super::hub::start_of;
 use super::index::{GroupSlot, WatcherSlot};
+use super::watcher::WatcherState;
 use super::window::{EventBatch, collect_batch};
-use super::{Hub, HubEvent, HubMessage, HubPayload, KeyInterest, hub::start_of, watcher::WatcherState};
+use super::{Hub, HubEvent, HubMessage, HubPayload, KeyInterest};
 
-/// A request to the store: read one slice of the changes that `read` covers, starting at `from`. From then on, the
-/// store also passes on newly applied changes that `interest` covers.
+/// A request to the store: read one slice of the changes that `read` covers, starting at `from`.
+/// From then on, the store also passes on newly applied changes that `interest` covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
     pub from: KeyRev,
     pub read: KeyInterest,
     pub interest: KeyInterest,
-    /// The newest compaction that the hub knows of. After a compaction, the store keeps the old history readable until
-    /// a scan acknowledges that compaction here. `pinned_from` starts the pinned history: from that revision on,
-    /// changes and their previous values stay readable although they are compacted.
+    /// The newest compaction that the hub knows of. After a compaction, the store keeps the old
+    /// history readable until a scan acknowledges that compaction here. `pinned_from` starts the
+    /// pinned history: from that revision on, changes and their previous values stay readable
+    /// although they are compacted.
     pub compacted: Revision,
     pub pinned_from: Option<Revision>,
 }
@@ -50,8 +56,9 @@ impl Scan {
 #[derive(Debug)]
 pub struct ScanSlice<E> {
     pub events: Vec<E>,
-    /// The slice holds all requested events between `Scan::from` and this position. It is either the start of a
-    /// revision (at most the one after the newest), or inside a revision that has more events.
+    /// The slice holds all requested events between `Scan::from` and this position. It is either
+    /// the start of a revision (at most the one after the newest), or inside a revision that has
+    /// more events.
     pub next: KeyRev,
 }
 
@@ -119,7 +126,8 @@ impl<E: HubEvent> Hub<E> {
         (!waiting_streams.is_empty() || has_updates) && in_flight.is_none() && active.is_none()
     }
 
-    /// Returns the next scan for the store, if any. No other scan starts until `on_scan_result` delivers the result.
+    /// Returns the next scan for the store, if any. No other scan starts until `on_scan_result`
+    /// delivers the result.
     pub fn scan(&mut self) -> Option<Scan> {
         if !self.has_scan() {
             return None;
@@ -145,7 +153,8 @@ impl<E: HubEvent> Hub<E> {
         streams.flat_map(|&(_, stream_id)| self.streams[stream_id].lagging_watchers()).collect()
     }
 
-    /// Takes the result of the scan. The error is the compacted revision: history below it could not be read.
+    /// Takes the result of the scan. The error is the compacted revision: history below it could
+    /// not be read.
     pub fn on_scan_result(&mut self, slice: Result<ScanSlice<E>, Revision>) {
         let scan = self.catch_up.in_flight.take().expect("the store answers to a scan");
         match slice {
@@ -154,7 +163,11 @@ impl<E: HubEvent> Hub<E> {
                 self.distribute_slice(&scan, slice);
             }
             Err(compacted) => {
-                assert!(compacted > scan.from.main, "{} is not compacted at {compacted}", scan.from);
+                assert!(
+                    compacted > scan.from.main,
+                    "{} is not compacted at {compacted}",
+                    scan.from
+                );
                 let was_pinned = scan.reads_pinned();
                 self.catch_up.interest = scan.interest;
                 if was_pinned {
@@ -166,8 +179,9 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
-    /// Queues each waiting watcher that has something to send from the slice, and moves the other watchers that the
-    /// scan covered past its end. The slice is kept only if some watcher needs it.
+    /// Queues each waiting watcher that has something to send from the slice, and moves the other
+    /// watchers that the scan covered past its end. The slice is kept only if some watcher needs
+    /// it.
     fn distribute_slice(&mut self, scan: &Scan, slice: ScanSlice<E>) {
         let next = slice.next;
         assert!(
@@ -185,14 +199,17 @@ impl<E: HubEvent> Hub<E> {
                 continue;
             }
             let position = first_events.binary_search_by_key(&watcher.group, |&(group, _)| group);
-            let rest = position.map_or(&[][..], |position| &slice.events[first_events[position].1..]);
-            let wants =
-                |event: &&E| event.rev() >= cursor && range.contains(event.key()) && filter.accepts(*event);
+            let rest =
+                position.map_or(&[][..], |position| &slice.events[first_events[position].1..]);
+            let wants = |event: &&E| {
+                event.rev() >= cursor && range.contains(event.key()) && filter.accepts(*event)
+            };
             let found = rest.iter().find(wants).map(HubEvent::rev);
-            // A watcher with an incomplete message must end it, with or without another event, before its stream sends
-            // anything else.
+            // A watcher with an incomplete message must end it, with or without another event,
+            // before its stream sends anything else.
             let is_partial = self.streams[watcher.stream].partial_sender == Some(slot);
-            let resume_at = if is_partial && next.main > cursor.main { Some(cursor) } else { found };
+            let resume_at =
+                if is_partial && next.main > cursor.main { Some(cursor) } else { found };
             match resume_at {
                 Some(position) => {
                     self.wait_in_slice(slot, position);
@@ -230,8 +247,8 @@ impl<E: HubEvent> Hub<E> {
         self.update_state(slot);
     }
 
-    /// Moves a watcher's cursor, and takes it off the list of those that are behind. `Live` is only a placeholder: the
-    /// caller sets the real state.
+    /// Moves a watcher's cursor, and takes it off the list of those that are behind. `Live` is only
+    /// a placeholder: the caller sets the real state.
     fn set_cursor(&mut self, slot: WatcherSlot, cursor: KeyRev) {
         let watcher = &mut self.watchers[slot];
         let (before, stream_id) = (std::mem::replace(&mut watcher.cursor, cursor), watcher.stream);
@@ -240,8 +257,8 @@ impl<E: HubEvent> Hub<E> {
         self.update_scan_cursor(stream_id);
     }
 
-    /// Builds a watcher's next message from the slice. Returns `None` if the rest of the slice has no events for it and
-    /// it has no message to finish.
+    /// Builds a watcher's next message from the slice. Returns `None` if the rest of the slice has
+    /// no events for it and it has no message to finish.
     pub(super) fn slice_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
         let watcher = &self.watchers[slot];
         let (watch, cursor, stream_id) = (watcher.id, watcher.cursor, watcher.stream);
@@ -251,10 +268,13 @@ impl<E: HubEvent> Hub<E> {
         // A continued message ends with its revision.
         let ends_here = was_partial && end.main > cursor.main;
         // Set if the watcher needs another turn in this slice, starting at that revision.
-        let resume_at = remainder.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
+        let resume_at =
+            remainder.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
         let next = resume_at.map_or(end, start_of);
-        let last_sent = events.last().map(|event| event.rev().main).or(was_partial.then_some(cursor.main));
-        // The message is partial if the new cursor is still inside the last revision that it covers.
+        let last_sent =
+            events.last().map(|event| event.rev().main).or(was_partial.then_some(cursor.main));
+        // The message is partial if the new cursor is still inside the last revision that it
+        // covers.
         let is_partial = last_sent == Some(next.main);
         self.watchers[slot].cursor = next;
         match (was_partial, is_partial) {
@@ -272,24 +292,33 @@ impl<E: HubEvent> Hub<E> {
         self.watchers[slot].record_send();
         let complete_to = Revision(next.main.0 - 1);
         Some(match is_partial {
-            true => HubMessage { watch, revision: next.main, payload: HubPayload::Fragment(events) },
-            false => HubMessage { watch, revision: complete_to, payload: HubPayload::Events(events) },
+            true => {
+                HubMessage { watch, revision: next.main, payload: HubPayload::Fragment(events) }
+            }
+            false => {
+                HubMessage { watch, revision: complete_to, payload: HubPayload::Events(events) }
+            }
         })
     }
 
-    /// The watcher's events in the slice, up to the size of a message. A continued message gets only those of its
-    /// revision.
+    /// The watcher's events in the slice, up to the size of a message. A continued message gets
+    /// only those of its revision.
     pub(super) fn batch_from_slice(&mut self, slot: WatcherSlot, continues: bool) -> EventBatch<E> {
         let limits = self.message_limits();
         let watcher = &self.watchers[slot];
-        let (range, filter, cursor) = (self.index.range(watcher.group), watcher.filter, watcher.cursor);
+        let (range, filter, cursor) =
+            (self.index.range(watcher.group), watcher.filter, watcher.cursor);
         let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
         let active = self.catch_up.slice.as_mut().expect("a watcher waits in the slice");
         active.last_read = self.now;
         let events = &active.slice.events;
         let start = events.partition_point(|event| event.rev() < cursor);
         let until = KeyRev::end_of(cursor.main);
-        let end = if continues { events.partition_point(|event| event.rev() <= until) } else { events.len() };
+        let end = if continues {
+            events.partition_point(|event| event.rev() <= until)
+        } else {
+            events.len()
+        };
         collect_batch(events[start..end].iter(), wants, usize::MAX, limits)
     }
 

@@ -1,19 +1,22 @@
 //! The hub tracks all watches, and what each stream has yet to send.
 //!
-//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the watches of one
-//! connection. A watcher is in one of these states:
+//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
+//! watches of one connection. A watcher is in one of these states:
 //!
 //! - `Live`: it has sent everything, and the store passes on its new events (`publish`).
-//! - `InWindow`: it has events in the *window*, a bounded buffer of recent events that all watchers share.
+//! - `InWindow`: it has events in the *window*, a bounded buffer of recent events that all watchers
+//!   share.
 //! - `Behind`: it waits for a *scan*, in which the store reads a *slice* of history.
 //! - `InSlice`: it has events in the current slice.
 //! - `Compacted`: the history that it needs was deleted. It only has to report that.
 //!
-//! The *interest* is the key range whose changes the store passes on. A live watcher that falls behind *pins* its
-//! history, so that the store keeps it despite compactions. A stream's `partial_sender` is the watcher that has sent
-//! part of a message. No other watcher of that stream may send until the message is complete.
+//! The *interest* is the key range whose changes the store passes on. A live watcher that falls
+//! behind *pins* its history, so that the store keeps it despite compactions. A stream's
+//! `partial_sender` is the watcher that has sent part of a message. No other watcher of that stream
+//! may send until the message is complete.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
 
@@ -27,11 +30,13 @@ use super::{HubEvent, KeyInterest, StreamId, WatchId, WatchRequest};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The most bytes of events that the window holds for streams that have not taken them. A stream normally takes its
-    /// events within one turn of the executor. So this bounds the total memory for clients that have stopped reading,
-    /// until they fall behind. A revision larger than this is not held.
+    /// The most bytes of events that the window holds for streams that have not taken them. A
+    /// stream normally takes its events within one turn of the executor. So this bounds the total
+    /// memory for clients that have stopped reading, until they fall behind. A revision larger than
+    /// this is not held.
     pub window_bytes_max: u64,
-    /// A message of events from the window or a slice ends at the next revision once it reaches one of these limits.
+    /// A message of events from the window or a slice ends at the next revision once it reaches one
+    /// of these limits.
     pub message_events_max: usize,
     pub message_bytes_max: u64,
     /// A slice of history is kept as long as some watcher takes its part within this time.
@@ -123,8 +128,9 @@ impl<E: HubEvent> Hub<E> {
 
     /// The number of watchers that have events to send which have already happened.
     pub fn slow_watchers(&self) -> usize {
-        let is_late =
-            |watcher: &Watcher| watcher.state != WatcherState::Live && watcher.cursor.main <= self.revision;
+        let is_late = |watcher: &Watcher| {
+            watcher.state != WatcherState::Live && watcher.cursor.main <= self.revision
+        };
         self.watchers.iter().filter(|(_, watcher)| is_late(watcher)).count()
     }
 
@@ -150,22 +156,29 @@ impl<E: HubEvent> Hub<E> {
         self.streams.remove(stream.0);
     }
 
-    /// The watchers that match. They are collected, so that the caller can change the hub while it goes through them.
+    /// The watchers that match. They are collected, so that the caller can change the hub while it
+    /// goes through them.
     pub(super) fn select(&self, matches: impl Fn(&Watcher) -> bool) -> Vec<WatcherSlot> {
         self.watchers.iter().filter(|(_, watcher)| matches(watcher)).map(|(slot, _)| slot).collect()
     }
 
-    /// Adds a watch. Its id must not be in use on this stream. A `start` of 0 means the next revision.
+    /// Adds a watch. Its id must not be in use on this stream. A `start` of 0 means the next
+    /// revision.
     pub fn create(&mut self, stream: StreamId, id: WatchId, request: WatchRequest) {
         let WatchRequest { range, start, prev_kv, no_put, no_delete, progress_notify } = request;
-        let notify = progress_notify
-            .map(|interval| Box::new(ProgressTimer { interval, due: self.now + interval, has_sent: false }));
+        let notify = progress_notify.map(|interval| {
+            Box::new(ProgressTimer { interval, due: self.now + interval, has_sent: false })
+        });
         let due = notify.as_ref().map(|notify| notify.due);
         let slot = self.watchers.insert(Watcher {
             id,
             stream: stream.0,
             group: 0,
-            cursor: start_of(if start.0 == 0 { self.revision.next() } else { start.max(Revision(1)) }),
+            cursor: start_of(if start.0 == 0 {
+                self.revision.next()
+            } else {
+                start.max(Revision(1))
+            }),
             state: WatcherState::Live,
             filter: Filter { prev_kv, no_put, no_delete },
             pending_events: 0,
@@ -209,7 +222,8 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
-    /// Counts a removed watcher. Recomputes the interest once the removed watchers outnumber the remaining ones.
+    /// Counts a removed watcher. Recomputes the interest once the removed watchers outnumber the
+    /// remaining ones.
     fn shrink_interest(&mut self) {
         self.removed_watchers += 1;
         if self.removed_watchers <= self.watchers.len() {
@@ -218,7 +232,8 @@ impl<E: HubEvent> Hub<E> {
         self.removed_watchers = 0;
         self.interest_shrank = true;
         self.interest = KeyInterest::default();
-        let active = self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted);
+        let active =
+            self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted);
         for (_, watcher) in active {
             self.interest.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
@@ -316,9 +331,9 @@ impl<E: HubEvent> Hub<E> {
         std::mem::take(&mut self.woken)
     }
 
-    /// Reports that the store has applied everything up to `revision`. `events` are the changes up to `published` that
-    /// the interest covers. `published` is below `revision` if the events were too large. Calls to `publish` and
-    /// `on_scan_result` must be made in the store's order.
+    /// Reports that the store has applied everything up to `revision`. `events` are the changes up
+    /// to `published` that the interest covers. `published` is below `revision` if the events were
+    /// too large. Calls to `publish` and `on_scan_result` must be made in the store's order.
     pub fn publish(&mut self, events: Vec<E>, published: Revision, revision: Revision) {
         assert!(
             self.revision <= revision && published <= revision,
@@ -356,7 +371,9 @@ impl<E: HubEvent> Hub<E> {
                 match watcher.state {
                     WatcherState::InWindow => watcher.pending_events += 1,
                     WatcherState::Live => newly_waiting.push(slot),
-                    WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => continue,
+                    WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => {
+                        continue;
+                    }
                 }
                 found = true;
             }
@@ -376,12 +393,15 @@ impl<E: HubEvent> Hub<E> {
         self.enqueue(slot);
     }
 
-    /// Makes all live watchers fall behind, because the changes after `published` can only be read from history.
+    /// Makes all live watchers fall behind, because the changes after `published` can only be read
+    /// from history.
     fn fall_behind_all(&mut self, published: Revision) {
         for slot in self.select(|_| true) {
             let watcher = &mut self.watchers[slot];
             match watcher.state {
-                WatcherState::Live => watcher.cursor = watcher.cursor.max(start_of(published.next())),
+                WatcherState::Live => {
+                    watcher.cursor = watcher.cursor.max(start_of(published.next()))
+                }
                 WatcherState::InWindow => {}
                 WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => continue,
             }

@@ -1,13 +1,14 @@
 //! Finds the watchers of a key.
 //!
-//! Watchers of the same range form one group, so that the range is stored and searched once. Groups of a single key are
-//! found by that key, those of a range in `RangeTree`.
+//! Watchers of the same range form one group, so that the range is stored and searched once. Groups
+//! of a single key are found by that key, those of a range in `RangeTree`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bytes, KeyRange};
 
-use super::{range_tree::RangeTree, slab::Slab};
+use super::range_tree::RangeTree;
+use super::slab::Slab;
 
 /// Slab keys of groups and of watchers.
 pub(super) type GroupSlot = u32;
@@ -28,8 +29,11 @@ struct WatcherGroup {
 
 impl WatcherIndex {
     pub(super) fn add(&mut self, range: &KeyRange, watcher: WatcherSlot) -> GroupSlot {
-        let existing =
-            if range.is_single() { self.by_key.get(&range.key).copied() } else { self.ranges.get(range) };
+        let existing = if range.is_single() {
+            self.by_key.get(&range.key).copied()
+        } else {
+            self.ranges.get(range)
+        };
         let group = existing.unwrap_or_else(|| self.add_group(range));
         self.groups[group].members += 1;
         self.members.insert((group, watcher));
@@ -47,7 +51,10 @@ impl WatcherIndex {
     }
 
     pub(super) fn remove(&mut self, group: GroupSlot, watcher: WatcherSlot) {
-        assert!(self.members.remove(&(group, watcher)), "watcher {watcher} is not in group {group}");
+        assert!(
+            self.members.remove(&(group, watcher)),
+            "watcher {watcher} is not in group {group}"
+        );
         self.groups[group].members -= 1;
         if self.groups[group].members > 0 {
             return;

@@ -4,7 +4,8 @@ use std::cmp;
 
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
-/// The smallest range that holds all watched keys, and the smallest that holds all keys watched with previous values.
+/// The smallest range that holds all watched keys, and the smallest that holds all keys watched
+/// with previous values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyInterest {
     /// `None`: there are no watches.
@@ -62,7 +63,11 @@ fn enclosing(a: &KeyRange, b: &KeyRange) -> KeyRange {
 
 /// The first key after a range that has an end.
 fn end_bytes(range: &KeyRange) -> Bytes {
-    if range.is_single() { [&range.key[..], b"\0"].concat().into() } else { range.range_end.clone() }
+    if range.is_single() {
+        [&range.key[..], b"\0"].concat().into()
+    } else {
+        range.range_end.clone()
+    }
 }
 
 #[cfg(test)]

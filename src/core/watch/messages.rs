@@ -1,22 +1,26 @@
 //! Builds the next message of a stream, and chooses which of its watchers sends it.
 //!
-//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the watches of one
-//! connection. A watcher takes its events from the *window*, a shared buffer of recent events, or from a *slice* of
-//! history that the store has read for watchers that are behind. Watchers take turns in the order of their stream's
-//! `ready` queue.
+//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
+//! watches of one connection. A watcher takes its events from the *window*, a shared buffer of
+//! recent events, or from a *slice* of history that the store has read for watchers that are
+//! behind. Watchers take turns in the order of their stream's `ready` queue.
 //!
-//! A message may be sent in parts if a slice ends inside a revision. Its watcher is then the stream's `partial_sender`,
-//! and no other watcher may send. Its history is *pinned*: the store keeps it despite compactions.
+//! A message may be sent in parts if a slice ends inside a revision. Its watcher is then the
+//! stream's `partial_sender`, and no other watcher may send. Its history is *pinned*: the store
+//! keeps it despite compactions.
 
 use solder_base::types::Revision;
 
+use super::hub::start_of;
+use super::index::WatcherSlot;
 use super::watcher::{Watcher, WatcherState};
 use super::window::{EventBatch, collect_batch};
-use super::{Hub, HubEvent, HubMessage, HubPayload, StreamId, WatchId, hub::start_of, index::WatcherSlot};
+use super::{Hub, HubEvent, HubMessage, HubPayload, StreamId, WatchId};
 
 impl<E: HubEvent> Hub<E> {
-    /// Returns whether `next_message` may have a message. If not, the stream is marked as waiting until `stop_waiting`
-    /// is called. A waiting stream takes part in history scans, and `woken` returns it once it has a message.
+    /// Returns whether `next_message` may have a message. If not, the stream is marked as waiting
+    /// until `stop_waiting` is called. A waiting stream takes part in history scans, and `woken`
+    /// returns it once it has a message.
     pub fn is_ready(&mut self, stream: StreamId) -> bool {
         if self.next_sender(stream.0).is_some() || self.progress_due(stream).is_some() {
             return true;
@@ -44,8 +48,8 @@ impl<E: HubEvent> Hub<E> {
         None
     }
 
-    /// Requests a progress message, to be sent once all watches of the stream are up to date. It carries the ID
-    /// `watch`, which does not belong to any of those watches.
+    /// Requests a progress message, to be sent once all watches of the stream are up to date. It
+    /// carries the ID `watch`, which does not belong to any of those watches.
     pub fn request_progress(&mut self, stream: StreamId, watch: WatchId) {
         self.streams[stream.0].progress = Some(watch);
     }
@@ -80,7 +84,8 @@ impl<E: HubEvent> Hub<E> {
         collect_batch(events, wants, watcher.pending_events as usize, self.message_limits())
     }
 
-    /// Builds the message that the watcher's state calls for, if any. A compacted watcher is removed with its message.
+    /// Builds the message that the watcher's state calls for, if any. A compacted watcher is
+    /// removed with its message.
     fn build_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
         let watcher = &mut self.watchers[slot];
         let (watch, progress) = (watcher.id, std::mem::take(&mut watcher.progress_due));
@@ -99,7 +104,8 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
-    /// Takes one message of events from the window. The watcher is queued again if more remain, or else becomes live.
+    /// Takes one message of events from the window. The watcher is queued again if more remain, or
+    /// else becomes live.
     fn window_message(&mut self, slot: WatcherSlot) -> HubMessage<E> {
         let watcher = &self.watchers[slot];
         let (watch, cursor) = (watcher.id, watcher.cursor);
@@ -115,34 +121,40 @@ impl<E: HubEvent> Hub<E> {
                 self.in_window.insert((revision, slot));
                 self.enqueue(slot);
             }
-            None => (watcher.state, watcher.cursor) = (WatcherState::Live, start_of(self.revision.next())),
+            None => {
+                (watcher.state, watcher.cursor) =
+                    (WatcherState::Live, start_of(self.revision.next()))
+            }
         }
         let complete_to = Revision(self.watchers[slot].cursor.main.0 - 1);
         self.trim_window();
         HubMessage { watch, revision: complete_to, payload: HubPayload::Events(events) }
     }
 
-    /// Returns the newest revision if all watches of the stream have sent everything up to it. While the stream still
-    /// has messages, call this again after each one.
+    /// Returns the newest revision if all watches of the stream have sent everything up to it.
+    /// While the stream still has messages, call this again after each one.
     pub fn synced_revision(&self, stream: StreamId) -> Option<Revision> {
         let stream = &self.streams[stream.0];
         let behind = stream.behind.first().is_some_and(|&(cursor, _)| cursor.main <= self.revision);
         (stream.ready.is_empty() && !behind).then_some(self.revision)
     }
 
-    /// The watcher that may send now: the one with an incomplete message, else the first in the queue.
+    /// The watcher that may send now: the one with an incomplete message, else the first in the
+    /// queue.
     fn next_sender(&self, stream_id: u32) -> Option<WatcherSlot> {
         let stream = &self.streams[stream_id];
         let first = stream.ready.front().copied();
         first.filter(|&first| stream.partial_sender.is_none_or(|sender| sender == first))
     }
 
-    /// Reserves the stream for a watcher whose message is incomplete, and pins its history until the message ends.
+    /// Reserves the stream for a watcher whose message is incomplete, and pins its history until
+    /// the message ends.
     pub(super) fn reserve_stream(&mut self, slot: WatcherSlot) {
         let stream_id = self.watchers[slot].stream;
         self.pin_history(slot);
         self.streams[stream_id].partial_sender = Some(slot);
-        // The other watchers of the stream cannot take their parts of the slice soon, so they give them up.
+        // The other watchers of the stream cannot take their parts of the slice soon, so they give
+        // them up.
         for other in self.streams[stream_id].watcher_slots() {
             if other != slot && self.watchers[other].state == WatcherState::InSlice {
                 self.update_state(other);
@@ -150,7 +162,8 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
-    /// Releases the stream once the message is complete or cancelled, so that the other watchers may send again.
+    /// Releases the stream once the message is complete or cancelled, so that the other watchers
+    /// may send again.
     pub(super) fn release_stream(&mut self, stream_id: u32) {
         self.streams[stream_id].partial_sender = None;
         self.update_scan_cursor(stream_id);

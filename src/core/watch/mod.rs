@@ -6,21 +6,26 @@
 //!   store history ------+-- slice ---> watchers that are behind
 //! ```
 //!
-//! A watcher is a cursor (its next revision), never a queue. It is *live* (its events are in the window, from its
-//! cursor on, until its stream takes them) or *behind* (it needs history from its cursor on). It becomes live only
-//! where history has reached the hub's revision, so no event is lost or repeated.
+//! A watcher is a cursor (its next revision), never a queue. It is *live* (its events are in the
+//! window, from its cursor on, until its stream takes them) or *behind* (it needs history from its
+//! cursor on). It becomes live only where history has reached the hub's revision, so no event is
+//! lost or repeated.
 //!
-//! - The window holds pending events once for all watchers, and its size is bounded. Watchers that are too slow for it
-//!   fall behind. So ten thousand clients that do not read cost no more than ten thousand cursors.
-//! - All watchers that are behind share one scan of history. It reads one slice at a time, from the lowest cursor on a
-//!   waiting stream. A stream whose client does not read is left out of the scan and delays no other stream.
-//! - A revision may have any number of events, so a full slice may end inside a revision. The message is then sent in
-//!   parts. Until the revision is complete, the stream sends and reads history only for that one watcher.
-//! - Live watchers do not lose events to compactions. When such a watcher falls behind, the events it has yet to send
-//!   become *pinned* history. So does the rest of a partly sent message. After a compaction the store keeps the old
-//!   history until the hub has learned of the compaction and reports the first revision that it still needs.
-//! - The store publishes only changes to watched keys (the `KeyInterest`). A watcher becomes live only after the store
-//!   has answered a scan with an interest that covers it.
+//! - The window holds pending events once for all watchers, and its size is bounded. Watchers that
+//!   are too slow for it fall behind. So ten thousand clients that do not read cost no more than
+//!   ten thousand cursors.
+//! - All watchers that are behind share one scan of history. It reads one slice at a time, from the
+//!   lowest cursor on a waiting stream. A stream whose client does not read is left out of the scan
+//!   and delays no other stream.
+//! - A revision may have any number of events, so a full slice may end inside a revision. The
+//!   message is then sent in parts. Until the revision is complete, the stream sends and reads
+//!   history only for that one watcher.
+//! - Live watchers do not lose events to compactions. When such a watcher falls behind, the events
+//!   it has yet to send become *pinned* history. So does the rest of a partly sent message. After a
+//!   compaction the store keeps the old history until the hub has learned of the compaction and
+//!   reports the first revision that it still needs.
+//! - The store publishes only changes to watched keys (the `KeyInterest`). A watcher becomes live
+//!   only after the store has answered a scan with an interest that covers it.
 //!
 //! This module does no I/O. The caller owns the sockets, LMDB, threads and clocks.
 
@@ -41,11 +46,11 @@ use std::time::Duration;
 pub use catch_up::{Scan, ScanSlice};
 pub use hub::{Hub, Options};
 pub use interest::KeyInterest;
+use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 pub use stream::StreamId;
 
-use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
-
-/// One change of a key, as the hub sees it. Cloning it must be cheap: a clone is another handle to the same event.
+/// One change of a key, as the hub sees it. Cloning it must be cheap: a clone is another handle to
+/// the same event.
 pub trait HubEvent: Clone {
     fn rev(&self) -> KeyRev;
     fn key(&self) -> &Bytes;
@@ -74,7 +79,8 @@ pub struct WatchRequest {
 #[derive(Debug)]
 pub struct HubMessage<E> {
     pub watch: WatchId,
-    /// With this message, the watch has been sent all its changes up to and including this revision.
+    /// With this message, the watch has been sent all its changes up to and including this
+    /// revision.
     pub revision: Revision,
     pub payload: HubPayload<E>,
 }
@@ -82,11 +88,11 @@ pub struct HubMessage<E> {
 /// The payload of a watch message.
 #[derive(Debug)]
 pub enum HubPayload<E> {
-    /// Filtered events in order, up to the end of their last revision. Empty only if they end a message that was sent
-    /// in parts.
+    /// Filtered events in order, up to the end of their last revision. Empty only if they end a
+    /// message that was sent in parts.
     Events(Vec<E>),
-    /// Like `Events`, but the last revision may have more events. The message continues before the stream sends
-    /// anything else. `HubMessage::revision` is that last revision.
+    /// Like `Events`, but the last revision may have more events. The message continues before the
+    /// stream sends anything else. `HubMessage::revision` is that last revision.
     Fragment(Vec<E>),
     Progress,
     /// The watch ended because its next revision is compacted. Holds the compacted revision.

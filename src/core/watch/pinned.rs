@@ -1,5 +1,5 @@
-//! Pinned history: events that a watcher must still send because it was live or has started a message. The store keeps
-//! them readable after a compaction.
+//! Pinned history: events that a watcher must still send because it was live or has started a
+//! message. The store keeps them readable after a compaction.
 //!
 //! ```text
 //!   store:  compacts, keeps all --applied--> hub --scan: knows of it, needs 7 and later--> keeps 7 and later
@@ -7,14 +7,17 @@
 //!                                             +--- later scans: needs 9 and later, .., nothing --> keeps nothing
 //! ```
 //!
-//! The store drops pinned history that is not fetched in time. The watcher is then told of the compaction.
+//! The store drops pinned history that is not fetched in time. The watcher is then told of the
+//! compaction.
 //!
-//! A *live* watcher gets new events through the *window*, a shared buffer. If it is too slow, it falls *behind* and
-//! must read them from history instead. The hub requests history in a *scan*, which also tells the store what to keep.
+//! A *live* watcher gets new events through the *window*, a shared buffer. If it is too slow, it
+//! falls *behind* and must read them from history instead. The hub requests history in a *scan*,
+//! which also tells the store what to keep.
 
 use solder_base::types::Revision;
 
-use super::{Hub, HubEvent, index::WatcherSlot};
+use super::index::WatcherSlot;
+use super::{Hub, HubEvent};
 
 impl<E: HubEvent> Hub<E> {
     /// Makes the store keep the history that this watcher has yet to send.
@@ -31,8 +34,8 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
-    /// The first revision that the store must keep, although that revision or its previous value is compacted. It
-    /// covers the watchers that are behind or may fall behind.
+    /// The first revision that the store must keep, although that revision or its previous value is
+    /// compacted. It covers the watchers that are behind or may fall behind.
     pub(super) fn pinned_from(&self) -> Option<Revision> {
         let in_window = self.in_window.first().map(|&(cursor, _)| cursor);
         let first = if self.pinned_watchers == 0 {

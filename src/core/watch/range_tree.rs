@@ -1,7 +1,8 @@
 //! Finds the ranges that hold a key, in about log(all ranges) + (ranges found) steps.
 //!
-//! This is a treap: a search tree by range start, balanced as a heap by a pseudo-random priority. Each node records the
-//! range in its subtree that ends last, so that a search can skip subtrees that end before the key:
+//! This is a treap: a search tree by range start, balanced as a heap by a pseudo-random priority.
+//! Each node records the range in its subtree that ends last, so that a search can skip subtrees
+//! that end before the key:
 //!
 //! ```text
 //!                 [d, k) max_end: x
@@ -51,8 +52,14 @@ impl RangeTree {
         // Knuth's multiplier: successive numbers end up far apart.
         self.last_priority = self.last_priority.wrapping_add(1).wrapping_mul(0x9e37_79b1);
         let (below, above) = self.split(self.root, &range);
-        let node =
-            TreeNode { range, value, priority: self.last_priority, left: None, right: None, max_end: 0 };
+        let node = TreeNode {
+            range,
+            value,
+            priority: self.last_priority,
+            left: None,
+            right: None,
+            max_end: 0,
+        };
         let id = self.nodes.insert(node);
         self.nodes[id].max_end = id;
         let left = self.join(below, Some(id));
@@ -198,8 +205,11 @@ mod tests {
                 }
             }
             let key = random_range(&mut rng).key;
-            let mut expected: Vec<u32> =
-                model.iter().filter(|(range, _)| range.contains(&key)).map(|&(_, value)| value).collect();
+            let mut expected: Vec<u32> = model
+                .iter()
+                .filter(|(range, _)| range.contains(&key))
+                .map(|&(_, value)| value)
+                .collect();
             expected.sort_unstable();
             assert_eq!(found(&ranges, &key), expected, "step {step}, {key:?} in {model:?}");
         }

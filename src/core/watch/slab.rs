@@ -1,8 +1,10 @@
-//! Adapts `slab::Slab` to the memory budget of an idle watcher: 32-bit keys, slow growth, and no memory while empty.
+//! Adapts `slab::Slab` to the memory budget of an idle watcher: 32-bit keys, slow growth, and no
+//! memory while empty.
 
 use std::ops::{Index, IndexMut};
 
-/// Values with small, stable keys. The most recently freed key is reused first, and iteration is in key order.
+/// Values with small, stable keys. The most recently freed key is reused first, and iteration is in
+/// key order.
 pub(super) struct Slab<T>(slab::Slab<T>);
 
 impl<T> Default for Slab<T> {
@@ -14,7 +16,8 @@ impl<T> Default for Slab<T> {
 impl<T> Slab<T> {
     pub(super) fn insert(&mut self, value: T) -> u32 {
         if self.0.len() == self.0.capacity() {
-            // It grows by a quarter instead of doubling, because unused capacity still takes memory.
+            // It grows by a quarter instead of doubling, because unused capacity still takes
+            // memory.
             self.0.reserve_exact(self.0.len() / 4 + 4);
         }
         u32::try_from(self.0.insert(value)).expect("the slab index fits in u32")

@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use solder_base::types::KeyRev;
 
-use super::{WatchId, index::WatcherSlot};
+use super::WatchId;
+use super::index::WatcherSlot;
 
 /// Identifies an open stream. Numbers are small, and used again once their stream is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,7 +15,8 @@ pub struct StreamId(pub u32);
 pub(super) struct Stream {
     /// In order of the ids.
     watches: Vec<(WatchId, WatcherSlot)>,
-    /// Watchers that have something to send, each listed once. A watcher that no longer has anything is skipped.
+    /// Watchers that have something to send, each listed once. A watcher that no longer has
+    /// anything is skipped.
     pub(super) ready: VecDeque<WatcherSlot>,
     /// Watchers that are behind and wait for a slice.
     pub(super) behind: BTreeSet<(KeyRev, WatcherSlot)>,
@@ -64,9 +66,11 @@ impl Stream {
         }
     }
 
-    /// The watchers that are behind and may send, by cursor. Empty if the client does not wait for a message.
+    /// The watchers that are behind and may send, by cursor. Empty if the client does not wait for
+    /// a message.
     pub(super) fn lagging_watchers(&self) -> impl Iterator<Item = (KeyRev, WatcherSlot)> + '_ {
-        let may_send = |slot| self.partial_sender.is_none_or(|partial_sender| partial_sender == slot);
+        let may_send =
+            |slot| self.partial_sender.is_none_or(|partial_sender| partial_sender == slot);
         let behind = self.behind.iter().copied().filter(|_| self.waiting);
         behind.filter(move |&(_, slot)| may_send(slot))
     }

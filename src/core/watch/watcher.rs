@@ -10,25 +10,29 @@
 //!     +---------------/ taken, or the slice timed out <----------------------+
 //! ```
 //!
-//! A *live* watcher gets new events as the store publishes them. They wait in the *window*, a bounded buffer that all
-//! watchers share. A watcher that is *behind* needs history, which a *scan* of the store reads one *slice* at a time.
+//! A *live* watcher gets new events as the store publishes them. They wait in the *window*, a
+//! bounded buffer that all watchers share. A watcher that is *behind* needs history, which a *scan*
+//! of the store reads one *slice* at a time.
 
 use std::time::Duration;
 
 use solder_base::types::KeyRev;
 
-use super::{HubEvent, WatchId, index::GroupSlot};
+use super::index::GroupSlot;
+use super::{HubEvent, WatchId};
 
 pub(super) struct Watcher {
     pub(super) id: WatchId,
     pub(super) stream: u32,
     pub(super) group: GroupSlot,
-    /// The next position in history that may hold an event for the watcher. If the watcher is live, everything before
-    /// it has been sent. It points inside a revision only while the watcher is behind.
+    /// The next position in history that may hold an event for the watcher. If the watcher is live,
+    /// everything before it has been sent. It points inside a revision only while the watcher is
+    /// behind.
     pub(super) cursor: KeyRev,
     pub(super) state: WatcherState,
     pub(super) filter: Filter,
-    /// How many events in the window are for this watcher. `first_pending` is the position of the first.
+    /// How many events in the window are for this watcher. `first_pending` is the position of the
+    /// first.
     pub(super) pending_events: u32,
     pub(super) first_pending: u64,
     /// The watcher is in its stream's queue `ready`.

@@ -1,7 +1,7 @@
 //! The window: a shared buffer of recent events that live watchers have yet to send.
 //!
-//! A watcher is *live* if it gets events as they are applied, instead of reading them from history. This file also cuts
-//! a sequence of events into messages (`collect_batch`).
+//! A watcher is *live* if it gets events as they are applied, instead of reading them from history.
+//! This file also cuts a sequence of events into messages (`collect_batch`).
 
 use std::collections::VecDeque;
 
@@ -17,8 +17,9 @@ pub(super) struct Window<E> {
     pub(super) bytes: u64,
 }
 
-/// The limits of one message. Once a limit is reached, the message ends at the next revision boundary. etcd limits a
-/// message of history to 1000 revisions. The byte limit bounds what the API buffers per stream while it writes.
+/// The limits of one message. Once a limit is reached, the message ends at the next revision
+/// boundary. etcd limits a message of history to 1000 revisions. The byte limit bounds what the API
+/// buffers per stream while it writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MessageLimits {
     pub(super) events: usize,
@@ -79,8 +80,9 @@ pub(super) struct EventBatch<E> {
     pub(super) remainder: Option<(usize, Revision)>,
 }
 
-/// Collects the events that a watcher wants, up to the limits. It never splits a revision that is complete in `events`.
-/// `matches_max` is an upper bound on the number of matching events, so that the search can stop early.
+/// Collects the events that a watcher wants, up to the limits. It never splits a revision that is
+/// complete in `events`. `matches_max` is an upper bound on the number of matching events, so that
+/// the search can stop early.
 pub(super) fn collect_batch<'a, E: HubEvent + 'a>(
     events: impl Iterator<Item = &'a E>,
     wants: impl Fn(&E) -> bool,

@@ -1,23 +1,22 @@
-//! The task that runs the controller. It executes the controller's effects, and feeds it events from the hardware and
-//! the cluster.
+//! The task that runs the controller. It executes the controller's effects, and feeds it events
+//! from the hardware and the cluster.
 //!
-//! The agent makes no decisions, and never blocks on a single operation. Slow work runs as jobs, concurrently with its
-//! loop.
+//! The agent makes no decisions, and never blocks on a single operation. Slow work runs as jobs,
+//! concurrently with its loop.
 //!
-//! The *agent* is this task. The *controller* is the state machine, without I/O, that decides what this board's devices
-//! do. A *free line* is a GPIO line that the config does not name. A command can turn it into a device. pigpio is a
-//! GPIO daemon whose protocol Solder also serves.
+//! The *agent* is this task. The *controller* is the state machine, without I/O, that decides what
+//! this board's devices do. A *free line* is a GPIO line that the config does not name. A command
+//! can turn it into a device. pigpio is a GPIO daemon whose protocol Solder also serves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
-use solder_base::collections::{Gather, VecMap};
 use solder_base::logging;
-use solder_base::signal::{Job, finished, first_finished, sleep_until, unblock};
+use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, scaled_timeout};
 use solder_control::device::controller::{Config, Controller, Dimming, Effect};
 use solder_control::device::{BoardList, Level};
@@ -28,11 +27,12 @@ use super::handle::{
     AgentInbox, AgentRequest, CommandError, CommandReply, CommandSender, LevelMask, LocalCommand,
 };
 use super::hardware::{EdgeChange, sensor_names};
+use super::lines::OpenLines;
+use super::pigpio_pwm::PulseConfig;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
 use super::sync::{self, KeySnapshot};
 use super::{history, key_migration};
-use super::{lines::OpenLines, pigpio_pwm::PulseConfig};
 use crate::programs::ProgramRunner;
 
 /// The state keys of a device expire this long after its board goes offline.
@@ -47,7 +47,12 @@ const WIRES_ONLY: &str = "the device's board is cut off from the cluster, and `w
 type ReplySender = Sender<Result<CommandReply, CommandError>>;
 
 /// Runs until it is dropped. Outputs keep their levels until then.
-pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, requests: AgentInbox) {
+pub async fn run(
+    cluster: Cluster,
+    settings: DeviceSettings,
+    data_dir: PathBuf,
+    requests: AgentInbox,
+) {
     let mut agent = DeviceAgent::start(cluster, settings, data_dir).await;
     requests.has_started.set(true);
     loop {
@@ -66,13 +71,13 @@ pub(super) struct DeviceAgent {
     cluster: Cluster,
     started: Instant,
     pub(super) controller: Controller,
-    pub(super) devices: VecMap<String, DeviceConfig>,
+    pub(super) devices: BTreeMap<String, DeviceConfig>,
     /// The devices that the config names. All others are free lines.
     pub(super) configured: BTreeSet<String>,
     pub(super) lines: OpenLines,
     programs: ProgramRunner,
     /// The last number that each sensor returned, before scaling.
-    last_readings: VecMap<String, f64>,
+    last_readings: BTreeMap<String, f64>,
     files: StateFiles,
     clock: ClockMonitor,
     has_quorum: bool,
@@ -88,7 +93,7 @@ pub(super) struct DeviceAgent {
 /// The parts of this process that wait for the agent.
 #[derive(Default)]
 struct Waiters {
-    commands: VecMap<u64, ReplySender>,
+    commands: BTreeMap<u64, ReplySender>,
     last_id: u64,
     subscribers: Vec<Sender<()>>,
     stopping: Option<Sender<()>>,
@@ -101,7 +106,7 @@ pub(super) struct PigpioState {
     pub(super) listeners: Vec<Sender<LevelMask>>,
     pub(super) mask: LevelMask,
     /// By line number.
-    pub(super) pulse_configs: VecMap<u32, PulseConfig>,
+    pub(super) pulse_configs: BTreeMap<u32, PulseConfig>,
 }
 
 impl DeviceAgent {
@@ -110,7 +115,7 @@ impl DeviceAgent {
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices).await;
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let (reader, names) = (files.clone(), plan.names);
-        let ((local, durable), sensors) = unblock(move || {
+        let ((local, durable), sensors) = smol::unblock(move || {
             // From now on, a crash can leave outputs on.
             reader.mark_running();
             history::rename(&data_dir, &names);
@@ -132,7 +137,11 @@ impl DeviceAgent {
             start_number: cluster.start_number(),
             has_always_stamped: cluster.has_always_stamped(),
             list,
-            devices: settings.devices.iter().map(|(name, device)| (name.clone(), device.spec())).collect(),
+            devices: settings
+                .devices
+                .iter()
+                .map(|(name, device)| (name.clone(), device.spec()))
+                .collect(),
             allows_free_lines: settings.allows_free_lines,
             report_bytes_per_day: settings.report_bytes_per_day,
             lease_ttl: scaled_timeout(LEASE_TTL),
@@ -142,11 +151,11 @@ impl DeviceAgent {
             started: Instant::now(),
             clock: ClockMonitor::new(&settings),
             controller: Controller::new(config, &plan.rows, local, &durable),
-            configured: settings.devices.keys().cloned().gather(),
+            configured: settings.devices.keys().cloned().collect(),
             devices: settings.devices,
             lines,
             programs: ProgramRunner(settings.command_socket),
-            last_readings: VecMap::new(),
+            last_readings: BTreeMap::new(),
             files,
             has_quorum: false,
             migration,
@@ -181,12 +190,15 @@ impl DeviceAgent {
         self.controller.set_alarm(self.now(), self.cluster.alarm().is_some());
     }
 
-    /// Passes the time of day to the controller. A board without schedules does not check its clock.
+    /// Passes the time of day to the controller. A board without schedules does not check its
+    /// clock.
     fn read_clock(&mut self) {
         if !self.controller.has_schedules() {
             self.clock.stop(&self.cluster);
         } else if let Some(check) = self.clock.start_check(self.now()) {
-            self.spawn(check, |agent, now, result| agent.clock.finish_check(now, result, &agent.cluster));
+            self.spawn(check, |agent, now, result| {
+                agent.clock.finish_check(now, result, &agent.cluster)
+            });
         }
         self.controller.set_wall_clock(self.clock.read(self.now()));
     }
@@ -214,14 +226,17 @@ impl DeviceAgent {
                 self.syncing = Some(Box::pin(sync::snapshot(cluster, self.migration.clone())));
             }
             Effect::Lease(lease) => {
-                let renewal = async move { cluster.ensure_lease(lease, scaled_timeout(LEASE_TTL)).await };
+                let renewal =
+                    async move { cluster.ensure_lease(lease, scaled_timeout(LEASE_TTL)).await };
                 self.spawn(renewal, |agent, now, result| agent.controller.leased(now, result));
             }
             Effect::CheckLease(lease) => {
                 let check = async move { cluster.is_lease_alive(lease).await };
                 self.spawn(check, move |agent, now, result| match result {
                     Ok(is_alive) => agent.controller.lease_checked(now, lease, is_alive),
-                    Err(error) => log::debug!("cannot check the lease of another board's reports: {error}"),
+                    Err(error) => {
+                        log::debug!("cannot check the lease of another board's reports: {error}")
+                    }
                 });
             }
             Effect::Write(request, names, reserve) => {
@@ -231,31 +246,41 @@ impl DeviceAgent {
                         None => cluster.txn(request).await.map(drop),
                     }
                 };
-                self.spawn(written, move |agent, now, result| agent.controller.written(now, &names, result));
+                self.spawn(written, move |agent, now, result| {
+                    agent.controller.written(now, &names, result)
+                });
             }
             // The files are final once `solder fail-safe` may rely on them.
             Effect::Save { .. } if self.waiters.has_stopped => {}
             Effect::Save { all, durable } => {
                 let files = self.files.clone();
-                let saved = unblock(move || files.write(all, durable));
+                let saved = smol::unblock(move || files.write(all, durable));
                 self.spawn(saved, |agent, now, result| agent.controller.saved(now, result));
             }
             Effect::Reply { id, outcome, state, is_replicated } => {
                 if let Some(client) = self.waiters.commands.remove(&id) {
-                    drop(client.try_send(CommandReply { state, is_replicated }.with_outcome(outcome)));
+                    drop(
+                        client
+                            .try_send(CommandReply { state, is_replicated }.with_outcome(outcome)),
+                    );
                 }
             }
         }
     }
 
-    fn spawn<T: 'static>(&mut self, work: impl Future<Output = T> + 'static, handler: impl Handler<T>) {
+    fn spawn<T: 'static>(
+        &mut self,
+        work: impl Future<Output = T> + 'static,
+        handler: impl Handler<T>,
+    ) {
         self.jobs.push(Box::pin(handle_with(work, handler)));
     }
 
     fn drive(&mut self, name: String, level: Level) {
         let device = &self.devices[&name];
         if let HardwareKind::Program(program) = &device.kind {
-            let running = self.programs.clone().run(name.clone(), program.clone(), Some(level.to_string()));
+            let running =
+                self.programs.clone().run(name.clone(), program.clone(), Some(level.to_string()));
             return self.spawn(running, move |agent, now, output| {
                 agent.controller.driven(now, &name, output.map(drop))
             });
@@ -276,7 +301,11 @@ impl DeviceAgent {
         let reading = sensor.source.clone().read(self.programs.clone(), name.clone(), last);
         self.spawn(reading, move |agent, now, result| {
             agent.last_readings.extend(result.iter().map(|(number, _)| (name.clone(), *number)));
-            agent.controller.measured(now, &name, result.and_then(|(_, value)| sensor.convert(value)));
+            agent.controller.measured(
+                now,
+                &name,
+                result.and_then(|(_, value)| sensor.convert(value)),
+            );
         });
     }
 
@@ -316,27 +345,35 @@ impl DeviceAgent {
             }
         });
         let job = first_finished(&mut self.jobs);
-        let request =
-            async { if let Ok(next) = requests.receiver.recv().await { next } else { pending().await } };
+        let request = async {
+            if let Ok(next) = requests.receiver.recv().await { next } else { pending().await }
+        };
         let edge = poll_fn(|context| self.lines.poll(context));
-        let line = handle_with(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
+        let line =
+            handle_with(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
         let clock_check = self.clock.check_at.filter(|_| self.controller.has_schedules());
         let wakeup = self.controller.next_wakeup().into_iter().chain(clock_check).min();
         let wakeup = wakeup.and_then(|at| self.started.checked_add(at));
         let timer = handle_with(sleep_until(wakeup), |_, _, ()| ());
-        // The quorum is checked first, because it determines whether key changes count as late. Timers are checked
-        // after every event.
+        // The quorum is checked first, because it determines whether key changes count as late.
+        // Timers are checked after every event.
         let from_cluster = or(or(quorum, alarm), or(synced, changed));
         // Neither a busy line nor a busy cluster may starve the other.
         or(job, or(race(from_cluster, race(request, line)), timer)).await
     }
 
-    pub(super) fn line_changed(&mut self, now: Duration, name: &str, change: std::io::Result<EdgeChange>) {
+    pub(super) fn line_changed(
+        &mut self,
+        now: Duration,
+        name: &str,
+        change: std::io::Result<EdgeChange>,
+    ) {
         match change {
             Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
             Err(error) => {
-                let error =
-                    format!("the line disappeared: {error}. Solder will use it again when it returns");
+                let error = format!(
+                    "the line disappeared: {error}. Solder will use it again when it returns"
+                );
                 self.lines.release(name);
                 self.controller.line_lost(now, name, error);
                 self.refresh_line_list();
@@ -359,13 +396,18 @@ impl DeviceAgent {
             _ if !by.is_local && self.controller.is_wires_only(name) => Err(WIRES_ONLY.to_owned()),
             _ if is_busy => Err("too many commands are waiting. Try again later".to_owned()),
             LocalCommand::Press(is_on) => {
-                let pressed =
-                    self.controller.check_press(name).and_then(|()| self.simulate_press(name, is_on.into()));
-                let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
+                let pressed = self
+                    .controller
+                    .check_press(name)
+                    .and_then(|()| self.simulate_press(name, is_on.into()));
+                let state =
+                    self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
                 let done = CommandReply { state, is_replicated: self.has_quorum };
                 return drop(reply.try_send(done.with_outcome(pressed.into())));
             }
-            LocalCommand::Action(action) => self.controller.command(now, name, Some(action), &by.name, id),
+            LocalCommand::Action(action) => {
+                self.controller.command(now, name, Some(action), &by.name, id)
+            }
             LocalCommand::Toggle => self.controller.command(now, name, None, &by.name, id),
         };
         match started {
@@ -387,10 +429,13 @@ impl DeviceAgent {
         self.waiters.stopping = Some(stopped);
     }
 
-    /// Notifies the other parts of this process of changes. Once the controller has stopped, this also records for
-    /// `solder fail-safe` whether all outputs are free of errors, and then releases the caller of `stop`.
+    /// Notifies the other parts of this process of changes. Once the controller has stopped, this
+    /// also records for `solder fail-safe` whether all outputs are free of errors, and then
+    /// releases the caller of `stop`.
     fn notify(&mut self, requests: &AgentInbox) {
-        requests.reported.update(|old| super::ReportStats { bytes: self.controller.written_bytes(), ..old });
+        requests
+            .reported
+            .update(|old| super::ReportStats { bytes: self.controller.written_bytes(), ..old });
         self.notify_listeners();
         if self.controller.take_changed() {
             self.waiters.subscribers.retain(|subscriber| subscriber.force_send(()).is_ok());
@@ -398,10 +443,14 @@ impl DeviceAgent {
         if let Some(stopped) = self.waiters.stopping.take_if(|_| self.controller.has_stopped()) {
             self.waiters.has_stopped = true;
             let mut reports = self.controller.reports(self.now());
-            reports.retain(|_, report| report.device.direction == "output" && !report.error.is_empty());
+            reports.retain(|_, report| {
+                report.device.direction == "output" && !report.error.is_empty()
+            });
             let failed = reports.into_keys().collect();
             let files = self.files.clone();
-            self.spawn(unblock(move || files.mark_stopped(failed)), move |_, _, ()| drop(stopped));
+            self.spawn(smol::unblock(move || files.mark_stopped(failed)), move |_, _, ()| {
+                drop(stopped)
+            });
         }
     }
 }
@@ -411,12 +460,16 @@ trait Handler<T>: FnOnce(&mut DeviceAgent, Duration, T) + 'static {}
 impl<T, F: FnOnce(&mut DeviceAgent, Duration, T) + 'static> Handler<T> for F {}
 
 /// Waits for an event, and returns the request that handles it.
-async fn handle_with<T: 'static>(event: impl Future<Output = T>, handler: impl Handler<T>) -> AgentRequest {
+async fn handle_with<T: 'static>(
+    event: impl Future<Output = T>,
+    handler: impl Handler<T>,
+) -> AgentRequest {
     let value = event.await;
     Box::new(move |agent, now| handler(agent, now, value))
 }
 
-/// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock has not been set.
+/// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock
+/// has not been set.
 pub(super) fn unix_time_of_zero(elapsed: Duration) -> Option<i64> {
     logging::now_s().map(|unix_s| unix_s as i64 - elapsed.as_secs() as i64)
 }

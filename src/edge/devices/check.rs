@@ -2,36 +2,42 @@
 //!
 //! The check does not claim or switch anything, so it is safe while a server is using the devices.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
-
-use solder_base::collections::VecMap;
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 
 use super::hardware::Hardware;
 use super::settings::{DeviceSettings, HardwareKind};
 use crate::programs::Program;
 
-/// Returns one message for each resource that the devices need and this machine lacks, and for each line conflict.
+/// Returns one message for each resource that the devices need and this machine lacks, and for each
+/// line conflict.
 pub fn check_hardware(settings: &DeviceSettings) -> Vec<String> {
     let hardware = Hardware::new(&settings.chips);
     let mut faults = Vec::new();
     let mut lines = settings.devices.iter().filter(|(_, device)| device.has_line()).peekable();
     let list_error = hardware.lines().err().filter(|_| lines.peek().is_some());
     if let Some(error) = &list_error {
-        let lines: Vec<String> = lines.map(|(name, device)| format!("{} ({name})", device.line)).collect();
-        faults.push(format!("{error}, so these lines cannot be checked here: {}", lines.join(", ")));
+        let lines: Vec<String> =
+            lines.map(|(name, device)| format!("{} ({name})", device.line)).collect();
+        faults
+            .push(format!("{error}, so these lines cannot be checked here: {}", lines.join(", ")));
     }
-    let mut users: VecMap<String, (&str, &str)> = VecMap::new();
+    let mut users: BTreeMap<String, (&str, &str)> = BTreeMap::new();
     for (name, device) in &settings.devices {
         let found = match &device.kind {
             _ if device.has_line() && list_error.is_some() => continue,
             HardwareKind::Program(program) => check_program(program).map(|()| None),
             _ => hardware.locate(device),
         };
-        let address = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
+        let address =
+            found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
         // `insert` returns the earlier device that has the same line, if any.
         let (own_line, other) =
             (&device.line, address.and_then(|address| users.insert(address, (name, &device.line))));
-        // If both devices spell the line the same way, the config parser already reports the conflict.
+        // If both devices spell the line the same way, the config parser already reports the
+        // conflict.
         if let Some((other, line)) = other.filter(|(_, line)| line != own_line) {
             faults.push(format!(
                 "devices {other} and {name} have the same line ({line} is {own_line}). Only one of them can \
@@ -54,7 +60,9 @@ pub(super) fn check_file(path: &Path, is_program: bool) -> Result<(), String> {
     Err(match is_program {
         true if !metadata.is_file() => format!("{file} is not a program"),
         true if !is_executable => format!("{file} is not executable. Run `sudo chmod +x {file}`"),
-        false if metadata.is_dir() => format!("{file} is a directory, not a file that contains a number"),
+        false if metadata.is_dir() => {
+            format!("{file} is a directory, not a file that contains a number")
+        }
         _ => return Ok(()),
     })
 }
@@ -92,7 +100,10 @@ mod tests {
             chips: GpioBackend::Simulated(Vec::new()),
             allows_free_lines: false,
             report_bytes_per_day: 0,
-            devices: devices.iter().map(|(name, device)| ((*name).to_owned(), device.clone())).collect(),
+            devices: devices
+                .iter()
+                .map(|(name, device)| ((*name).to_owned(), device.clone()))
+                .collect(),
             command_socket: None,
             location: None,
             trusts_clock: false,
@@ -116,7 +127,9 @@ mod tests {
         );
         assert_eq!(
             faults(&[("button", input("GPIO5")), ("door", input("simulated:5"))]),
-            ["devices button and door have the same line (GPIO5 is simulated:5). Only one of them can work"]
+            [
+                "devices button and door have the same line (GPIO5 is simulated:5). Only one of them can work"
+            ]
         );
     }
 

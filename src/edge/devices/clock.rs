@@ -3,10 +3,11 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::tz::TimeZone;
-use solder_base::signal::unblock;
-use solder_base::{logging, types::scaled_timeout};
+use solder_base::logging;
+use solder_base::types::scaled_timeout;
 use solder_client::rpc::conditions::CLOCK_NOT_SET;
-use solder_control::device::{Calendar, Location, controller::WallClock};
+use solder_control::device::controller::WallClock;
+use solder_control::device::{Calendar, Location};
 use solder_node::clock;
 use solder_node::member::Cluster;
 
@@ -57,22 +58,35 @@ impl ClockMonitor {
     }
 
     /// Starts a check if one is due. Its result goes to [`ClockMonitor::finish_check`].
-    pub(super) fn start_check(&mut self, now: Duration) -> Option<impl Future<Output = ClockCheck> + use<>> {
+    pub(super) fn start_check(
+        &mut self,
+        now: Duration,
+    ) -> Option<impl Future<Output = ClockCheck> + use<>> {
         self.check_at.take_if(|at| *at <= now)?;
         let is_trusted = self.is_trusted;
         Some(async move {
-            let zone = unblock(TimeZone::system).await;
+            let zone = smol::unblock(TimeZone::system).await;
             (is_trusted || clock::confirm().await, zone)
         })
     }
 
-    pub(super) fn finish_check(&mut self, now: Duration, (is_trusted, zone): ClockCheck, cluster: &Cluster) {
+    pub(super) fn finish_check(
+        &mut self,
+        now: Duration,
+        (is_trusted, zone): ClockCheck,
+        cluster: &Cluster,
+    ) {
         match zone.iana_name() {
             _ if self.zone.as_ref() == Some(&zone) => {}
             _ if zone.is_unknown() => {
-                log::warn!("schedules use UTC, because neither TZ nor /etc/localtime names a known time zone")
+                log::warn!(
+                    "schedules use UTC, because neither TZ nor /etc/localtime names a known time zone"
+                )
             }
-            name => log::info!("schedules use the time zone {}", name.unwrap_or("from TZ or /etc/localtime")),
+            name => log::info!(
+                "schedules use the time zone {}",
+                name.unwrap_or("from TZ or /etc/localtime")
+            ),
         }
         (self.is_trusted, self.zone) = (is_trusted, Some(zone));
         let interval = if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL };

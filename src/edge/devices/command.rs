@@ -1,23 +1,25 @@
-//! Sends commands to devices of any board, and waits for the result. `device::remote` explains the protocol.
+//! Sends commands to devices of any board, and waits for the result. `device::remote` explains the
+//! protocol.
 //!
-//! A command for this board goes to the *agent*, the task that runs its devices. A command for another board is written
-//! to the device's key `set`, with the client's name in `asked`. That board *claims* the command by rewriting `set`,
-//! acknowledges it in `reason`, and publishes the result in `info`. If the board does not respond, this server
-//! withdraws the command by restoring the previous value of `set`.
+//! A command for this board goes to the *agent*, the task that runs its devices. A command for
+//! another board is written to the device's key `set`, with the client's name in `asked`. That
+//! board *claims* the command by rewriting `set`, acknowledges it in `reason`, and publishes the
+//! result in `info`. If the board does not respond, this server withdraws the command by restoring
+//! the previous value of `set`.
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::collections::VecMap;
 use solder_base::signal::within;
 use solder_base::types::{AlarmKind, Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
 use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
 use solder_control::device::txn::{delete, if_unchanged, put};
 use solder_control::device::{
-    Action, DEVICES, DeviceKind, DeviceName, DeviceRegistry, Health, KeyPart, Level, Outcome, Report,
-    ReservePurpose, UNKNOWN,
+    Action, DEVICES, DeviceKind, DeviceName, DeviceRegistry, Health, KeyPart, Level, Outcome,
+    Report, ReservePurpose, UNKNOWN,
 };
 use solder_core::store::RevRecord;
 use solder_node::member::{WatchStream, into_events};
@@ -85,7 +87,8 @@ impl OutgoingCommand<'_> {
 }
 
 impl View {
-    /// Executes a command and waits for its result. This is the entry point for the API, the web UI and MQTT.
+    /// Executes a command and waits for its result. This is the entry point for the API, the web UI
+    /// and MQTT.
     ///
     /// A command for a device of this board goes directly to the agent, so it needs no quorum.
     pub async fn command(
@@ -97,8 +100,8 @@ impl View {
     ) -> Result<CommandReply, CommandError> {
         let agent = self.agent().filter(|_| device.board == self.cluster().name());
         let (agent, step) = match (agent, command) {
-            // After a restart, the board reads a free line's direction from `set`. So `Input` always goes through the
-            // cluster.
+            // After a restart, the board reads a free line's direction from `set`. So `Input`
+            // always goes through the cluster.
             (None, _) | (_, Command::Input(_)) => {
                 return self.send_through_cluster(device, command, &by.name, if_offline).await;
             }
@@ -116,7 +119,10 @@ impl View {
     /// Withdraws a command that its board has not seen yet. Returns false if there is none.
     pub async fn cancel(&self, device: &DeviceName) -> Result<bool, CommandError> {
         let (registry, set) = self.read_board(device).await?;
-        let waits = registry.state(device).and_then(|state| state.wanted).is_some_and(|wanted| wanted.waits);
+        let waits = registry
+            .state(device)
+            .and_then(|state| state.wanted)
+            .is_some_and(|wanted| wanted.waits);
         Ok(waits && self.restore_previous(device, set).await?)
     }
 
@@ -133,7 +139,9 @@ impl View {
         self.cluster().read_barrier().await?;
         let (mut registry, mut set) = (DeviceRegistry::new(None), Revision(0));
         let key = format!("{DEVICES}{}", device.board);
-        for range in [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())] {
+        for range in
+            [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())]
+        {
             for row in &self.cluster().read_local(range).await?.0 {
                 registry.apply(row);
                 if row.key == device.key(&KeyPart::Set) {
@@ -167,7 +175,8 @@ impl View {
 
         let (action, purpose) = safe_action(&registry, device, command).ok_or(Error::NoSpace)?;
         let text = action.to_string();
-        let outgoing = OutgoingCommand { device, text: &text, by, delivery: Delivery::Reserved(purpose) };
+        let outgoing =
+            OutgoingCommand { device, text: &text, by, delivery: Delivery::Reserved(purpose) };
         let mut reply = self.send(&outgoing).await?;
         // A board without a lease confirms the command, but does not publish the output's state.
         if reply.state == UNKNOWN {
@@ -176,9 +185,9 @@ impl View {
         Ok(reply)
     }
 
-    /// Checks that the board can take the command, chooses a delivery that its version supports, and
-    /// sends the command. With `IfOffline::Wait`, a command for a board that is offline or does not
-    /// respond is left in `set`.
+    /// Checks that the board can take the command, chooses a delivery that its version supports,
+    /// and sends the command. With `IfOffline::Wait`, a command for a board that is offline or does
+    /// not respond is left in `set`.
     async fn send_within_quota(
         &self,
         registry: &DeviceRegistry,
@@ -194,10 +203,13 @@ impl View {
             None => registry.devices().next().is_some() && !registry.is_online(board),
         };
         if is_offline && if_offline == IfOffline::Fail {
-            return Err(CommandError::Offline(format!("{board} is offline, so the command was not sent")));
+            return Err(CommandError::Offline(format!(
+                "{board} is offline, so the command was not sent"
+            )));
         }
         let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
-        let is_pulse = |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
+        let is_pulse =
+            |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
         let is_member = || self.cluster().named_members().values().any(|name| name == board);
         let claims = registry.claims_commands(board);
         let rejected = |reason: &str| Err(CommandError::Rejected(reason.to_owned()));
@@ -207,8 +219,11 @@ impl View {
                 self.send(&press("on")).await?;
                 Timer::after(*duration).await;
                 // A client would repeat the whole press after an error of the cluster.
-                let unconfirmed =
-                    |_| CommandError::unknown("the input was pressed, but its release was not confirmed");
+                let unconfirmed = |_| {
+                    CommandError::unknown(
+                        "the input was pressed, but its release was not confirmed",
+                    )
+                };
                 return self.send(&press("off")).await.map_err(unconfirmed);
             }
             _ if registry.boards().next().is_none() && !is_member() => {
@@ -223,15 +238,17 @@ impl View {
             Command::Action(action) => action.to_string(),
             Command::Toggle => match state.and_then(|state| state.is_wanted_on()) {
                 Some(is_on) => Level::from(!is_on).to_string(),
-                None => return rejected("the device's state is unknown. Switch it on or off instead"),
+                None => {
+                    return rejected("the device's state is unknown. Switch it on or off instead");
+                }
             },
             Command::Input(text) => text.clone(),
         };
         let may_lease = !matches!(command, Command::Input(_));
         let delivery = match if_offline {
             _ if may_lease && claims => Delivery::Claimed,
-            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of its command
-            // expires.
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
+            // its command expires.
             IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
             IfOffline::Fail => Delivery::Unleased,
             IfOffline::Wait => Delivery::Queued,
@@ -259,11 +276,15 @@ impl View {
     }
 
     /// Returns the outcome of the command with the state of the device.
-    async fn try_send(&self, outgoing: &OutgoingCommand<'_>) -> Result<(Outcome, String), CommandError> {
+    async fn try_send(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+    ) -> Result<(Outcome, String), CommandError> {
         let (&OutgoingCommand { device, text, delivery, .. }, revision) =
             (outgoing, self.write_command(outgoing).await?);
-        // A board that claims commands answers them explicitly. Otherwise the result is inferred by comparing the
-        // reported state with `expected`. A press has no state to expect, so it uses the empty text.
+        // A board that claims commands answers them explicitly. Otherwise the result is inferred by
+        // comparing the reported state with `expected`. A press has no state to expect, so it uses
+        // the empty text.
         let expected = if delivery == Delivery::Press { "" } else { text };
         let expected = (delivery != Delivery::Claimed).then(|| expected.to_owned());
         let (mut command, mut step) = match delivery {
@@ -274,17 +295,21 @@ impl View {
             self.cluster().watch_after(KeyRange::single(device.key(&KeyPart::Info)), revision).ok();
         loop {
             step = match step {
-                NextStep::Wait(time) => match within(time, next_outcome(&command, &mut reports)).await {
-                    Some(outcome) => return Ok(outcome),
-                    None => command.timed_out(),
-                },
+                NextStep::Wait(time) => {
+                    match within(time, next_outcome(&command, &mut reports)).await {
+                        Some(outcome) => return Ok(outcome),
+                        None => command.timed_out(),
+                    }
+                }
                 NextStep::Withdraw if delivery == Delivery::Queued => {
                     return Ok((Outcome::Done, outgoing.waiting_state()));
                 }
-                NextStep::Withdraw => {
-                    command.withdrawn(self.withdraw(outgoing, revision).await.unwrap_or(Withdrawal::Failed))
+                NextStep::Withdraw => command.withdrawn(
+                    self.withdraw(outgoing, revision).await.unwrap_or(Withdrawal::Failed),
+                ),
+                NextStep::GiveUp(Outcome::Unknown(reason)) => {
+                    return Err(CommandError::unknown(&reason));
                 }
-                NextStep::GiveUp(Outcome::Unknown(reason)) => return Err(CommandError::unknown(&reason)),
                 NextStep::GiveUp(outcome) => {
                     return Err(CommandError::Offline(outcome.error().unwrap_or_default().into()));
                 }
@@ -297,7 +322,8 @@ impl View {
         &self,
         &OutgoingCommand { device, text, by, delivery }: &OutgoingCommand<'_>,
     ) -> Result<Revision, CommandError> {
-        let is_plain = matches!(delivery, Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_));
+        let is_plain =
+            matches!(delivery, Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_));
         let lease = if is_plain { LeaseId::NONE } else { self.shared_lease().await? };
         let put = |part, value: &str| put(device.key(&part), value, lease);
         let success = match delivery {
@@ -311,9 +337,11 @@ impl View {
         };
         match result {
             Ok(committed) => Ok(committed.revision),
-            Err(error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady)) => {
-                Err(CommandError::unknown(&format!("the cluster did not confirm the command ({error})")))
-            }
+            Err(
+                error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),
+            ) => Err(CommandError::unknown(&format!(
+                "the cluster did not confirm the command ({error})"
+            ))),
             Err(error) => {
                 self.0.command_lease.set(None);
                 Err(error.into())
@@ -321,9 +349,12 @@ impl View {
         }
     }
 
-    /// Commands that follow each other share a lease, because granting one is a write on every board.
+    /// Commands that follow each other share a lease, because granting one is a write on every
+    /// board.
     async fn shared_lease(&self) -> Result<LeaseId, Error> {
-        if let Some((lease, _)) = self.0.command_lease.get().filter(|(_, at)| at.elapsed() < LEASE_TTL / 2) {
+        if let Some((lease, _)) =
+            self.0.command_lease.get().filter(|(_, at)| at.elapsed() < LEASE_TTL / 2)
+        {
             return Ok(lease);
         }
         let lease = self.cluster().ensure_lease(None, LEASE_TTL).await?;
@@ -331,59 +362,86 @@ impl View {
         Ok(lease)
     }
 
-    /// Takes back the command of this revision, and tells whether the board may have claimed it first.
-    async fn withdraw(&self, command: &OutgoingCommand<'_>, revision: Revision) -> Result<Withdrawal, Error> {
+    /// Takes back the command of this revision, and tells whether the board may have claimed it
+    /// first.
+    async fn withdraw(
+        &self,
+        command: &OutgoingCommand<'_>,
+        revision: Revision,
+    ) -> Result<Withdrawal, Error> {
         let (device, key) = (command.device, command.device.key(&KeyPart::Press));
         if command.delivery == Delivery::Press {
-            self.txn_if_unchanged(&key, revision, vec![delete(KeyRange::single(key.clone()))]).await?;
+            self.txn_if_unchanged(&key, revision, vec![delete(KeyRange::single(key.clone()))])
+                .await?;
             return Ok(Withdrawal::Unclaimed);
         }
         if self.restore_previous(device, revision).await? {
             return Ok(Withdrawal::Unclaimed);
         }
-        let (reason, _) = self.cluster().read_local(KeyRange::single(device.key(&KeyPart::Reason))).await?;
+        let (reason, _) =
+            self.cluster().read_local(KeyRange::single(device.key(&KeyPart::Reason))).await?;
         let is_claimed = reason.iter().any(|row| row.rev.main > revision);
         Ok(if is_claimed { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
     }
 
-    /// Replaces the command of this revision with the one before it. Returns false if `set` has changed since.
-    async fn restore_previous(&self, device: &DeviceName, revision: Revision) -> Result<bool, Error> {
+    /// Replaces the command of this revision with the one before it. Returns false if `set` has
+    /// changed since.
+    async fn restore_previous(
+        &self,
+        device: &DeviceName,
+        revision: Revision,
+    ) -> Result<bool, Error> {
         let previous = self.previous_command(device, revision).await?;
         let operation = |part: &KeyPart| match (previous.get(part), part) {
             (Some(value), _) => Some(put(device.key(part), value.clone(), LeaseId::NONE)),
             (None, KeyPart::Reason) => None,
             (None, _) => Some(delete(KeyRange::single(device.key(part)))),
         };
-        // `reason` is written too, and first, so that the board does not mistake an executed command for a new one.
-        let ops = [KeyPart::Reason, KeyPart::Asked, KeyPart::Set].iter().filter_map(operation).collect();
+        // `reason` is written too, and first, so that the board does not mistake an executed
+        // command for a new one.
+        let ops =
+            [KeyPart::Reason, KeyPart::Asked, KeyPart::Set].iter().filter_map(operation).collect();
         self.txn_if_unchanged(&device.key(&KeyPart::Set), revision, ops).await
     }
 
-    /// Returns the keys of the last unleased command before this revision. They include `reason` if the board
-    /// acknowledged it.
+    /// Returns the keys of the last unleased command before this revision. They include `reason` if
+    /// the board acknowledged it.
     async fn previous_command(
         &self,
         device: &DeviceName,
         revision: Revision,
-    ) -> Result<VecMap<KeyPart, Bytes>, Error> {
+    ) -> Result<BTreeMap<KeyPart, Bytes>, Error> {
         let mut at = revision;
         for _ in 0..LOOKBACK_MAX {
             let range = KeyRange::prefix(&[&device.key(&KeyPart::State)[..], b"/"].concat());
-            let rows = match self.cluster().read_matching(range, Revision(at.0 - 1), |_| true).await {
+            let rows = match self.cluster().read_matching(range, Revision(at.0 - 1), |_| true).await
+            {
                 Err(Error::Compacted(_)) => break,
                 read => read?.0,
             };
-            let Some(set) = rows.iter().find(|row| row.key == device.key(&KeyPart::Set)) else { break };
+            let Some(set) = rows.iter().find(|row| row.key == device.key(&KeyPart::Set)) else {
+                break;
+            };
             at = set.rev.main;
             if set.lease.is_none() {
-                let value = |row: &RevRecord| Some((DeviceName::from_key(&row.key)?.1, row.value.clone()));
-                return Ok(rows.iter().filter(|row| row.rev.main >= at).filter_map(value).collect());
+                let value =
+                    |row: &RevRecord| Some((DeviceName::from_key(&row.key)?.1, row.value.clone()));
+                return Ok(rows
+                    .iter()
+                    .filter(|row| row.rev.main >= at)
+                    .filter_map(value)
+                    .collect());
             }
         }
-        Ok(VecMap::new())
+        Ok(BTreeMap::new())
     }
 
-    async fn txn_if_unchanged(&self, key: &Bytes, rev: Revision, ops: Vec<TxnOp>) -> Result<bool, Error> {
+    async fn txn_if_unchanged(
+        &self,
+        key: &Bytes,
+        rev: Revision,
+        ops: Vec<TxnOp>,
+    ) -> Result<bool, Error> {
         let request = if_unchanged(key.clone(), rev, ops);
         Ok(self.cluster().txn_with_reserve(request, ReservePurpose::SafeCommand).await?.succeeded)
     }
@@ -397,23 +455,35 @@ fn safe_action(
 ) -> Option<(Action, ReservePurpose)> {
     let state = registry.state(device).filter(|state| state.kind == DeviceKind::Output)?;
     let action = match command {
-        Command::Action(Action::Timed(..)) if !registry.claims_commands(&device.board) => return None,
+        Command::Action(Action::Timed(..)) if !registry.claims_commands(&device.board) => {
+            return None;
+        }
         Command::Action(action) => *action,
         Command::Toggle => Action::Level(Level::from(!state.is_wanted_on()?)),
         Command::Input(_) | Command::Press(_) => return None,
     };
 
     let is_repeated = state.health == Health::Healthy && state.level() == Some(action.level());
-    let purpose = if is_repeated { ReservePurpose::RepeatedCommand } else { ReservePurpose::SafeCommand };
+    let purpose =
+        if is_repeated { ReservePurpose::RepeatedCommand } else { ReservePurpose::SafeCommand };
     action.is_safe(registry.safe_level(device)).then_some((action, purpose))
 }
 
-/// Waits for the report that answers a command. It waits forever if the watch has failed, so the command times out.
-async fn next_outcome(command: &RemoteCommand, reports: &mut Option<WatchStream>) -> (Outcome, String) {
+/// Waits for the report that answers a command. It waits forever if the watch has failed, so the
+/// command times out.
+async fn next_outcome(
+    command: &RemoteCommand,
+    reports: &mut Option<WatchStream>,
+) -> (Outcome, String) {
     while let Some(watch) = reports {
-        let Some(events) = watch.next().await.ok().and_then(|next| into_events(next.payload)) else { break };
+        let Some(events) = watch.next().await.ok().and_then(|next| into_events(next.payload))
+        else {
+            break;
+        };
         let mut reports = events.iter().filter_map(|event| Report::parse(&event.record.value));
-        if let Some(outcome) = reports.find_map(|report| Some((command.outcome_in(&report)?, report.state))) {
+        if let Some(outcome) =
+            reports.find_map(|report| Some((command.outcome_in(&report)?, report.state)))
+        {
             return outcome;
         }
     }

@@ -1,25 +1,26 @@
-//! Finds dangling references: wires and access tokens that name a board or device that does not exist.
+//! Finds dangling references: wires and access tokens that name a board or device that does not
+//! exist.
 //!
-//! An offline board causes no warnings, because its list still names its devices. If a board's list does not name its
-//! devices, any device is assumed to exist on that board.
+//! An offline board causes no warnings, because its list still names its devices. If a board's list
+//! does not name its devices, any device is assumed to exist on that board.
 //!
-//! A *wire* is a rule that lets an input switch an output. A board's *list* is the key `devices/<board>`.
+//! A *wire* is a rule that lets an input switch an output. A board's *list* is the key
+//! `devices/<board>`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::collections::{Gather, VecMap};
 use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart};
 
 /// The device names of each board that has a list. `None`: the list does not name its devices.
-pub type DevicesByBoard = VecMap<String, Option<BTreeSet<String>>>;
+pub type DevicesByBoard = BTreeMap<String, Option<BTreeSet<String>>>;
 
 /// The names of the devices in a list, for `DevicesByBoard`.
 pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
-    list.devices.as_ref().map(|devices| devices.keys().cloned().gather())
+    list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
 }
 
-/// Returns a message with a suggested fix for each wire that has a missing end. Each wire is given as
-/// `(output, input)`.
+/// Returns a message with a suggested fix for each wire that has a missing end. Each wire is given
+/// as `(output, input)`.
 pub fn wires<'a>(
     wires: impl IntoIterator<Item = (&'a DeviceName, &'a DeviceName)>,
     boards: &DevicesByBoard,
@@ -35,8 +36,8 @@ pub fn wires<'a>(
     wires.into_iter().filter_map(message).collect()
 }
 
-/// Returns a message with a suggested fix for each access token whose prefix names a missing board or device. Each
-/// token is given as `(name, key prefix)`.
+/// Returns a message with a suggested fix for each access token whose prefix names a missing board
+/// or device. Each token is given as `(name, key prefix)`.
 pub fn access_tokens<'a>(
     tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
     boards: &DevicesByBoard,
@@ -60,7 +61,8 @@ fn missing(device: &DeviceName, boards: &DevicesByBoard) -> Option<String> {
     }
 }
 
-/// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board `kitchen`.
+/// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board
+/// `kitchen`.
 fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<String> {
     let Some((board, rest)) = path.split_once('/') else {
         return (!boards.keys().any(|board| board.starts_with(path))).then(|| no_board(path));
@@ -68,7 +70,8 @@ fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<String> {
     let (name, is_complete) = rest.split_once('/').map_or((rest, false), |(name, _)| (name, true));
     match boards.get(board) {
         Some(Some(names)) if !name.is_empty() => {
-            let is_match = |known: &String| if is_complete { known == name } else { known.starts_with(name) };
+            let is_match =
+                |known: &String| if is_complete { known == name } else { known.starts_with(name) };
             (!names.iter().any(is_match)).then(|| no_device(&DeviceName::new(board, name)))
         }
         Some(_) => None,
@@ -104,12 +107,16 @@ mod tests {
             ("kitchen/lamp", "cellar/button", Some("no board named cellar has devices")),
             ("attic/lamp", "attic/button", None),
         ] {
-            let [output, input] = [output, input].map(|name| DeviceName::parse(name).expect("a name"));
+            let [output, input] =
+                [output, input].map(|name| DeviceName::parse(name).expect("a name"));
             let found = wires([(&output, &input)], &boards());
             assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
             for (found, expected) in found.iter().zip(expected) {
                 assert!(found.contains(expected), "{found}");
-                assert!(found.contains(&format!("solder del 'devices/{output}/wire/{input}'")), "{found}");
+                assert!(
+                    found.contains(&format!("solder del 'devices/{output}/wire/{input}'")),
+                    "{found}"
+                );
             }
         }
     }
@@ -134,7 +141,10 @@ mod tests {
             let found = access_tokens([("phone", prefix)], &boards());
             assert_eq!(found.len(), usize::from(expected.is_some()), "{prefix}: {found:?}");
             for (found, expected) in found.iter().zip(expected) {
-                assert!(found.contains(expected) && found.contains("solder access revoke phone"), "{found}");
+                assert!(
+                    found.contains(expected) && found.contains("solder access revoke phone"),
+                    "{found}"
+                );
             }
         }
     }

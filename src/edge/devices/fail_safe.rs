@@ -1,23 +1,27 @@
 //! Drives outputs to their safe level while no agent controls them, for example after a crash.
 //!
-//! An output's safe level is its `failsafe` level, or else "off". The server records the state of its outputs in the
-//! file `devices.live`, and marks that file as safe when it stops cleanly. In that case nothing is driven. Otherwise an
-//! output is driven if either rule applies:
+//! An output's safe level is its `failsafe` level, or else "off". The server records the state of
+//! its outputs in the file `devices.live`, and marks that file as safe when it stops cleanly. In
+//! that case nothing is driven. Otherwise an output is driven if either rule applies:
 //!
 //! 1. It was *timed*: a deadline or an automation of the dead server would have switched it off.
-//! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`, or a [`Marker`] says
-//!    that its last run was timed. The exception is an output with `run-at-startup = false` that is
-//!    recorded at its safe level and has not failed.
+//! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`, or a [`Marker`]
+//!    says that its last run was timed. The exception is an output with `run-at-startup = false`
+//!    that is recorded at its safe level and has not failed.
 //!
 //! All other outputs are left alone. After a power cut the file is missing, so only rule 2 applies.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, path::Path, thread};
 
 use solder_control::device::Level;
 
+use super::hardware::Hardware;
+use super::markers::Marker;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
-use super::{hardware::Hardware, markers::Marker, state_files::StateFiles};
+use super::state_files::StateFiles;
 use crate::programs::ProgramRunner;
 
 /// It does not matter here which member has written the state files.
@@ -33,8 +37,8 @@ const RETIRE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Each output that was driven, with its new level or the error.
 type Results = Vec<(String, Result<Level, String>)>;
 
-/// Blocks until all programs have ended. After a success, further calls drive nothing until a server
-/// has controlled the outputs again.
+/// Blocks until all programs have ended. After a success, further calls drive nothing until a
+/// server has controlled the outputs again.
 pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Results {
     let results = drive_all(settings, &unsafe_outputs(settings, data_dir));
     if !results.is_empty() && results.iter().all(|(_, result)| result.is_ok()) {
@@ -45,7 +49,11 @@ pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Resul
 
 /// Like `drive_to_safe_levels`, but only for programs that `new` no longer has, and writes no file.
 /// Lines need no such step: a power cut resets them, and they may have been rewired since.
-pub fn retire_programs(old: &DeviceSettings, new: Option<&DeviceSettings>, data_dir: &Path) -> Results {
+pub fn retire_programs(
+    old: &DeviceSettings,
+    new: Option<&DeviceSettings>,
+    data_dir: &Path,
+) -> Results {
     let mut retired = BTreeMap::new();
     for (name, mut device) in unsafe_outputs(old, data_dir) {
         let successor = new.and_then(|new| new.devices.get(&name));
@@ -80,7 +88,8 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
 
     // A recorded output that the config does not name is a *free line*: a GPIO line that a command
     // has made an output. It has the default rules.
-    let free_lines = recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
+    let free_lines =
+        recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
     let mut devices = BTreeMap::from_iter(free_lines);
     devices.extend(settings.devices.clone());
 
@@ -91,8 +100,10 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
         // The file records the end of a timer before the hardware has followed.
         let was_timed = !is_on && Marker::timed(data_dir, name).is_set();
 
-        let is_at_safe_level = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
-        let is_exempt = !device.rules.runs_at_startup && is_at_safe_level && !recorded.failed.contains(name);
+        let is_at_safe_level =
+            saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
+        let is_exempt =
+            !device.rules.runs_at_startup && is_at_safe_level && !recorded.failed.contains(name);
         let needs_supervision = was_timed || device.rules.needs_supervision();
         device.is_output() && (is_timed || (needs_supervision && !is_exempt))
     });
@@ -104,9 +115,14 @@ fn drive_all(settings: &DeviceSettings, outputs: &BTreeMap<String, DeviceConfig>
     thread::scope(|scope| {
         let threads: Vec<_> = outputs
             .iter()
-            .map(|(name, device)| scope.spawn(move || (name.clone(), drive(settings, name, device))))
+            .map(|(name, device)| {
+                scope.spawn(move || (name.clone(), drive(settings, name, device)))
+            })
             .collect();
-        threads.into_iter().map(|thread| thread.join().expect("a panic aborts the process")).collect()
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a panic aborts the process"))
+            .collect()
     })
 }
 

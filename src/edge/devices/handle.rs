@@ -2,19 +2,23 @@
 //!
 //! An `AgentHandle` sends requests to the agent, which executes each request immediately.
 //!
-//! The *agent* is the task that owns this board's devices and their hardware. pigpio is a GPIO daemon whose protocol
-//! Solder also serves.
+//! The *agent* is the task that owns this board's devices and their hardware. pigpio is a GPIO
+//! daemon whose protocol Solder also serves.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
 use smol::channel::{Receiver, Sender, bounded};
-use solder_base::collections::VecMap;
-use solder_base::{signal::within, types::Error};
+use solder_base::signal::within;
+use solder_base::types::Error;
 use solder_control::device::{Action, Bias, Level, Outcome, Report};
 
 use super::agent::DeviceAgent;
 
-/// The capacity of the request queue. Each client waits for its response, so this counts concurrent clients.
+/// The capacity of the request queue. Each client waits for its response, so this counts concurrent
+/// clients.
 const REQUESTS_MAX: usize = 64;
 
 /// How long a shutdown waits for programs and files. systemd kills the process after 90 s.
@@ -74,7 +78,9 @@ pub enum CommandError {
 
 impl CommandError {
     pub(super) fn unknown(reason: &str) -> CommandError {
-        Self::Unknown(format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`"))
+        Self::Unknown(format!(
+            "the outcome is unknown: {reason}. Check the device with `solder gpio get`"
+        ))
     }
 }
 
@@ -111,16 +117,19 @@ pub enum PinCall {
 pub enum PinError {
     /// The board has no such line.
     NoSuchLine,
-    /// Another program holds the line, the config forbids the operation, or the line can only be on or off.
+    /// Another program holds the line, the config forbids the operation, or the line can only be on
+    /// or off.
     NotPermitted,
     /// The line is not sending this kind of pulses (PWM or servo).
     NoPulses,
 }
 
-/// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device uses.
+/// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device
+/// uses.
 pub type LevelMask = u32;
 
-/// The bytes that this board's reports have written to the WAL since the start, and their daily budget.
+/// The bytes that this board's reports have written to the WAL since the start, and their daily
+/// budget.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReportStats {
     pub bytes: u64,
@@ -146,8 +155,11 @@ impl AgentHandle {
         let (requests, receiver) = bounded(REQUESTS_MAX);
         let reported = Rc::new(Cell::new(ReportStats { bytes: 0, bytes_per_day }));
         let has_started = Rc::new(Cell::new(false));
-        let handle =
-            AgentHandle { requests, report_stats: reported.clone(), has_started: has_started.clone() };
+        let handle = AgentHandle {
+            requests,
+            report_stats: reported.clone(),
+            has_started: has_started.clone(),
+        };
         (handle, AgentInbox { receiver, reported, has_started })
     }
 
@@ -156,8 +168,8 @@ impl AgentHandle {
         self.has_started.get()
     }
 
-    /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the
-    /// level, and the command would survive a power cut.
+    /// Executes a command for a device of this board, with or without a quorum. It succeeds once
+    /// the hardware has the level, and the command would survive a power cut.
     pub(super) async fn execute(
         &self,
         name: &str,
@@ -165,8 +177,9 @@ impl AgentHandle {
         by: &CommandSender,
     ) -> Result<CommandReply, CommandError> {
         let (name, by) = (name.to_owned(), by.clone());
-        let command =
-            move |agent: &mut DeviceAgent, now, reply| agent.start_command(now, &name, command, &by, reply);
+        let command = move |agent: &mut DeviceAgent, now, reply| {
+            agent.start_command(now, &name, command, &by, reply)
+        };
         let done = self.call_with_channel(1, command).await.recv().await;
         done.unwrap_or_else(|_| Err(CommandError::unknown("Solder is shutting down")))
     }
@@ -180,21 +193,26 @@ impl AgentHandle {
         }
     }
 
-    /// Returns the current state of this board's devices, including changes that the cluster does not have yet.
-    pub async fn reports(&self) -> VecMap<String, Report> {
+    /// Returns the current state of this board's devices, including changes that the cluster does
+    /// not have yet.
+    pub async fn reports(&self) -> BTreeMap<String, Report> {
         self.call(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
     }
 
-    /// Returns a channel that signals each change of `reports`. The signal does not say what has changed.
+    /// Returns a channel that signals each change of `reports`. The signal does not say what has
+    /// changed.
     pub async fn subscribe(&self) -> Receiver<()> {
         self.call_with_channel(1, |agent, _, subscriber| agent.subscribe(subscriber)).await
     }
 
     pub async fn pin_call(&self, call: PinCall) -> Result<u32, PinError> {
-        self.call(move |agent, now| agent.pin_call(now, call)).await.unwrap_or(Err(PinError::NotPermitted))
+        self.call(move |agent, now| agent.pin_call(now, call))
+            .await
+            .unwrap_or(Err(PinError::NotPermitted))
     }
 
-    /// Returns a channel with the current levels and all later changes. A slow receiver loses the oldest changes.
+    /// Returns a channel with the current levels and all later changes. A slow receiver loses the
+    /// oldest changes.
     pub async fn subscribe_levels(&self, capacity: usize) -> Receiver<LevelMask> {
         let register = |agent: &mut DeviceAgent, _, listener: Sender<LevelMask>| {
             let _ = listener.try_send(agent.pins.mask);
@@ -212,11 +230,13 @@ impl AgentHandle {
         &self,
         work: impl FnOnce(&mut DeviceAgent, Duration) -> T + 'static,
     ) -> Option<T> {
-        let answer = |agent: &mut DeviceAgent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
+        let answer =
+            |agent: &mut DeviceAgent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
         self.call_with_channel(1, answer).await.recv().await.ok()
     }
 
-    /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the agent stops.
+    /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the
+    /// agent stops.
     async fn call_with_channel<T: 'static>(
         &self,
         capacity: usize,

@@ -1,13 +1,13 @@
 //! Moves the keys of renamed devices to their new names.
 //!
-//! At startup, the controller receives the keys as if they had already been moved. The board then moves them in the
-//! cluster before its first report. The order matters, because that report replaces the list that records which line
-//! each device had.
+//! At startup, the controller receives the keys as if they had already been moved. The board then
+//! moves them in the cluster before its first report. The order matters, because that report
+//! replaces the list that records which line each device had.
 
-use std::collections::BTreeSet;
-use std::{cell::Cell, rc::Rc};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
-use solder_base::collections::{Gather, VecMap};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_control::device::{DEVICES, DeviceName, KeyPart, ReservePurpose};
 use solder_core::store::RevRecord;
@@ -19,7 +19,7 @@ use super::settings::DeviceConfig;
 /// Moves the keys in the cluster, once per start.
 #[derive(Clone)]
 pub(super) struct KeyMigration {
-    devices: Rc<VecMap<String, DeviceConfig>>,
+    devices: Rc<BTreeMap<String, DeviceConfig>>,
     /// The revision of this board's store when it started.
     revision: Revision,
     is_done: Rc<Cell<bool>>,
@@ -28,13 +28,15 @@ pub(super) struct KeyMigration {
 /// Returns what was renamed according to this board's own store.
 pub(super) async fn begin(
     cluster: &Cluster,
-    devices: &VecMap<String, DeviceConfig>,
+    devices: &BTreeMap<String, DeviceConfig>,
 ) -> (RenamePlan, KeyMigration) {
     let read = read(cluster).await;
-    let failed =
-        |error: &Error| log::info!("cannot read the device keys yet: {error}. Outputs start without them");
+    let failed = |error: &Error| {
+        log::info!("cannot read the device keys yet: {error}. Outputs start without them")
+    };
     let (rows, revision) = read.inspect_err(failed).unwrap_or((Vec::new(), Revision(i64::MAX)));
-    let migration = KeyMigration { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
+    let migration =
+        KeyMigration { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
     let renaming = migration.plan(cluster, &rows);
     renaming.messages.iter().for_each(|text| log::info!("{text}"));
     renaming.warnings.iter().for_each(|text| log::warn!("{text}"));
@@ -52,15 +54,24 @@ async fn read(cluster: &Cluster) -> Result<(Vec<RevRecord>, Revision), Error> {
 }
 
 fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {
-    cluster.named_members().into_iter().filter(|(id, _)| *id != cluster.id()).map(|(_, name)| name).gather()
+    cluster
+        .named_members()
+        .into_iter()
+        .filter(|(id, _)| *id != cluster.id())
+        .map(|(_, name)| name)
+        .collect()
 }
 
 impl KeyMigration {
     fn plan(&self, cluster: &Cluster, rows: &[RevRecord]) -> RenamePlan {
         let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
-        let (former_name, devices, revision) = (former_name.as_deref(), &*self.devices, self.revision);
+        let (former_name, devices, revision) =
+            (former_name.as_deref(), &*self.devices, self.revision);
         let others = &other_member_names(cluster);
-        plan_renames(&BoardIdentity { board: &board, member, former_name, others, devices, revision }, rows)
+        plan_renames(
+            &BoardIdentity { board: &board, member, former_name, others, devices, revision },
+            rows,
+        )
     }
 
     /// Returns once the cluster has all keys under their current names.

@@ -1,9 +1,9 @@
 //! The lines that the devices of this board have open.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::task::{Context, Poll};
 
-use solder_base::collections::VecMap;
 use solder_control::device::{Level, ListedLine};
 
 use super::hardware::{EdgeChange, Hardware, InputLine, OutputLine};
@@ -11,25 +11,32 @@ use super::settings::{DeviceConfig, GpioBackend};
 
 pub(super) struct OpenLines {
     pub(super) hardware: Hardware,
-    outputs: VecMap<String, Box<dyn OutputLine>>,
+    outputs: BTreeMap<String, Box<dyn OutputLine>>,
     /// In the order in which they are polled.
     inputs: Vec<(String, Box<dyn InputLine>)>,
 }
 
 impl OpenLines {
     pub(super) fn new(chips: &GpioBackend) -> OpenLines {
-        OpenLines { hardware: Hardware::new(chips), outputs: VecMap::new(), inputs: Vec::new() }
+        OpenLines { hardware: Hardware::new(chips), outputs: BTreeMap::new(), inputs: Vec::new() }
     }
 
-    /// Lists all lines of the board. A board whose devices are all LEDs or programs does not need any.
+    /// Lists all lines of the board. A board whose devices are all LEDs or programs does not need
+    /// any.
     pub(super) fn list(&self, are_needed: bool) -> Vec<ListedLine> {
         let level = if are_needed { log::Level::Warn } else { log::Level::Info };
-        let failed = |error: &String| log::log!(level, "cannot list the lines of this board: {error}");
+        let failed =
+            |error: &String| log::log!(level, "cannot list the lines of this board: {error}");
         self.hardware.lines().inspect_err(failed).unwrap_or_default()
     }
 
     /// Sets an output. If its line is not open or does not respond, this opens it with that level.
-    pub(super) fn drive(&mut self, name: &str, device: &DeviceConfig, level: Level) -> Result<(), String> {
+    pub(super) fn drive(
+        &mut self,
+        name: &str,
+        device: &DeviceConfig,
+        level: Level,
+    ) -> Result<(), String> {
         if self.outputs.get_mut(name).is_some_and(|line| line.set(level).is_ok()) {
             return Ok(());
         }
@@ -42,7 +49,8 @@ impl OpenLines {
     pub(super) fn open_input(&mut self, name: &str, device: &DeviceConfig) -> Result<bool, String> {
         self.release(name);
         let line = self.hardware.open_input(name, device)?;
-        let is_on = line.is_on().map_err(|error| format!("cannot read {}: {error}", device.line))?;
+        let is_on =
+            line.is_on().map_err(|error| format!("cannot read {}: {error}", device.line))?;
         self.inputs.push((name.to_owned(), line));
         Ok(is_on)
     }
@@ -66,7 +74,10 @@ impl OpenLines {
     }
 
     /// Returns the next change of an input, or the next device that has lost its line.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<(String, io::Result<EdgeChange>)> {
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<(String, io::Result<EdgeChange>)> {
         for index in 0..self.inputs.len() {
             if let Poll::Ready(change) = self.inputs[index].1.poll_change(context) {
                 let name = self.inputs[index].0.clone();
@@ -116,11 +127,11 @@ mod tests {
     #[test]
     fn inputs_take_turns() {
         let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
-        lines
-            .inputs
-            .extend(["a", "b"].map(|name| (name.to_owned(), Box::new(Unplugged) as Box<dyn InputLine>)));
-        let names =
-            [(); 3].map(|()| lines.poll(&mut Context::from_waker(Waker::noop())).map(|(name, _)| name));
+        lines.inputs.extend(
+            ["a", "b"].map(|name| (name.to_owned(), Box::new(Unplugged) as Box<dyn InputLine>)),
+        );
+        let names = [(); 3]
+            .map(|()| lines.poll(&mut Context::from_waker(Waker::noop())).map(|(name, _)| name));
         assert_eq!(names, ["a", "b", "a"].map(|name| Poll::Ready(name.to_owned())));
     }
 

@@ -1,4 +1,5 @@
-//! Facts that keep outputs safe after a power cut, and that must be known without opening the store.
+//! Facts that keep outputs safe after a power cut, and that must be known without opening the
+//! store.
 //!
 //! Each fact is an empty file, which needs no free block on the disk. The files are in the history
 //! directory, because that is the only place where older versions accept files they do not know.

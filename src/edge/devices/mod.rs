@@ -1,5 +1,5 @@
-//! The I/O of devices: hardware, programs, files and the cluster. `solder_control::device` has the keys and makes the
-//! decisions.
+//! The I/O of devices: hardware, programs, files and the cluster. `solder_control::device` has the
+//! keys and makes the decisions.
 //!
 //! ```text
 //!   keys, edges, local commands, time --> agent --> Controller --> drivers, files, transactions
@@ -31,14 +31,16 @@ mod state_files;
 mod sync;
 mod view;
 
+pub use solder_control::device::{Bias, parse_level as level};
+
 pub use self::agent::run;
 pub use self::check::check_hardware;
 pub use self::cleanup::delete_published_keys;
 pub use self::command::{Command, IfOffline};
 pub use self::fail_safe::{drive_to_safe_levels, retire_programs};
 pub use self::handle::{
-    AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, PinCall, PinError,
-    ReportStats,
+    AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, PinCall,
+    PinError, ReportStats,
 };
 pub use self::hardware::{SensorConfig, SensorSource, sensor_names, unit_of_sensor};
 pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
@@ -46,4 +48,3 @@ pub use self::markers::Marker;
 pub use self::names::{parse_device_name, parse_line_name, resolve_device, validate_name};
 pub use self::settings::{DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm};
 pub use self::view::{Subscription, View};
-pub use solder_control::device::{Bias, parse_level as level};

@@ -1,4 +1,5 @@
-//! Parses the device names and line names that users type, and resolves them to a device or a free line.
+//! Parses the device names and line names that users type, and resolves them to a device or a free
+//! line.
 //!
 //! A *free line* is a GPIO line that no device uses. A command can turn it into a device.
 
@@ -8,24 +9,28 @@ use solder_control::device::{DEVICES, DeviceName, Overview};
 /// Parses `kitchen/lamp`. The error is a message for the user.
 pub fn parse_device_name(raw: &str) -> Result<DeviceName, String> {
     let text = input::unquote(raw);
-    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text))
-        .ok_or_else(|| format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp"))
+    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
+        format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp")
+    })
 }
 
-/// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board. The remaining pins
-/// are power and ground.
+/// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board.
+/// The remaining pins are power and ground.
 const HEADER_PINS: [u8; 28] = [
-    27, 28, 3, 5, 7, 29, 31, 26, 24, 21, 19, 23, 32, 33, 8, 10, 36, 11, 12, 35, 38, 40, 15, 16, 18, 22, 37,
-    13,
+    27, 28, 3, 5, 7, 29, 31, 26, 24, 21, 19, 23, 32, 33, 8, 10, 36, 11, 12, 35, 38, 40, 15, 16, 18,
+    22, 37, 13,
 ];
 
-/// Converts `pin11` and `gpio17` to `GPIO17`. A pin that is not a GPIO is an error. Other names are returned unchanged.
+/// Converts `pin11` and `gpio17` to `GPIO17`. A pin that is not a GPIO is an error. Other names are
+/// returned unchanged.
 pub fn parse_line_name(name: &str) -> Result<String, String> {
     let name = input::unquote(name);
     let lower = name.to_ascii_lowercase();
-    let number = |prefix: &str| lower.strip_prefix(prefix).and_then(|rest| rest.trim().parse::<u8>().ok());
+    let number =
+        |prefix: &str| lower.strip_prefix(prefix).and_then(|rest| rest.trim().parse::<u8>().ok());
     if let Some(pin) = number("pin") {
-        let line = HEADER_PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
+        let line =
+            HEADER_PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
         return line.ok_or(format!(
             "pin {pin} is not a GPIO line. It is a power or ground pin, or it does not exist"
         ));
@@ -44,20 +49,25 @@ pub fn validate_name(name: &str) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-/// Looks for a device by exact name, then by name in any letter case, then by line. Finally it looks for a free line. A
-/// board can also be given by its hostname. The error is a message for the user.
+/// Looks for a device by exact name, then by name in any letter case, then by line. Finally it
+/// looks for a free line. A board can also be given by its hostname. The error is a message for the
+/// user.
 pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, String> {
     let typed = parse_device_name(raw)?;
-    let board = board(&typed.board, overview)
-        .ok_or_else(|| format!("no board {:?} has published devices. See `solder gpio list`", typed.board))?;
+    let board = board(&typed.board, overview).ok_or_else(|| {
+        format!("no board {:?} has published devices. See `solder gpio list`", typed.board)
+    })?;
     let line = parse_line_name(&typed.name)?;
-    let all = overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)));
+    let all =
+        overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)));
     let on_board = || all.clone().filter(|(name, _)| name.board == board);
     let lines = overview.boards.get(&board).map(|board| &*board.lines).unwrap_or_default();
     let address = lines.iter().find(|known| known.name == line).map(|known| &known.address);
     let exact = on_board().find(|(name, _)| name.name == typed.name);
-    let ignoring_case = || on_board().find(|(name, _)| name.name.to_lowercase() == typed.name.to_lowercase());
-    let by_line = || on_board().find(|(_, state)| state.line == line || address == Some(&state.line));
+    let ignoring_case =
+        || on_board().find(|(name, _)| name.name.to_lowercase() == typed.name.to_lowercase());
+    let by_line =
+        || on_board().find(|(_, state)| state.line == line || address == Some(&state.line));
     if let Some((name, _)) = exact.or_else(ignoring_case).or_else(by_line) {
         return Ok(name);
     }
@@ -76,14 +86,16 @@ fn board(raw: &str, overview: &Overview) -> Option<String> {
     let exact = names().find(|name| *name == raw);
     let ignoring_case = || names().find(|name| name.to_lowercase() == raw.to_lowercase());
     let mut boards = overview.boards.iter();
-    let by_host = || Some(&**boards.find(|(_, entry)| entry.host.to_lowercase() == raw.to_lowercase())?.0);
+    let by_host =
+        || Some(&**boards.find(|(_, entry)| entry.host.to_lowercase() == raw.to_lowercase())?.0);
     exact.or_else(ignoring_case).or_else(by_host).map(str::to_owned)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_control::device::{BoardOverview, DeviceState, ListedLine};
+
+    use super::*;
 
     #[test]
     fn names() {
@@ -92,7 +104,10 @@ mod tests {
             assert_eq!(parse_device_name(text), Ok(lamp.clone()), "{text}");
         }
         for text in ["lamp", "", "kitchen/", "/lamp", "kitchen/lamp/set"] {
-            assert!(parse_device_name(text).is_err_and(|error| error.contains("kitchen/lamp")), "{text}");
+            assert!(
+                parse_device_name(text).is_err_and(|error| error.contains("kitchen/lamp")),
+                "{text}"
+            );
         }
     }
 
@@ -104,8 +119,11 @@ mod tests {
             address: address.into(),
             ..ListedLine::default()
         };
-        let lines =
-            vec![line("GPIO17", "simulated:17"), line("GPIO5", "simulated:5"), line("GPIO6", "simulated:6")];
+        let lines = vec![
+            line("GPIO17", "simulated:17"),
+            line("GPIO5", "simulated:5"),
+            line("GPIO6", "simulated:6"),
+        ];
         let overview = Overview {
             devices: [
                 ("Kitchen/Lamp", "GPIO17"),
@@ -117,7 +135,12 @@ mod tests {
             .into(),
             boards: [(
                 "Kitchen".to_owned(),
-                BoardOverview { host: "corridor".into(), lines, protocol: 1, ..BoardOverview::default() },
+                BoardOverview {
+                    host: "corridor".into(),
+                    lines,
+                    protocol: 1,
+                    ..BoardOverview::default()
+                },
             )]
             .into(),
             notes: Vec::new(),
@@ -140,10 +163,12 @@ mod tests {
             );
         }
         assert!(
-            resolve_device("attic/lamp", &overview).is_err_and(|error| error.contains("no board \"attic\""))
+            resolve_device("attic/lamp", &overview)
+                .is_err_and(|error| error.contains("no board \"attic\""))
         );
         assert!(
-            resolve_device("hall/lamp", &overview).is_err_and(|error| error.contains("hall has hall/bell"))
+            resolve_device("hall/lamp", &overview)
+                .is_err_and(|error| error.contains("hall has hall/bell"))
         );
     }
 

@@ -1,10 +1,10 @@
 //! Executes the calls of pigpio clients, which address lines by number instead of by device name.
 //!
-//! A free line becomes a device that is named after the line, such as `GPIO17`. A device from the config keeps its
-//! direction and its rules, regardless of what a client requests.
+//! A free line becomes a device that is named after the line, such as `GPIO17`. A device from the
+//! config keeps its direction and its rules, regardless of what a client requests.
 //!
-//! pigpio is a GPIO daemon whose protocol Solder serves. A line is *free* if no device in the config uses it. A call
-//! that has no result returns `Ok(0)`.
+//! pigpio is a GPIO daemon whose protocol Solder serves. A line is *free* if no device in the
+//! config uses it. A call that has no result returns `Ok(0)`.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use super::settings::{DeviceConfig, Drive, HardwareKind};
 /// The number of bits in `LevelMask`.
 const LINES: u32 = 32;
 
-/// The maximum number of edges to process before a call returns. A line may change faster than its edges are processed.
+/// The maximum number of edges to process before a call returns. A line may change faster than its
+/// edges are processed.
 const EDGES_MAX: usize = 64;
 
 impl DeviceAgent {
@@ -28,8 +29,8 @@ impl DeviceAgent {
         self.devices.iter().find(|(_, device)| device.line == line).map(|(name, _)| name.clone())
     }
 
-    /// Executes a call. Listeners receive all earlier edges before it returns, so a client can distinguish them from
-    /// later edges.
+    /// Executes a call. Listeners receive all earlier edges before it returns, so a client can
+    /// distinguish them from later edges.
     pub(super) fn pin_call(&mut self, now: Duration, call: PinCall) -> Result<u32, PinError> {
         let result = self.dispatch_call(now, call);
         self.run_controller();
@@ -54,7 +55,9 @@ impl DeviceAgent {
                 Ok(self.is_output(line).into())
             }
             PinCall::MakeOutput(line) => self.make_output(line),
-            PinCall::Pull(line, bias) => self.configure_line(line, |_| true, |device| device.bias = bias),
+            PinCall::Pull(line, bias) => {
+                self.configure_line(line, |_| true, |device| device.bias = bias)
+            }
             PinCall::Filter(line, microseconds) => {
                 let kind = HardwareKind::Input(Duration::from_micros(microseconds.into()));
                 self.configure_line(line, |device| !device.is_output(), |device| device.kind = kind)
@@ -99,14 +102,19 @@ impl DeviceAgent {
     }
 
     /// Sets an output. The level is published to the cluster only once the client pauses.
-    pub(super) fn write_level(&mut self, now: Duration, name: &str, level: Level) -> Result<(), PinError> {
+    pub(super) fn write_level(
+        &mut self,
+        now: Duration,
+        name: &str,
+        level: Level,
+    ) -> Result<(), PinError> {
         self.controller.write_pin(now, name, level).map_err(|_| PinError::NotPermitted)?;
         self.run_controller();
         Ok(())
     }
 
-    /// Creates a device if the line is free. Then runs `change` on the device if `applies` is true, unless the config
-    /// defines the device.
+    /// Creates a device if the line is free. Then runs `change` on the device if `applies` is true,
+    /// unless the config defines the device.
     fn configure_line(
         &mut self,
         line: u32,
@@ -115,8 +123,9 @@ impl DeviceAgent {
     ) -> Result<u32, PinError> {
         let name = self.device_on_line(line).unwrap_or_else(|| format!("GPIO{line}"));
         let before = self.devices.get(&name);
-        let mut updated =
-            before.cloned().unwrap_or_else(|| DeviceConfig::new(&name, HardwareKind::Input(Duration::ZERO)));
+        let mut updated = before
+            .cloned()
+            .unwrap_or_else(|| DeviceConfig::new(&name, HardwareKind::Input(Duration::ZERO)));
         if applies(&updated) {
             change(&mut updated);
         }
@@ -140,7 +149,8 @@ impl DeviceAgent {
 
     /// Sends changed levels to the listeners. A slow listener loses the oldest changes.
     pub(super) fn notify_listeners(&mut self) {
-        let levels = if self.pins.listeners.is_empty() { self.pins.mask } else { self.level_mask() };
+        let levels =
+            if self.pins.listeners.is_empty() { self.pins.mask } else { self.level_mask() };
         if levels != self.pins.mask {
             self.pins.mask = levels;
             self.pins.listeners.retain(|listener| listener.force_send(levels).is_ok());
@@ -149,7 +159,8 @@ impl DeviceAgent {
 
     fn level_mask(&self) -> LevelMask {
         let number = |device: &DeviceConfig| device.line.strip_prefix("GPIO")?.parse::<u32>().ok();
-        let on = self.devices.iter().filter(|(name, _)| self.controller.level(name) > Some(Level::OFF));
+        let on =
+            self.devices.iter().filter(|(name, _)| self.controller.level(name) > Some(Level::OFF));
         let bits = on.filter_map(|(_, device)| number(device)).filter(|line| *line < LINES);
         bits.fold(0, |levels, line| levels | 1 << line)
     }

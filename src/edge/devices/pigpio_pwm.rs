@@ -7,10 +7,12 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Level, controller::Dimming};
+use solder_control::device::Level;
+use solder_control::device::controller::Dimming;
 
+use super::agent::DeviceAgent;
+use super::handle::PinError;
 use super::settings::{DeviceConfig, HardwareKind, Pwm};
-use super::{agent::DeviceAgent, handle::PinError};
 
 /// pigpio's default PWM frequency, in hertz.
 const DEFAULT_FREQUENCY: u32 = 800;
@@ -45,8 +47,8 @@ impl DeviceAgent {
         self.pins.pulse_configs.get(&line).copied().unwrap_or_default()
     }
 
-    /// Returns the line's PWM channel, adjusted for `config`. Every simulated line has a channel. Returns `None` if the
-    /// line can only be on or off.
+    /// Returns the line's PWM channel, adjusted for `config`. Every simulated line has a channel.
+    /// Returns `None` if the line can only be on or off.
     fn pwm_channel(&self, line: u32, config: PulseConfig) -> Option<Pwm> {
         let name = self.device_on_line(line);
         let mut channel = match name.map(|name| &self.devices[&name].kind) {
@@ -57,8 +59,9 @@ impl DeviceAgent {
             }
             _ => return None,
         };
-        // A configured servo keeps its period for servo pulses, and any other channel gets `SERVO_PERIOD`. In the other
-        // modes, a period that a client has chosen replaces the configured period.
+        // A configured servo keeps its period for servo pulses, and any other channel gets
+        // `SERVO_PERIOD`. In the other modes, a period that a client has chosen replaces the
+        // configured period.
         channel.period = match (config.mode, config.period, channel.servo_range) {
             (PulseMode::Servo, _, None) => SERVO_PERIOD,
             (PulseMode::Servo, ..) | (_, None, _) => channel.period,
@@ -69,10 +72,17 @@ impl DeviceAgent {
     }
 
     /// Starts PWM with this duty cycle.
-    pub(super) fn set_duty_cycle(&mut self, now: Duration, line: u32, duty: Level) -> Result<u32, PinError> {
+    pub(super) fn set_duty_cycle(
+        &mut self,
+        now: Duration,
+        line: u32,
+        duty: Level,
+    ) -> Result<u32, PinError> {
         let config = PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) };
         let level = match self.pwm_channel(line, config) {
-            Some(servo) if servo.servo_range.is_some() => servo.level(servo.period.mul_f64(duty.fraction())),
+            Some(servo) if servo.servo_range.is_some() => {
+                servo.level(servo.period.mul_f64(duty.fraction()))
+            }
             Some(_) => duty,
             // Duty cycles of 0 % and 100 % work without a PWM channel.
             None if duty == Level::OFF || duty == Level::ON => duty,
@@ -85,12 +95,19 @@ impl DeviceAgent {
     pub(super) fn duty_cycle(&self, line: u32) -> Result<u32, PinError> {
         let (config, level) = self.current_pulses(line, PulseMode::Pwm)?;
         let servo = self.pwm_channel(line, config).filter(|channel| channel.servo_range.is_some());
-        let duty = servo.map_or(level.fraction(), |servo| servo.pulse(level).div_duration_f64(servo.period));
+        let duty = servo
+            .map_or(level.fraction(), |servo| servo.pulse(level).div_duration_f64(servo.period));
         Ok((duty * f64::from(Level::ON.as_millionths())).round() as u32)
     }
 
-    /// Starts servo pulses of this width, clamped to the servo's configured range. Zero stops the pulses.
-    pub(super) fn set_servo(&mut self, now: Duration, line: u32, pulse: Duration) -> Result<u32, PinError> {
+    /// Starts servo pulses of this width, clamped to the servo's configured range. Zero stops the
+    /// pulses.
+    pub(super) fn set_servo(
+        &mut self,
+        now: Duration,
+        line: u32,
+        pulse: Duration,
+    ) -> Result<u32, PinError> {
         let config = PulseConfig { mode: PulseMode::Servo, ..self.pulse_config(line) };
         let channel = self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
         self.start_pulses(now, line, config, channel.level(pulse))
@@ -103,11 +120,19 @@ impl DeviceAgent {
         Ok((channel.pulse(level).as_secs_f64() * 1e6).round() as u32)
     }
 
-    /// Sets the PWM frequency to the nearest supported value, and returns that value. The duty cycle is preserved.
-    pub(super) fn set_frequency(&mut self, now: Duration, line: u32, hertz: u32) -> Result<u32, PinError> {
+    /// Sets the PWM frequency to the nearest supported value, and returns that value. The duty
+    /// cycle is preserved.
+    pub(super) fn set_frequency(
+        &mut self,
+        now: Duration,
+        line: u32,
+        hertz: u32,
+    ) -> Result<u32, PinError> {
         let (lowest, highest) = FREQUENCY_RANGE;
-        let config =
-            PulseConfig { period: Some(period(hertz.clamp(lowest, highest))), ..self.pulse_config(line) };
+        let config = PulseConfig {
+            period: Some(period(hertz.clamp(lowest, highest))),
+            ..self.pulse_config(line)
+        };
         let duty = self.duty_cycle(line);
         self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
         self.set_pulse_config(now, line, config)?;
@@ -117,10 +142,14 @@ impl DeviceAgent {
         Ok(self.frequency(line))
     }
 
-    /// Returns the frequency that `set_duty_cycle` uses, even while the line is sending servo pulses.
+    /// Returns the frequency that `set_duty_cycle` uses, even while the line is sending servo
+    /// pulses.
     pub(super) fn frequency(&self, line: u32) -> u32 {
-        let channel = self.pwm_channel(line, PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) });
-        channel.map_or(DEFAULT_FREQUENCY, |channel| (1.0 / channel.period.as_secs_f64()).round() as u32)
+        let channel =
+            self.pwm_channel(line, PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) });
+        channel.map_or(DEFAULT_FREQUENCY, |channel| {
+            (1.0 / channel.period.as_secs_f64()).round() as u32
+        })
     }
 
     /// Returns the line to plain on/off use.
@@ -143,12 +172,17 @@ impl DeviceAgent {
         }
     }
 
-    /// Returns a line's pulse config and its current level, which rules or other clients may have changed. Fails unless
-    /// the line sends this kind of pulses.
-    fn current_pulses(&self, line: u32, pulses: PulseMode) -> Result<(PulseConfig, Level), PinError> {
+    /// Returns a line's pulse config and its current level, which rules or other clients may have
+    /// changed. Fails unless the line sends this kind of pulses.
+    fn current_pulses(
+        &self,
+        line: u32,
+        pulses: PulseMode,
+    ) -> Result<(PulseConfig, Level), PinError> {
         let config = self.pulse_config(line);
-        let name =
-            self.device_on_line(line).filter(|name| self.devices[name].is_output() && config.mode == pulses);
+        let name = self
+            .device_on_line(line)
+            .filter(|name| self.devices[name].is_output() && config.mode == pulses);
         let level = name.and_then(|name| self.controller.level(&name)).ok_or(PinError::NoPulses)?;
         Ok((config, level))
     }
@@ -162,15 +196,20 @@ impl DeviceAgent {
     ) -> Result<u32, PinError> {
         let name = self.require_output(line)?;
         self.set_simulated_dimming(&name, true);
-        // Set the level before the period. A servo rests while its pulse is too short, but would turn if it were too
-        // long.
+        // Set the level before the period. A servo rests while its pulse is too short, but would
+        // turn if it were too long.
         self.write_level(now, &name, level)?;
         self.set_pulse_config(now, line, config)
     }
 
-    /// Records a line's pulse config. If the period changes, the channel is reopened at its current level. If the
-    /// hardware refuses the new period, the old config is restored.
-    fn set_pulse_config(&mut self, now: Duration, line: u32, config: PulseConfig) -> Result<u32, PinError> {
+    /// Records a line's pulse config. If the period changes, the channel is reopened at its current
+    /// level. If the hardware refuses the new period, the old config is restored.
+    fn set_pulse_config(
+        &mut self,
+        now: Duration,
+        line: u32,
+        config: PulseConfig,
+    ) -> Result<u32, PinError> {
         let before = self.pulse_config(line);
         let channels = (self.pwm_channel(line, before), self.pwm_channel(line, config));
         self.pins.pulse_configs.insert(line, config);

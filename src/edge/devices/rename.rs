@@ -5,36 +5,39 @@
 //!   hall/lamp     at GPIO17  [devices.light] has GPIO17-> hall/light
 //! ```
 //!
-//! - `devices/<board>` records which line each device had. A device with the same line and a new name is the same
-//!   device.
+//! - `devices/<board>` records which line each device had. A device with the same line and a new
+//!   name is the same device.
 //! - Names may be swapped or shifted along a chain, because all keys move atomically.
-//! - A rename is ambiguous if the old name is now used for another line, or the new name was, and that is not part of
-//!   such a swap or chain. Either the name or the device may have moved, so each name keeps its keys.
+//! - A rename is ambiguous if the old name is now used for another line, or the new name was, and
+//!   that is not part of such a swap or chain. Either the name or the device may have moved, so
+//!   each name keeps its keys.
 //! - A device's newest command wins, under whichever of its names it was sent.
-//! - The transaction has no effect if any of the keys has changed since it was read. The caller must then read the keys
-//!   and plan again.
+//! - The transaction has no effect if any of the keys has changed since it was read. The caller
+//!   must then read the keys and plan again.
 //! - The transaction replaces the lists that it was planned from, so it cannot be applied twice.
 //!
-//! A device's key `set` holds its latest command, and the board acknowledges that command by writing `reason`. A *wire*
-//! is a rule that lets an input switch an output. Its key names both devices, so renaming either of them moves it.
+//! A device's key `set` holds its latest command, and the board acknowledges that command by
+//! writing `reason`. A *wire* is a rule that lets an input switch an output. Its key names both
+//! devices, so renaming either of them moves it.
 //!
 //! This module does no I/O and reads no clock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::collections::{CompactSort as _, Gather, VecMap};
 use solder_base::types::{
-    Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
+    Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp,
+    TxnRequest,
 };
+use solder_control::device::controller::SavedState;
 use solder_control::device::txn::{delete, put};
-use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, ListedDevice, controller::SavedState};
+use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, ListedDevice};
 use solder_core::store::RevRecord;
 
 use super::locations::{DeviceLocation, line_address, locate_all};
 use super::settings::DeviceConfig;
 
-/// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves. With more keys than
-/// this, the conditions detect new values but not deletions.
+/// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves.
+/// With more keys than this, the conditions detect new values but not deletions.
 const COMPARES_MAX: usize = 60;
 const OPS_MAX: usize = 60;
 
@@ -47,25 +50,27 @@ pub(super) struct BoardIdentity<'a> {
     pub(super) former_name: Option<&'a str>,
     /// The names of the other members.
     pub(super) others: &'a BTreeSet<String>,
-    pub(super) devices: &'a VecMap<String, DeviceConfig>,
-    /// The newest revision that this board had when it started. Later commands refer to the devices by their current
-    /// names.
+    pub(super) devices: &'a BTreeMap<String, DeviceConfig>,
+    /// The newest revision that this board had when it started. Later commands refer to the devices
+    /// by their current names.
     pub(super) revision: Revision,
 }
 
 /// The renames that were detected, and the changes that they require.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RenamePlan {
-    /// The rows as they will be after the move. Moved rows keep their old revisions. The reports of the previous run
-    /// are included.
+    /// The rows as they will be after the move. Moved rows keep their old revisions. The reports of
+    /// the previous run are included.
     pub(super) rows: Vec<RevRecord>,
     /// `None`: there is nothing to move.
     pub(super) request: Option<TxnRequest>,
-    /// Maps old device names that are no longer in use to the new names. This is for files outside the store.
-    pub(super) names: VecMap<String, String>,
+    /// Maps old device names that are no longer in use to the new names. This is for files outside
+    /// the store.
+    pub(super) names: BTreeMap<String, String>,
     /// A log message for each changed name.
     pub(super) messages: Vec<String>,
-    /// A warning for each name whose keys are not moved, because it is unclear which device they belong to.
+    /// A warning for each name whose keys are not moved, because it is unclear which device they
+    /// belong to.
     pub(super) warnings: Vec<String>,
 }
 
@@ -80,7 +85,8 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> 
     let key = BoardList::key(identity.board);
     let value: Bytes = serde_json::to_vec(&mapping.interim_list()).expect("texts").into();
     let others = after.iter().filter(|(other, _)| **other != key);
-    renaming.rows = others.map(|(key, row)| RevRecord { key: key.clone(), ..(*row).clone() }).collect();
+    renaming.rows =
+        others.map(|(key, row)| RevRecord { key: key.clone(), ..(*row).clone() }).collect();
     renaming.rows.extend(mapping.list().map(|(row, _)| RevRecord {
         key,
         value: value.clone(),
@@ -98,25 +104,31 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> 
     renaming
 }
 
-/// Maps old device names to new names, grouped by the board name under which the keys are stored. The current board
-/// name always has an entry.
+/// Maps old device names to new names, grouped by the board name under which the keys are stored.
+/// The current board name always has an entry.
 struct NameMapping<'a> {
     identity: &'a BoardIdentity<'a>,
-    names: VecMap<&'a str, VecMap<String, String>>,
+    names: BTreeMap<&'a str, BTreeMap<String, String>>,
     /// The lists stored under those board names, if they exist.
-    lists: VecMap<&'a str, (&'a RevRecord, BoardList)>,
+    lists: BTreeMap<&'a str, (&'a RevRecord, BoardList)>,
 }
 
 /// The rows, indexed by their keys after the move.
-type MovedRows<'a> = VecMap<Bytes, &'a RevRecord>;
+type MovedRows<'a> = BTreeMap<Bytes, &'a RevRecord>;
 
 impl<'a> NameMapping<'a> {
-    /// Finds the board names under which this member has keys, and the renamed devices under each. A former name that
-    /// another member has taken is skipped. Adds messages and warnings to `renaming`.
-    fn find(identity: &'a BoardIdentity<'a>, rows: &'a [RevRecord], renaming: &mut RenamePlan) -> Self {
+    /// Finds the board names under which this member has keys, and the renamed devices under each.
+    /// A former name that another member has taken is skipped. Adds messages and warnings to
+    /// `renaming`.
+    fn find(
+        identity: &'a BoardIdentity<'a>,
+        rows: &'a [RevRecord],
+        renaming: &mut RenamePlan,
+    ) -> Self {
         let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
-        let lists = rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
-        let mut lists: VecMap<&str, (&RevRecord, BoardList)> = lists.collect();
+        let lists =
+            rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
+        let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
         let member = identity.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
             // The list was written by version 0.1, or is missing.
@@ -124,9 +136,9 @@ impl<'a> NameMapping<'a> {
             other => other == member,
         };
         let boards = lists.keys().copied().chain(identity.former_name).chain([identity.board]);
-        let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).gather();
-        let names = VecMap::from([(identity.board, VecMap::new())]);
-        let mut mapping = NameMapping { identity, names, lists: VecMap::new() };
+        let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).collect();
+        let names = BTreeMap::from([(identity.board, BTreeMap::new())]);
+        let mut mapping = NameMapping { identity, names, lists: BTreeMap::new() };
         for board in boards {
             let known = known_names(board, rows);
             let (own_board, is_taken) =
@@ -147,34 +159,39 @@ impl<'a> NameMapping<'a> {
                 continue;
             }
             let list = lists.remove(board);
-            let names = list.as_ref().map(|(_, list)| mapping.renames_in_list(board, list, &known, renaming));
+            let names = list
+                .as_ref()
+                .map(|(_, list)| mapping.renames_in_list(board, list, &known, renaming));
             mapping.lists.extend(list.map(|list| (board, list)));
             mapping.names.insert(board, names.unwrap_or_default());
         }
         mapping
     }
 
-    /// Returns the old and new names of the renamed devices in this list. `known` has the names that have keys worth
-    /// moving, and only those are logged.
+    /// Returns the old and new names of the renamed devices in this list. `known` has the names
+    /// that have keys worth moving, and only those are logged.
     fn renames_in_list(
         &self,
         board: &str,
         list: &BoardList,
         known: &BTreeSet<String>,
         renaming: &mut RenamePlan,
-    ) -> VecMap<String, String> {
+    ) -> BTreeMap<String, String> {
         let (before, now) = (locate_all(list, known), self.identity.devices);
-        let locations_now =
-            now.iter().map(|(name, new)| (name.clone(), (line_address(list, &new.line), new.is_output())));
+        let locations_now = now
+            .iter()
+            .map(|(name, new)| (name.clone(), (line_address(list, &new.line), new.is_output())));
         let (old, new) = (by_location(before.clone()), by_location(locations_now));
         // Maps each old name to the name that its line has now, and to that line.
-        let next = old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
-        let mut next = VecMap::from_iter(next.filter(|(old, (new, _))| old != new));
-        // Follow each chain of renames, such as a -> b -> c. It is unambiguous if its first name is no longer in use
-        // and its last name was not in use before. Otherwise the whole chain is dropped. A swap has no first name, so
-        // it always stays.
-        let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).gather();
-        let chain_starts: Vec<_> = next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
+        let next =
+            old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
+        let mut next = BTreeMap::from_iter(next.filter(|(old, (new, _))| old != new));
+        // Follow each chain of renames, such as a -> b -> c. It is unambiguous if its first name is
+        // no longer in use and its last name was not in use before. Otherwise the whole chain is
+        // dropped. A swap has no first name, so it always stays.
+        let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
+        let chain_starts: Vec<_> =
+            next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
         for first in chain_starts {
             let mut chain = vec![first.clone()];
             while let Some((name, _)) = next.get(&chain[chain.len() - 1]) {
@@ -222,11 +239,14 @@ impl<'a> NameMapping<'a> {
     /// Returns the rows under their new keys. If several rows get the same key, the newest wins.
     fn apply<'r>(&self, rows: &'r [RevRecord]) -> MovedRows<'r> {
         // A device may have commands under several of its names. The newest one is inserted last.
-        let commands = rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::from_key(&row.key)?)));
+        let commands =
+            rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::from_key(&row.key)?)));
         let mut commands = Vec::from_iter(commands.filter(|(_, (_, part))| *part == KeyPart::Set));
-        commands.compact_sort();
-        let commanded =
-            commands.into_iter().map(|(at, (device, _))| (self.current_name(&device, at), device)).collect();
+        commands.sort();
+        let commanded = commands
+            .into_iter()
+            .map(|(at, (device, _))| (self.current_name(&device, at), device))
+            .collect();
         let mut after = MovedRows::new();
         for row in rows {
             let Some(key) = self.new_key(row, &commanded) else { continue };
@@ -238,26 +258,35 @@ impl<'a> NameMapping<'a> {
         after
     }
 
-    /// Returns the row's key after the move, or `None` if the row is deleted. `commanded` maps a device's current name
-    /// to the name under which its newest command is stored.
-    fn new_key(&self, row: &RevRecord, commanded: &VecMap<DeviceName, DeviceName>) -> Option<Bytes> {
+    /// Returns the row's key after the move, or `None` if the row is deleted. `commanded` maps a
+    /// device's current name to the name under which its newest command is stored.
+    fn new_key(
+        &self,
+        row: &RevRecord,
+        commanded: &BTreeMap<DeviceName, DeviceName>,
+    ) -> Option<Bytes> {
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
             let is_former = |board| board != self.identity.board && self.names.contains_key(board);
-            return (!BoardList::board_from_key(&row.key).is_some_and(is_former)).then(|| row.key.clone());
+            return (!BoardList::board_from_key(&row.key).is_some_and(is_former))
+                .then(|| row.key.clone());
         };
         let changed = row.rev.main;
         let now = self.current_name(&device, changed);
         match part {
-            KeyPart::Wire(input) => Some(now.key(&KeyPart::Wire(self.current_name(&input, changed)))),
+            KeyPart::Wire(input) => {
+                Some(now.key(&KeyPart::Wire(self.current_name(&input, changed))))
+            }
             KeyPart::Label | KeyPart::Schedule => Some(now.key(&part)),
             KeyPart::Saved if has_count(row) => Some(now.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             KeyPart::Saved => (now == device).then(|| row.key.clone()),
             // `reason`, `asked` and `info` describe `set`, so they follow it.
-            KeyPart::Set | KeyPart::Reason | KeyPart::Asked | KeyPart::Info => match commanded.get(&now) {
-                Some(newest) => (*newest == device).then(|| now.key(&part)),
-                None => (now == device).then(|| row.key.clone()),
-            },
+            KeyPart::Set | KeyPart::Reason | KeyPart::Asked | KeyPart::Info => {
+                match commanded.get(&now) {
+                    Some(newest) => (*newest == device).then(|| now.key(&part)),
+                    None => (now == device).then(|| row.key.clone()),
+                }
+            }
             KeyPart::State | KeyPart::Press => {
                 (now == device || self.is_configured(&device)).then(|| row.key.clone())
             }
@@ -270,8 +299,9 @@ impl<'a> NameMapping<'a> {
         known.map(|(row, list)| (*row, list))
     }
 
-    /// Returns the value that `devices/<board>` has until the board's first report. It uses the new device names, so
-    /// that nothing is moved twice. Removed devices stay listed, because the board still has to delete their keys.
+    /// Returns the value that `devices/<board>` has until the board's first report. It uses the new
+    /// device names, so that nothing is moved twice. Removed devices stay listed, because the board
+    /// still has to delete their keys.
     fn interim_list(&self) -> BoardList {
         let list = self.list().map(|(_, list)| list.clone()).unwrap_or_default();
         let is_renamed = |name: &String| self.names.values().any(|names| names.contains_key(name));
@@ -285,30 +315,37 @@ impl<'a> NameMapping<'a> {
         BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
     }
 
-    /// Builds the transaction that turns `rows` into `after`, and that writes `list` to `devices/<board>`.
+    /// Builds the transaction that turns `rows` into `after`, and that writes `list` to
+    /// `devices/<board>`.
     fn request(&self, rows: &[RevRecord], after: &MovedRows<'_>, list: Bytes) -> TxnRequest {
         let own_board = self.identity.board;
         let exists = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
         // Sorted by key, `reason` is written before `set`, as in reports.
-        let mut puts = VecMap::from([(BoardList::key(own_board), list)]);
-        let mut deleted =
-            rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)).gather::<BTreeSet<_>>();
+        let mut puts = BTreeMap::from([(BoardList::key(own_board), list)]);
+        let mut deleted = rows
+            .iter()
+            .map(|row| &row.key)
+            .filter(|key| !after.contains_key(*key))
+            .collect::<BTreeSet<_>>();
         for (key, row) in after.iter().filter(|(key, row)| **key != row.key) {
             let Some((device, part)) = DeviceName::from_key(key) else { continue };
             match part {
                 KeyPart::Wire(_) | KeyPart::Label | KeyPart::Schedule | KeyPart::Saved => {
                     drop(puts.insert(key.clone(), row.value.clone()))
                 }
-                // A leased command is too old by now, so it is dropped. The board writes the resulting level.
+                // A leased command is too old by now, so it is dropped. The board writes the
+                // resulting level.
                 KeyPart::Set if !row.lease.is_none() => deleted.extend(Some(key).filter(exists)),
                 KeyPart::Set => {
-                    // Writing `reason` in the same revision marks `set` as acknowledged. That is right if the board
-                    // started with this command. It is also right if the command was acknowledged but missing from the
-                    // board's store after a crash.
+                    // Writing `reason` in the same revision marks `set` as acknowledged. That is
+                    // right if the board started with this command. It is also right if the command
+                    // was acknowledged but missing from the board's store after a crash.
                     let reason = after.get(&device.key(&KeyPart::Reason));
-                    let is_acknowledged = reason.is_some_and(|reason| reason.rev.main >= row.rev.main);
+                    let is_acknowledged =
+                        reason.is_some_and(|reason| reason.rev.main >= row.rev.main);
                     if row.rev.main <= self.identity.revision || is_acknowledged {
-                        let reason = reason.map_or_else(|| b"a client".into(), |row| row.value.clone());
+                        let reason =
+                            reason.map_or_else(|| b"a client".into(), |row| row.value.clone());
                         puts.insert(device.key(&KeyPart::Reason), reason);
                     }
                     puts.insert(key.clone(), row.value.clone());
@@ -319,12 +356,15 @@ impl<'a> NameMapping<'a> {
         // Delete all remaining keys under a former board name with one range.
         let former_boards = self.names.keys().filter(|board| **board != own_board);
         let former = Vec::from_iter(former_boards.map(|board| board_range(board)));
-        deleted.retain(|key| !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key)));
+        deleted.retain(|key| {
+            !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key))
+        });
         let deletes = deleted.into_iter().cloned().map(KeyRange::single).chain(former).map(delete);
         let puts = puts.into_iter().map(|(key, value)| put(key, value, LeaseId::NONE));
         let ops = Vec::from_iter(deletes.chain(puts));
-        let nested =
-            ops.chunks(OPS_MAX).map(|ops| TxnRequest { success: ops.into(), ..TxnRequest::default() });
+        let nested = ops
+            .chunks(OPS_MAX)
+            .map(|ops| TxnRequest { success: ops.into(), ..TxnRequest::default() });
         let success = nested.map(Box::new).map(TxnOp::Txn).collect();
         TxnRequest { compare: self.conditions(rows, after), success, failure: Vec::new() }
     }
@@ -332,32 +372,44 @@ impl<'a> NameMapping<'a> {
     /// Returns conditions that hold only if the keys have not changed since they were read.
     fn conditions(&self, rows: &[RevRecord], after: &MovedRows<'_>) -> Vec<Compare> {
         let newest = rows.iter().map(|row| row.rev.main).max().unwrap_or_default();
-        let compare = |range, result, revision| Compare { range, result, value: CompareValue::Mod(revision) };
-        let unchanged = |key, revision| compare(KeyRange::single(key), CompareResult::Equal, revision);
+        let compare =
+            |range, result, revision| Compare { range, result, value: CompareValue::Mod(revision) };
+        let unchanged =
+            |key, revision| compare(KeyRange::single(key), CompareResult::Equal, revision);
         let mut conditions = Vec::new();
         for board in self.names.keys() {
-            let list = rows.iter().find(|row| row.key == BoardList::key(board)).map(|row| row.rev.main);
+            let list =
+                rows.iter().find(|row| row.key == BoardList::key(board)).map(|row| row.rev.main);
             conditions.push(unchanged(BoardList::key(board), list.unwrap_or_default()));
-            conditions.push(compare(board_range(board), CompareResult::Less, Revision(newest.0 + 1)));
+            conditions.push(compare(
+                board_range(board),
+                CompareResult::Less,
+                Revision(newest.0 + 1),
+            ));
         }
         let moved = after.iter().filter(|(key, row)| **key != row.key);
-        let mut moved =
-            Vec::from_iter(moved.filter_map(|(_, row)| Some((row, DeviceName::from_key(&row.key)?))));
-        moved.retain(|(_, (_, part))| matches!(part, KeyPart::Set | KeyPart::Label) || part.is_automation());
+        let mut moved = Vec::from_iter(
+            moved.filter_map(|(_, row)| Some((row, DeviceName::from_key(&row.key)?))),
+        );
+        moved.retain(|(_, (_, part))| {
+            matches!(part, KeyPart::Set | KeyPart::Label) || part.is_automation()
+        });
         // Wires to outputs of other boards are in none of the ranges above, so they come first.
-        moved.compact_sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
+        moved.sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
         conditions.extend(moved.iter().map(|(row, _)| unchanged(row.key.clone(), row.rev.main)));
         conditions.truncate(COMPARES_MAX);
         conditions
     }
 }
 
-/// Indexes devices by line. Omits lines that several devices share, because they identify no device.
+/// Indexes devices by line. Omits lines that several devices share, because they identify no
+/// device.
 fn by_location(
     devices: impl IntoIterator<Item = (String, DeviceLocation)>,
-) -> VecMap<DeviceLocation, String> {
+) -> BTreeMap<DeviceLocation, String> {
     let devices = Vec::from_iter(devices);
-    let is_unique = |at: &DeviceLocation| devices.iter().filter(|(_, other)| other == at).count() == 1;
+    let is_unique =
+        |at: &DeviceLocation| devices.iter().filter(|(_, other)| other == at).count() == 1;
     devices.iter().filter(|(_, at)| is_unique(at)).cloned().map(|(name, at)| (at, name)).collect()
 }
 
@@ -389,18 +441,18 @@ fn board_range(board: &str) -> KeyRange {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use solder_base::types::{Command, KeyRev};
+    use solder_core::store::check;
 
     use super::*;
     use crate::devices::settings::{Drive, HardwareKind};
-    use solder_base::types::{Command, KeyRev};
-    use solder_core::store::check;
 
     const ME: NodeId = NodeId(0xab);
 
     /// The keys below `devices/`, as a cluster has them.
     #[derive(Clone, Default)]
     struct Cluster {
-        rows: VecMap<String, (i64, String)>,
+        rows: BTreeMap<String, (i64, String)>,
         revision: i64,
     }
 
@@ -485,14 +537,15 @@ mod tests {
             )
         };
         let rows = rows.iter().filter(is_shown);
-        let mut rows: Vec<String> =
-            rows.map(|row| format!("{}={}", &text(&row.key)[DEVICES.len()..], text(&row.value))).collect();
+        let mut rows: Vec<String> = rows
+            .map(|row| format!("{}={}", &text(&row.key)[DEVICES.len()..], text(&row.value)))
+            .collect();
         rows.sort();
         rows.join(" ")
     }
 
     /// `lamp@17`: an output; `button<27`: an input.
-    fn devices(text: &str) -> VecMap<String, DeviceConfig> {
+    fn devices(text: &str) -> BTreeMap<String, DeviceConfig> {
         let device = |text: &str| {
             let (name, line, kind) = match text.split_once('@') {
                 Some((name, line)) => (name, line, HardwareKind::Output(Drive::default())),
@@ -506,7 +559,8 @@ mod tests {
         text.split(' ').filter(|text| !text.is_empty()).map(device).collect()
     }
 
-    /// Returns the list of a board with these devices. Without `member`, it has the format of version 0.1.
+    /// Returns the list of a board with these devices. Without `member`, it has the format of
+    /// version 0.1.
     fn list(text: &str, member: Option<NodeId>) -> String {
         let devices = devices(text);
         let line = |(name, device): (&String, &DeviceConfig)| {
@@ -540,13 +594,21 @@ mod tests {
         let Case { board, former_name, .. } = *case;
         let (devices, revision) = (devices(case.devices), Revision(revision));
         plan_renames(
-            &BoardIdentity { board, member: ME, former_name, others: &others, devices: &devices, revision },
+            &BoardIdentity {
+                board,
+                member: ME,
+                former_name,
+                others: &others,
+                devices: &devices,
+                revision,
+            },
             rows,
         )
     }
 
-    /// Simulates a board's startup and its transaction, without concurrent writes. Checks that the board starts with
-    /// the same rows that the cluster gets, and that a second startup changes nothing.
+    /// Simulates a board's startup and its transaction, without concurrent writes. Checks that the
+    /// board starts with the same rows that the cluster gets, and that a second startup changes
+    /// nothing.
     fn settle(case: &Case<'_>, cluster: &mut Cluster) -> RenamePlan {
         let first = renaming(case, &cluster.rows(), cluster.revision);
         let Some(request) = &first.request else { return first };
@@ -585,7 +647,10 @@ mod tests {
             );
             assert_eq!((moved.messages.len(), moved.warnings.len()), (1, 0), "{moved:?}");
             // The revision of `reason` shows that the board has already executed the command.
-            assert_eq!(cluster.rows["devices/hall/lamp/reason"].0, cluster.rows["devices/hall/lamp/set"].0);
+            assert_eq!(
+                cluster.rows["devices/hall/lamp/reason"].0,
+                cluster.rows["devices/hall/lamp/set"].0
+            );
             assert!(!cluster.rows.contains_key("devices/kitchen"));
             // If the list has the member ID, the former name is not needed.
             assert_eq!(renaming(&HALL, &unnamed.rows(), 99).request.is_some(), member.is_some());
@@ -605,17 +670,25 @@ mod tests {
         let before = cluster.shown();
         let deleted = settle(&Case { others: &["kitchen"], ..HALL }, &mut cluster);
         assert!(
-            deleted.request.is_none() && deleted.warnings[0].contains("another member has that name"),
+            deleted.request.is_none()
+                && deleted.warnings[0].contains("another member has that name"),
             "{deleted:?}"
         );
         let twice = settle(&Case { others: &["hall"], ..HALL }, &mut cluster);
-        assert!(twice.request.is_none() && twice.warnings[0].contains("a different --name"), "{twice:?}");
+        assert!(
+            twice.request.is_none() && twice.warnings[0].contains("a different --name"),
+            "{twice:?}"
+        );
         assert_eq!(cluster.shown(), before);
         let other = settle(
             &Case { former_name: Some("shed"), board: "cellar", ..HALL },
             &mut Cluster::of(&rows[3..]),
         );
-        assert_eq!((other.request, other.warnings.len()), (None, 0), "that list is of another member");
+        assert_eq!(
+            (other.request, other.warnings.len()),
+            (None, 0),
+            "that list is of another member"
+        );
     }
 
     #[test]
@@ -634,7 +707,8 @@ mod tests {
             ("lamp@17 fan@22", "button<17 fan@22", before, 0),
         ] {
             for member in [Some(ME), None] {
-                let rows = [("hall", &*list(old, member)), ("hall/lamp/set", "1"), ("hall/fan/set", "2")];
+                let rows =
+                    [("hall", &*list(old, member)), ("hall/lamp/set", "1"), ("hall/fan/set", "2")];
                 let mut cluster = Cluster::of(&rows);
                 let settled = settle(&Case { devices: new, ..HALL }, &mut cluster);
                 assert_eq!(cluster.shown(), expected, "{old} -> {new}: {settled:?}");
@@ -660,7 +734,8 @@ mod tests {
     #[test]
     fn a_newer_command_counts() {
         let list = list("lamp@17 fan@22", Some(ME));
-        let cluster = Cluster::of(&[("hall", &list), ("hall/lamp/set", "1"), ("hall/fan/set", "2")]);
+        let cluster =
+            Cluster::of(&[("hall", &list), ("hall/lamp/set", "1"), ("hall/fan/set", "2")]);
         let begun = cluster.revision;
         for (devices, key, expected) in [
             ("light@17 fan@22", "hall/light/set", "hall/fan/set=2 hall/light/set=new"),
@@ -676,8 +751,9 @@ mod tests {
             assert!(cluster.carry_out(&late));
             assert_eq!(cluster.shown(), expected, "{devices}, {key}");
             // The board has not executed the command yet, so `set` must not look acknowledged.
-            let revision =
-                |part: &str| cluster.rows.get(&format!("devices/hall/light/{part}")).map(|row| row.0);
+            let revision = |part: &str| {
+                cluster.rows.get(&format!("devices/hall/light/{part}")).map(|row| row.0)
+            };
             assert!(revision("set").is_none() || revision("set") != revision("reason"), "{key}");
         }
         // A wire that was deleted after planning must not be recreated.

@@ -2,9 +2,10 @@
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
-use std::{path::PathBuf, time::Duration};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_control::device::controller::{CounterSpec, DeviceSpec, Dimming, Role};
 use solder_control::device::{Bias, Location, OutputRules};
 
@@ -18,7 +19,7 @@ pub struct DeviceSettings {
     pub allows_free_lines: bool,
     /// The number of bytes per day that this board's reports may write to the WAL.
     pub report_bytes_per_day: u64,
-    pub devices: VecMap<String, DeviceConfig>,
+    pub devices: BTreeMap<String, DeviceConfig>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
     pub location: Option<Location>,
@@ -38,8 +39,9 @@ pub enum GpioBackend {
 /// The settings of one `[devices.NAME]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceConfig {
-    /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is its output line if
-    /// the config names one. For other kinds, it is the text to display instead of a line.
+    /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is
+    /// its output line if the config names one. For other kinds, it is the text to display instead
+    /// of a line.
     pub line: String,
     /// A low voltage is `on`.
     pub is_active_low: bool,
@@ -89,22 +91,32 @@ impl DeviceConfig {
     /// Returns a device with default settings.
     pub fn new(line: &str, kind: HardwareKind) -> DeviceConfig {
         let (line, bias, rules) = (line.to_owned(), Bias::AsIs, OutputRules::default());
-        DeviceConfig { line, is_active_low: false, bias, rules, kind, counter: None, class: String::new() }
+        DeviceConfig {
+            line,
+            is_active_low: false,
+            bias,
+            rules,
+            kind,
+            counter: None,
+            class: String::new(),
+        }
     }
 
     /// A free line as an input with this bias, or else as an output.
     pub(super) fn free_line(line: &str, input: Option<Bias>) -> DeviceConfig {
-        let kind =
-            input.map_or(HardwareKind::Output(Drive::default()), |_| HardwareKind::Input(Duration::ZERO));
+        let kind = input.map_or(HardwareKind::Output(Drive::default()), |_| {
+            HardwareKind::Input(Duration::ZERO)
+        });
         DeviceConfig { bias: input.unwrap_or_default(), ..DeviceConfig::new(line, kind) }
     }
 
     pub(super) fn spec(&self) -> DeviceSpec {
         let rules = self.rules.clone();
         let (role, dimming) = match self.kind.clone() {
-            HardwareKind::Input(_) => {
-                (self.counter.clone().map_or(Role::Input(self.bias), Role::Counter), Dimming::Unsupported)
-            }
+            HardwareKind::Input(_) => (
+                self.counter.clone().map_or(Role::Input(self.bias), Role::Counter),
+                Dimming::Unsupported,
+            ),
             HardwareKind::Output(_) => (Role::Output(rules), Dimming::Unsupported),
             HardwareKind::Led(_) => (Role::Output(rules), Dimming::Unknown),
             HardwareKind::Pwm(_) => (Role::Output(rules), Dimming::Supported),

@@ -1,6 +1,8 @@
-//! The two files that hold the state of outputs. `device::controller::saved` explains when they are written.
+//! The two files that hold the state of outputs. `device::controller::saved` explains when they are
+//! written.
 //!
-//! `devices.toml` in the data directory is synced. It exists only while the board has state that the cluster lacks:
+//! `devices.toml` in the data directory is synced. It exists only while the board has state that
+//! the cluster lacks:
 //!
 //! ```toml
 //! format = 1
@@ -10,18 +12,19 @@
 //! version = 4
 //! ```
 //!
-//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if there is one, and
-//! otherwise in the data directory. It is overwritten in place and never synced, so it is valid only until the machine
-//! reboots.
+//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if
+//! there is one, and otherwise in the data directory. It is overwritten in place and never synced,
+//! so it is valid only until the machine reboots.
 
+use std::collections::BTreeMap;
+use std::env;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::{env, sync::Once};
+use std::sync::Once;
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
 use solder_node::member::file;
@@ -66,16 +69,20 @@ pub(super) struct StateFiles {
 
 impl StateFiles {
     pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
-        // The directory belongs to another service if systemd has started a program that has started this server.
+        // The directory belongs to another service if systemd has started a program that has
+        // started this server.
         let runtime = env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
-        let live =
-            runtime.filter(|path| path.ends_with("solder")).unwrap_or(data_dir.to_owned()).join(LIVE_FILE);
+        let live = runtime
+            .filter(|path| path.ends_with("solder"))
+            .unwrap_or(data_dir.to_owned())
+            .join(LIVE_FILE);
         let boot = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default().trim().to_owned();
         StateFiles { data_dir: data_dir.to_owned(), live, boot, member: member.to_owned() }
     }
 
-    /// Returns the newest state of each output under its current name, and the content of the durable file.
-    pub(super) fn read(&self, renamed: &VecMap<String, String>) -> (SavedOutputs, SavedOutputs) {
+    /// Returns the newest state of each output under its current name, and the content of the
+    /// durable file.
+    pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> (SavedOutputs, SavedOutputs) {
         let durable = self.read_durable().unwrap_or_else(|error| {
             log::warn!("{error}. Outputs start with the state stored in the cluster");
             SavedOutputs::new()
@@ -93,7 +100,9 @@ impl StateFiles {
 
     fn read_durable(&self) -> Result<SavedOutputs, String> {
         let path = self.data_dir.join(DURABLE_FILE);
-        let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else { return Ok(SavedOutputs::new()) };
+        let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else {
+            return Ok(SavedOutputs::new());
+        };
         let durable: DurableFile = toml::from_str(&text)
             .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
         if durable.format != FORMAT_VERSION {
@@ -109,9 +118,13 @@ impl StateFiles {
         (live.boot == self.boot && !live.boot.is_empty()).then_some(live)
     }
 
-    /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty `durable` deletes that
-    /// file. Only errors of `devices.toml` are returned.
-    pub(super) fn write(&self, all: SavedOutputs, durable: Option<SavedOutputs>) -> Result<(), String> {
+    /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty
+    /// `durable` deletes that file. Only errors of `devices.toml` are returned.
+    pub(super) fn write(
+        &self,
+        all: SavedOutputs,
+        durable: Option<SavedOutputs>,
+    ) -> Result<(), String> {
         let live = LiveFile { outputs: all, ..self.empty_live() };
         self.write_live(&live, !live.outputs.is_empty());
         self.mark_timed_outputs(&live.outputs);
@@ -121,8 +134,8 @@ impl StateFiles {
         let written = if outputs.is_empty() {
             if path.exists() { fs::remove_file(&path) } else { Ok(()) }
         } else {
-            let text =
-                toml::to_string(&DurableFile { format: FORMAT_VERSION, outputs }).map_err(io::Error::other);
+            let text = toml::to_string(&DurableFile { format: FORMAT_VERSION, outputs })
+                .map_err(io::Error::other);
             text.and_then(|text| write_atomic(&path, &text))
         };
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))
@@ -134,7 +147,8 @@ impl StateFiles {
         }
     }
 
-    /// Records the outputs that have failed. If there are none, `solder fail-safe` has nothing to do.
+    /// Records the outputs that have failed. If there are none, `solder fail-safe` has nothing to
+    /// do.
     pub(super) fn mark_stopped(&self, failed: Vec<String>) {
         if let Some(live) = self.read_live() {
             self.write_live(&LiveFile { is_safe: failed.is_empty(), failed, ..live }, true);
@@ -152,10 +166,13 @@ impl StateFiles {
     }
 
     fn mark_timed_outputs(&self, outputs: &SavedOutputs) {
-        for (name, saved) in outputs.iter().filter(|(_, saved)| saved.timed || saved.level().is_on()) {
+        for (name, saved) in
+            outputs.iter().filter(|(_, saved)| saved.timed || saved.level().is_on())
+        {
             if let Err(error) = Marker::timed(&self.data_dir, name).set(saved.timed) {
                 static LOGGED: Once = Once::new();
-                LOGGED.call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
+                LOGGED
+                    .call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
             }
         }
     }
@@ -166,10 +183,16 @@ impl StateFiles {
 
     /// Creates the file only if it `is_needed`.
     fn write_live(&self, live: &LiveFile, is_needed: bool) {
-        let line = serde_json::to_string(live).expect("strings and numbers always serialize") + "\n";
-        // Truncating or renaming would make ext4 flush the file. Bytes after the first line are ignored.
-        let file =
-            OpenOptions::new().write(true).create(is_needed).truncate(false).mode(0o600).open(&self.live);
+        let line =
+            serde_json::to_string(live).expect("strings and numbers always serialize") + "\n";
+        // Truncating or renaming would make ext4 flush the file. Bytes after the first line are
+        // ignored.
+        let file = OpenOptions::new()
+            .write(true)
+            .create(is_needed)
+            .truncate(false)
+            .mode(0o600)
+            .open(&self.live);
         if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes()))
             && is_needed
         {
@@ -186,20 +209,24 @@ impl StateFiles {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_control::device::controller::SavedState;
+
+    use super::*;
 
     fn lamp(version: u64) -> SavedOutputs {
         let wires = [("hall/switch".to_owned(), true)].into();
-        [("lamp".to_owned(), SavedState { millionths: 1, seen: 17, version, wires, ..SavedState::default() })]
-            .into()
+        [(
+            "lamp".to_owned(),
+            SavedState { millionths: 1, seen: 17, version, wires, ..SavedState::default() },
+        )]
+        .into()
     }
 
     #[test]
     fn the_newest_state_is_read() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let files = StateFiles::new(dir.path(), "a");
-        let read = |files: &StateFiles| files.read(&VecMap::new());
+        let read = |files: &StateFiles| files.read(&BTreeMap::new());
         files.write(lamp(1000), Some(lamp(3))).expect("free space");
         files.write(lamp(4), None).expect("free space");
         assert_eq!(read(&files), (lamp(4), lamp(3)));
@@ -216,13 +243,18 @@ mod tests {
             fs::write(dir.path().join(DURABLE_FILE), text).expect("free space");
             StateFiles::new(dir.path(), "a").read_durable()
         };
-        let old = read("format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n").expect("format 1");
-        assert_eq!(old["lamp"], SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() });
+        let old = read("format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n")
+            .expect("format 1");
+        assert_eq!(
+            old["lamp"],
+            SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() }
+        );
         for (text, expected) in
             [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
         {
             assert!(
-                read(text).is_err_and(|error| error.contains(DURABLE_FILE) && error.contains(expected)),
+                read(text)
+                    .is_err_and(|error| error.contains(DURABLE_FILE) && error.contains(expected)),
                 "{text}"
             );
         }

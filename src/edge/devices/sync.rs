@@ -13,7 +13,8 @@ use solder_node::member::{Cluster, WatchStream};
 
 use super::key_migration::KeyMigration;
 
-/// Failures are normal during an election, or while a board copies the store. They are logged once they last this long.
+/// Failures are normal during an election, or while a board copies the store. They are logged once
+/// they last this long.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) type KeySnapshot = (Vec<RevRecord>, WatchStream);
@@ -21,7 +22,8 @@ pub(super) type KeySnapshot = (Vec<RevRecord>, WatchStream);
 /// Retries until it succeeds.
 pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySnapshot {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-    let (mut reminder, started) = (Reminder::after(scaled_timeout(WARN_AFTER)), std::time::Instant::now());
+    let (mut reminder, started) =
+        (Reminder::after(scaled_timeout(WARN_AFTER)), std::time::Instant::now());
     loop {
         // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
@@ -36,16 +38,16 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
             let details = format!(
                 "remote commands and wires do not work, because Solder cannot read their keys: {error}"
             );
-            let fix =
-                "Solder keeps retrying. If the keys are too large, delete unrelated keys under `devices/`";
+            let fix = "Solder keeps retrying. If the keys are too large, delete unrelated keys under `devices/`";
             cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }
         Timer::after(backoff.next_pause()).await;
     }
 }
 
-/// Reads this board's keys at the latest revision (`Revision(0)`), and at the same revision the reports of the other
-/// boards' devices that its automations read. Keys of renamed devices are moved first.
+/// Reads this board's keys at the latest revision (`Revision(0)`), and at the same revision the
+/// reports of the other boards' devices that its automations read. Keys of renamed devices are
+/// moved first.
 async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
     // Until then, other boards would take this board's reports for reports from a backup.
     cluster.wait_listed_as_started().await;
@@ -64,12 +66,19 @@ async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot
     Ok((rows, cluster.watch_after(all, revision)?))
 }
 
-/// Returns whether no current member wrote the reports of `board`. A restore brings back the reports
-/// of all boards until their leases expire, and those old readings must not switch an output.
-async fn has_orphaned_reports(cluster: &Cluster, board: &str, revision: Revision) -> Result<bool, Error> {
+/// Returns whether no current member wrote the reports of `board`. A restore brings back the
+/// reports of all boards until their leases expire, and those old readings must not switch an
+/// output.
+async fn has_orphaned_reports(
+    cluster: &Cluster,
+    board: &str,
+    revision: Revision,
+) -> Result<bool, Error> {
     let (rows, _) =
         cluster.read_matching(KeyRange::single(BoardList::key(board)), revision, |_| true).await?;
-    let Some(list) = rows.first().and_then(|row| BoardList::parse(&row.value)) else { return Ok(false) };
+    let Some(list) = rows.first().and_then(|row| BoardList::parse(&row.value)) else {
+        return Ok(false);
+    };
 
     // Older versions identify themselves less precisely.
     let has_author = cluster.started_members().iter().any(|(id, name, incarnation)| {

@@ -1,4 +1,5 @@
-//! This server's view of the devices of all boards. Its own devices come from the agent, and all others from the keys.
+//! This server's view of the devices of all boards. Its own devices come from the agent, and all
+//! others from the keys.
 //!
 //! ```text
 //!   keys below devices/  --.
@@ -8,23 +9,25 @@
 //!
 //! While there are no subscribers, the view caches nothing and runs no watch.
 //!
-//! The *agent* is the task that runs this board's devices. The *registry* combines keys and reports into one state per
-//! device. `is_current` means that this server receives and applies the cluster's changes.
+//! The *agent* is the task that runs this board's devices. The *registry* combines keys and reports
+//! into one state per device. `is_current` means that this server receives and applies the
+//! cluster's changes.
 
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_base::collections::{Gather, VecMap};
 use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, KeyRange, LeaseId};
 use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, into_events};
 
-use super::{handle::AgentHandle, history::HistoryRecorder};
+use super::handle::AgentHandle;
+use super::history::HistoryRecorder;
 
 /// The pause after the keys could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +66,15 @@ impl View {
     pub fn new(cluster: Cluster, agent: Option<AgentHandle>, history: HistoryRecorder) -> View {
         let (registry, subscribers) = Default::default();
         let (wake, command_lease) = (Signal::new(), Cell::new(None));
-        View(Rc::new(ViewState { cluster, agent, history, registry, subscribers, wake, command_lease }))
+        View(Rc::new(ViewState {
+            cluster,
+            agent,
+            history,
+            registry,
+            subscribers,
+            wake,
+            command_lease,
+        }))
     }
 
     pub fn cluster(&self) -> &Cluster {
@@ -84,14 +95,15 @@ impl View {
         self.read_local(self.0.cluster.is_current()).await
     }
 
-    /// Reads the devices linearizably, so the result includes every change that was acknowledged before the call.
+    /// Reads the devices linearizably, so the result includes every change that was acknowledged
+    /// before the call.
     ///
-    /// If this server is cut off from the cluster, its own devices are still current. All others have their last known
-    /// state.
+    /// If this server is cut off from the cluster, its own devices are still current. All others
+    /// have their last known state.
     pub async fn read(&self) -> Result<DeviceRegistry, Error> {
         let cluster = &self.0.cluster;
-        let is_current =
-            cluster.is_current() && within(BARRIER_TIMEOUT, cluster.read_barrier()).await == Some(Ok(()));
+        let is_current = cluster.is_current()
+            && within(BARRIER_TIMEOUT, cluster.read_barrier()).await == Some(Ok(()));
         self.read_local(is_current).await
     }
 
@@ -101,8 +113,8 @@ impl View {
         Ok(self.build_registry(rows, cached, is_current).await)
     }
 
-    /// Builds a registry from the keys and this board's agent. `cached` is the cached registry, which supplies the last
-    /// seen state of boards that have gone offline.
+    /// Builds a registry from the keys and this board's agent. `cached` is the cached registry,
+    /// which supplies the last seen state of boards that have gone offline.
     async fn build_registry(
         &self,
         rows: Vec<RevRecord>,
@@ -118,12 +130,17 @@ impl View {
         registry
     }
 
-    async fn local_reports(&self) -> VecMap<String, Report> {
-        if let Some(agent) = self.agent() { agent.reports().await } else { VecMap::new() }
+    async fn local_reports(&self) -> BTreeMap<String, Report> {
+        if let Some(agent) = self.agent() { agent.reports().await } else { BTreeMap::new() }
     }
 
     /// Applies everything that does not come from keys.
-    fn refresh(&self, registry: &mut DeviceRegistry, reports: VecMap<String, Report>, is_current: bool) {
+    fn refresh(
+        &self,
+        registry: &mut DeviceRegistry,
+        reports: BTreeMap<String, Report>,
+        is_current: bool,
+    ) {
         let members = self.0.cluster.named_members().into_iter();
         registry.set_local_reports(reports);
         registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
@@ -162,7 +179,8 @@ impl View {
         !subscribers.is_empty()
     }
 
-    /// Keeps the cache current. Returns when the last subscriber is dropped, or when all keys must be read again.
+    /// Keeps the cache current. Returns when the last subscriber is dropped, or when all keys must
+    /// be read again.
     async fn serve(&self) -> Result<(), Error> {
         let ViewState { cluster, agent, registry, wake, .. } = &*self.0;
         cluster.wait_replayed().await;
@@ -184,13 +202,15 @@ impl View {
                     _ => std::future::pending().await,
                 }
             };
-            let cluster_changed = or(cluster.wait_current(!is_current), cluster.members_changed(&members));
+            let cluster_changed =
+                or(cluster.wait_current(!is_current), cluster.members_changed(&members));
             let cluster_changed = or(cluster_changed, cluster.alarm_changed(alarm));
             let other = returning(or(agent_changed, or(cluster_changed, wake.notified())), None);
-            // `Some`: the watch has delivered changed keys. `None`: the agent, the cluster or the subscribers have
-            // changed.
+            // `Some`: the watch has delivered changed keys. `None`: the agent, the cluster or the
+            // subscribers have changed.
             let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
-            let reports = if message.is_none() { self.local_reports().await } else { VecMap::new() };
+            let reports =
+                if message.is_none() { self.local_reports().await } else { BTreeMap::new() };
             let mut borrowed = registry.borrow_mut();
             // Drop the cache and return if there are no subscribers.
             borrowed.take_if(|_| !self.has_subscribers());
@@ -221,8 +241,8 @@ impl View {
 
 fn all_changed(registry: &DeviceRegistry) -> ChangeSet {
     ChangeSet {
-        devices: registry.devices().map(|(name, _)| name).gather(),
-        boards: registry.boards().map(|(name, _)| name.to_owned()).gather(),
+        devices: registry.devices().map(|(name, _)| name).collect(),
+        boards: registry.boards().map(|(name, _)| name.to_owned()).collect(),
     }
 }
 
@@ -244,8 +264,8 @@ impl Subscription {
         }
     }
 
-    /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the caller can still
-    /// report why.
+    /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the
+    /// caller can still report why.
     pub async fn loaded(&mut self) -> ChangeSet {
         within(Duration::from_secs(2), self.changed()).await.unwrap_or_default()
     }
@@ -255,7 +275,8 @@ impl Subscription {
         self.pending.changed.take()
     }
 
-    /// Borrows the current registry, or returns `None` before the first read. Do not hold the borrow across an `await`.
+    /// Borrows the current registry, or returns `None` before the first read. Do not hold the
+    /// borrow across an `await`.
     pub fn registry(&self) -> Option<Ref<'_, DeviceRegistry>> {
         Ref::filter_map(self.view.0.registry.borrow(), Option::as_ref).ok()
     }

@@ -1,5 +1,5 @@
-//! Parses DNS queries and builds the responses (RFC 1035, 2308, 2782, 6891). `serve` handles the sockets and looks up
-//! the records.
+//! Parses DNS queries and builds the responses (RFC 1035, 2308, 2782, 6891). `serve` handles the
+//! sockets and looks up the records.
 
 use std::net::IpAddr;
 
@@ -9,9 +9,11 @@ use domain::base::name::{Label, ToLabelIter as _};
 use domain::base::opt::{Opt, OptRecord};
 use domain::base::wire::ParseError;
 use domain::base::{
-    CharStr, Message, MessageBuilder, Name, ParsedName, Question, Rtype, Serial, StaticCompressor, Ttl,
+    CharStr, Message, MessageBuilder, Name, ParsedName, Question, Rtype, Serial, StaticCompressor,
+    Ttl,
 };
-use domain::rdata::{A, Aaaa, Ns, Soa, Srv, Txt, rfc1035::TxtBuilder};
+use domain::rdata::rfc1035::TxtBuilder;
+use domain::rdata::{A, Aaaa, Ns, Soa, Srv, Txt};
 use solder_node::member::distinct;
 
 use super::question::{QueryTarget, ZONE, address_name, parse_target};
@@ -22,10 +24,12 @@ const TTL: Ttl = Ttl::from_secs(5);
 
 /// The UDP size limit of DNS without EDNS.
 const UDP_BYTES: u16 = 512;
-/// The UDP size limit with EDNS, which this board advertises. Larger packets may be dropped in transit (RFC 9715).
+/// The UDP size limit with EDNS, which this board advertises. Larger packets may be dropped in
+/// transit (RFC 9715).
 const UDP_BYTES_MAX: u16 = 1232;
 
-/// The fixed overhead of a response: the header, the question's type and class, and an OPT record without options.
+/// The fixed overhead of a response: the header, the question's type and class, and an OPT record
+/// without options.
 const HEADER_BYTES: usize = 12;
 const QUESTION_BYTES: usize = 4;
 const OPT_BYTES: usize = 11;
@@ -49,7 +53,8 @@ pub(super) struct Query<'a> {
 struct Edns {
     udp_bytes: u16,
     version: u8,
-    /// The client validates DNSSEC signatures. This zone has none, but the response echoes the flag (RFC 3225).
+    /// The client validates DNSSEC signatures. This zone has none, but the response echoes the flag
+    /// (RFC 3225).
     dnssec_ok: bool,
 }
 
@@ -63,7 +68,8 @@ pub(super) struct Records {
     pub(super) addresses: Vec<IpAddr>,
 }
 
-/// Parses a query. If the query is rejected, the error is the response to send. An empty error means to send nothing.
+/// Parses a query. If the query is rejected, the error is the response to send. An empty error
+/// means to send nothing.
 pub(super) fn parse_query(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
     // A response needs the query's ID, so ignore a packet without a complete header.
     let message = Message::from_slice(bytes).map_err(|_| Vec::new())?;
@@ -76,7 +82,8 @@ pub(super) fn parse_query(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
     let malformed = |_| header_only_response(message, Rcode::FORMERR);
     let question = message.sole_question().map_err(malformed)?;
     let edns = Edns::parse(message).map_err(malformed)?;
-    // `finish` replaces NOERROR with `code`, which may be an extended code that needs the OPT record.
+    // `finish` replaces NOERROR with `code`, which may be an extended code that needs the OPT
+    // record.
     let refused = |code| finish(start_response(message, Rcode::NOERROR).additional(), edns, code);
     if edns.is_some_and(|edns| edns.version > 0) {
         return Err(refused(OptRcode::BADVERS));
@@ -98,7 +105,8 @@ impl Edns {
         let mut edns = None;
         for record in message.additional()?.limit_to::<Opt<_>>() {
             let opt = OptRecord::from(record?);
-            let (udp_bytes, version, dnssec_ok) = (opt.udp_payload_size(), opt.version(), opt.dnssec_ok());
+            let (udp_bytes, version, dnssec_ok) =
+                (opt.udp_payload_size(), opt.version(), opt.dnssec_ok());
             if edns.replace(Edns { udp_bytes, version, dnssec_ok }).is_some() {
                 return Err(ParseError::form_error("two OPT records"));
             }
@@ -114,7 +122,8 @@ fn header_only_response(query: &Message<[u8]>, code: Rcode) -> Vec<u8> {
 
 /// Starts a response without records.
 fn start_response(query: &Message<[u8]>, code: Rcode) -> AnswerBuilder<Buffer> {
-    let Ok(empty) = MessageBuilder::from_target(StaticCompressor::new(Vec::with_capacity(UDP_BYTES.into())));
+    let Ok(empty) =
+        MessageBuilder::from_target(StaticCompressor::new(Vec::with_capacity(UDP_BYTES.into())));
     empty.start_error(query, code)
 }
 
@@ -135,7 +144,8 @@ fn finish(mut answer: AdditionalBuilder<Buffer>, edns: Option<Edns>, code: OptRc
 }
 
 impl Query<'_> {
-    /// Returns the size limit of the response, minus the space that `finish` needs for the OPT record.
+    /// Returns the size limit of the response, minus the space that `finish` needs for the OPT
+    /// record.
     fn bytes_max(&self, is_tcp: bool) -> usize {
         let offered = self.edns.map_or(UDP_BYTES, |edns| edns.udp_bytes);
         let max = if is_tcp { u16::MAX } else { offered.clamp(UDP_BYTES, UDP_BYTES_MAX) };
@@ -148,13 +158,18 @@ impl Query<'_> {
         (self.bytes_max(is_tcp) - HEADER_BYTES - question) / RECORD_BYTES_MIN
     }
 
-    /// Builds a SERVFAIL response for a failed lookup. The name may still exist, so clients retry or ask elsewhere.
+    /// Builds a SERVFAIL response for a failed lookup. The name may still exist, so clients retry
+    /// or ask elsewhere.
     pub(super) fn server_failure(&self) -> Vec<u8> {
-        finish(start_response(self.message, Rcode::SERVFAIL).additional(), self.edns, OptRcode::SERVFAIL)
+        finish(
+            start_response(self.message, Rcode::SERVFAIL).additional(),
+            self.edns,
+            OptRcode::SERVFAIL,
+        )
     }
 
-    /// Builds the response. Over TCP all records fit. Over UDP, it includes the records that fit, and sets the
-    /// truncation flag if some are missing, so that the client retries over TCP.
+    /// Builds the response. Over TCP all records fit. Over UDP, it includes the records that fit,
+    /// and sets the truncation flag if some are missing, so that the client retries over TCP.
     pub(super) fn response(&self, records: &Records, is_tcp: bool) -> Vec<u8> {
         let code = if records.exists { Rcode::NOERROR } else { Rcode::NXDOMAIN };
         let mut answer = start_response(self.message, code);
@@ -172,13 +187,20 @@ impl Query<'_> {
         let mut additional = authority.additional();
         if is_complete && self.question.qtype() == Rtype::SRV {
             // These addresses only save the client further queries, so omit those that do not fit.
-            let _ = records.instances.iter().try_for_each(|entry| add_srv_address(&mut additional, entry));
+            let _ = records
+                .instances
+                .iter()
+                .try_for_each(|entry| add_srv_address(&mut additional, entry));
         }
         finish(additional, self.edns, code.into())
     }
 
     /// Adds the answer records. Fails if they do not all fit.
-    fn add_answers(&self, answer: &mut AnswerBuilder<Buffer>, records: &Records) -> Result<(), PushError> {
+    fn add_answers(
+        &self,
+        answer: &mut AnswerBuilder<Buffer>,
+        records: &Records,
+    ) -> Result<(), PushError> {
         let name = self.question.qname();
         let kinds = match self.question.qtype() {
             Rtype::ANY => &[Rtype::A, Rtype::AAAA, Rtype::SRV, Rtype::TXT, Rtype::SOA][..],
@@ -199,11 +221,13 @@ impl Query<'_> {
                 Rtype::SRV => {
                     instances().try_for_each(|entry| answer.push((name, TTL, srv_record(entry))))?
                 }
-                Rtype::TXT => {
-                    instances().filter_map(txt_record).try_for_each(|text| answer.push((name, TTL, text)))?
-                }
+                Rtype::TXT => instances()
+                    .filter_map(txt_record)
+                    .try_for_each(|text| answer.push((name, TTL, text)))?,
                 Rtype::SOA if is_zone => answer.push((name, TTL, start_of_authority()))?,
-                Rtype::NS if is_zone => answer.push((name, TTL, Ns::new(zone_name("localhost"))))?,
+                Rtype::NS if is_zone => {
+                    answer.push((name, TTL, Ns::new(zone_name("localhost"))))?
+                }
                 _ => {}
             }
         }
@@ -214,11 +238,16 @@ impl Query<'_> {
 /// Returns the addresses of one family, without duplicates.
 fn addresses(records: &Records, is_v4: bool) -> Vec<IpAddr> {
     let own = records.instances.iter().filter_map(|entry| Some(entry.instance.socket_addr()?.ip()));
-    distinct(own.chain(records.addresses.iter().copied()).filter(|address| address.is_ipv4() == is_v4))
+    distinct(
+        own.chain(records.addresses.iter().copied()).filter(|address| address.is_ipv4() == is_v4),
+    )
 }
 
 /// Adds the address record for the target of an SRV record.
-fn add_srv_address(section: &mut AdditionalBuilder<Buffer>, entry: &BoardInstance) -> Result<(), PushError> {
+fn add_srv_address(
+    section: &mut AdditionalBuilder<Buffer>,
+    entry: &BoardInstance,
+) -> Result<(), PushError> {
     match entry.instance.socket_addr().map(|socket| socket.ip()) {
         Some(IpAddr::V4(address)) => section.push((srv_target(entry), TTL, A::new(address))),
         Some(IpAddr::V6(address)) => section.push((srv_target(entry), TTL, Aaaa::new(address))),
@@ -228,7 +257,8 @@ fn add_srv_address(section: &mut AdditionalBuilder<Buffer>, entry: &BoardInstanc
 
 /// Returns the name `PREFIX.solder.internal`, or the zone's own name if `prefix` is empty.
 fn zone_name(prefix: &str) -> Name<Vec<u8>> {
-    let text = if prefix.is_empty() { ZONE.join(".") } else { format!("{prefix}.{}", ZONE.join(".")) };
+    let text =
+        if prefix.is_empty() { ZONE.join(".") } else { format!("{prefix}.{}", ZONE.join(".")) };
     parse_name(&text)
 }
 
@@ -257,7 +287,8 @@ fn srv_record(entry: &BoardInstance) -> Srv<Name<Vec<u8>>> {
 fn txt_record(entry: &BoardInstance) -> Option<Txt<Vec<u8>>> {
     let mut text = TxtBuilder::<Vec<u8>>::new();
     for (key, value) in &entry.instance.meta {
-        // Skip a pair that is too long. The config file rejects those, but other programs may have written the key.
+        // Skip a pair that is too long. The config file rejects those, but other programs may have
+        // written the key.
         if let Ok(pair) = CharStr::from_slice(format!("{key}={value}").as_bytes()) {
             text.append_charstr(pair).ok()?;
         }
@@ -283,14 +314,19 @@ mod tests {
                 instance: Instance { addresses, port: 80, meta, ..Instance::default() }.into(),
             }
         };
-        Records { exists: count > 0, instances: (0..count).map(entry).collect(), addresses: Vec::new() }
+        Records {
+            exists: count > 0,
+            instances: (0..count).map(entry).collect(),
+            addresses: Vec::new(),
+        }
     }
 
     fn summarize(query: &[u8], records: &Records, is_tcp: bool) -> (String, usize) {
         let answer = parse_query(query).expect("it is answered").response(records, is_tcp);
         let header = Message::from_slice(&answer).expect("a packet").header();
         let flags = [(header.tc(), " truncated"), (header.ra(), " recursive")];
-        let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, text)| *text).collect();
+        let flags: String =
+            flags.iter().filter(|(is_set, _)| *is_set).map(|(_, text)| *text).collect();
         let (_, counts) = code_and_counts(&answer);
         (format!("{}{flags} {counts:?}", header.rcode()), answer.len())
     }
@@ -309,14 +345,21 @@ mod tests {
         assert_eq!((failed[1], failed[5], code_and_counts(&failed)), (7, 1, (2, [0, 0, 0])));
         let answer = parse_query(&query(Rtype::A)).expect("ours").response(&boards(1), false);
         let message = Message::from_slice(&answer).expect("a packet");
-        let first = message.answer().expect("it can be read").next().expect("it has one").expect("a record");
+        let first = message
+            .answer()
+            .expect("it can be read")
+            .next()
+            .expect("it has one")
+            .expect("a record");
         assert_eq!(first.owner().to_string(), "Web.Solder.Internal", "as it was asked");
         assert!(message.header().aa() && message.header().rd());
     }
 
     #[test]
     fn what_does_not_fit_is_asked_for_by_tcp() {
-        for (size, bytes_max) in [(None, 512), (Some(100), 512), (Some(1000), 1000), (Some(9000), 1232)] {
+        for (size, bytes_max) in
+            [(None, 512), (Some(100), 512), (Some(1000), 1000), (Some(9000), 1232)]
+        {
             let query = ask("web.solder.internal", Rtype::A, size);
             let (text, bytes) = summarize(&query, &boards(100), false);
             assert!(text.starts_with("NOERROR truncated") && bytes <= bytes_max, "{text} {bytes}");
@@ -359,7 +402,11 @@ mod tests {
         let answer = parse_query(&query).expect("it is answered").response(&boards(2), false);
         assert_eq!(code_and_counts(&answer), (0, [2, 0, 1]));
         let opt = &answer[answer.len() - 11..];
-        assert_eq!(opt, [0, 0, 41, 4, 208, 0, 0, 0x80, 0, 0, 0], "RFC 3225: the answer repeats the flag");
+        assert_eq!(
+            opt,
+            [0, 0, 41, 4, 208, 0, 0, 0x80, 0, 0, 0],
+            "RFC 3225: the answer repeats the flag"
+        );
         let version_1 = encode_query("web.solder.internal", 1, Some((1232, 1 << 16)));
         let refusal = parse_query(&version_1).err().expect("there is no such version");
         assert_eq!(code_and_counts(&refusal), (0, [0, 0, 1]));
@@ -375,7 +422,11 @@ mod tests {
             let answer = query.response(&boards(2), false);
             assert_eq!(code_and_counts(&answer), (0, [0, 1, 0]), "type {kind}");
             assert_eq!(answer[12..16], *b"\x03wEb", "as it was asked");
-            assert_eq!(code_and_counts(&query.response(&boards(0), false)), (3, [0, 1, 0]), "type {kind}");
+            assert_eq!(
+                code_and_counts(&query.response(&boards(0), false)),
+                (3, [0, 1, 0]),
+                "type {kind}"
+            );
         }
     }
 

@@ -1,5 +1,5 @@
-//! A DNS server for names under `solder.internal`. It uses this board's local copy of the services, so it also works
-//! without a leader.
+//! A DNS server for names under `solder.internal`. It uses this board's local copy of the services,
+//! so it also works without a leader.
 //!
 //! | name | resolves to |
 //! |---|---|

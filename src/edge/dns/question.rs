@@ -36,7 +36,9 @@ pub(super) fn parse_target(labels: &[String]) -> Option<QueryTarget> {
     Some(match labels[..] {
         [] => QueryTarget::Zone,
         [board, "board"] => QueryTarget::Board(board.to_owned()),
-        [address, "addr"] => parse_address(address).map_or(QueryTarget::Nothing, QueryTarget::Address),
+        [address, "addr"] => {
+            parse_address(address).map_or(QueryTarget::Nothing, QueryTarget::Address)
+        }
         [name, protocol @ ("_tcp" | "_udp")] => match name.strip_prefix('_') {
             Some(name) => service(name, None, Some(protocol == "_udp")),
             None => QueryTarget::Nothing,
@@ -82,7 +84,10 @@ mod tests {
         assert_eq!(read("web.solder.internal"), service("web", None, None));
         assert_eq!(read("v2.web.solder.internal"), service("web", Some("v2"), None));
         assert_eq!(read("_web._udp.solder.internal"), service("web", None, Some(true)));
-        assert_eq!(read("kitchen.board.solder.internal"), Some(QueryTarget::Board("kitchen".into())));
+        assert_eq!(
+            read("kitchen.board.solder.internal"),
+            Some(QueryTarget::Board("kitchen".into()))
+        );
         for address in ["10.0.0.7", "fd00::7"] {
             let address = address.parse().expect("an address");
             assert_eq!(read(&address_name(address)), Some(QueryTarget::Address(address)));
@@ -91,7 +96,9 @@ mod tests {
             [read("solder.internal"), read("board.solder.internal")],
             [Some(QueryTarget::Zone), Some(QueryTarget::Zone)]
         );
-        for name in ["web._tcp.solder.internal", "x.addr.solder.internal", "a.b.web.solder.internal"] {
+        for name in
+            ["web._tcp.solder.internal", "x.addr.solder.internal", "a.b.web.solder.internal"]
+        {
             assert_eq!(read(name), Some(QueryTarget::Nothing), "{name}");
         }
         assert_eq!(

@@ -1,13 +1,17 @@
 //! Serves DNS over UDP and TCP, and looks up the records for each query.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::{io, rc::Rc, time::Duration};
+use std::rc::Rc;
+use std::time::Duration;
 
 use async_io::{Async, Timer};
-use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, future::zip};
+use futures_lite::future::zip;
+use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
 use smol::LocalExecutor;
-use solder_base::collections::CompactSort as _;
-use solder_base::{input::Url, signal::within, types::Error};
+use solder_base::input::Url;
+use solder_base::signal::within;
+use solder_base::types::Error;
 use solder_node::member::{Cluster, primary_address};
 
 use super::message::{Records, parse_query};
@@ -17,7 +21,8 @@ use crate::services::{BoardInstance, Catalogue, dns_label};
 /// The size of the UDP receive buffer. No useful query is longer.
 const QUERY_BYTES_MAX: usize = 4096;
 
-/// How many queries can wait while this board probes instances. Further queries are dropped, and clients retry.
+/// How many queries can wait while this board probes instances. Further queries are dropped, and
+/// clients retry.
 const PENDING_MAX: usize = 64;
 
 /// The maximum number of TCP connections. A client needs only one, briefly.
@@ -80,9 +85,10 @@ async fn serve_udp(server: &Rc<DnsServer>, socket: Rc<Async<UdpSocket>>) {
             Timer::after(RETRY_DELAY).await;
             continue;
         };
-        // A board that does not receive the cluster's changes must first probe whether the service's instances respond.
-        // That takes time, so each query then gets its own task.
-        // A board that is up to date with the cluster probes no instances, so it responds immediately.
+        // A board that does not receive the cluster's changes must first probe whether the
+        // service's instances respond. That takes time, so each query then gets its own task. A
+        // board that is up to date with the cluster probes no instances, so it responds
+        // immediately.
         if server.cluster.is_current() {
             send(&socket, &server.respond(&buffer[..length], is_tcp).await, from).await;
         } else if Rc::strong_count(&waiting) <= PENDING_MAX {
@@ -97,7 +103,8 @@ async fn serve_udp(server: &Rc<DnsServer>, socket: Rc<Async<UdpSocket>>) {
     }
 }
 
-/// Sends a response, unless it is empty. Ignores errors, because a client that is unreachable needs no response.
+/// Sends a response, unless it is empty. Ignores errors, because a client that is unreachable needs
+/// no response.
 async fn send(socket: &Async<UdpSocket>, response: &[u8], to: SocketAddr) {
     if !response.is_empty() {
         let _ = socket.send_to(response, to).await;
@@ -118,7 +125,9 @@ async fn serve_tcp(server: &Rc<DnsServer>, listener: &Async<TcpListener>) {
         let (server, permit) = (server.clone(), connected.clone());
         let executor = server.executor.clone();
         let serving = async move {
-            if let Some(Err(error)) = within(CONNECTION_TIMEOUT, server.serve_connection(stream)).await {
+            if let Some(Err(error)) =
+                within(CONNECTION_TIMEOUT, server.serve_connection(stream)).await
+            {
                 log::debug!("a DNS connection ended: {error}");
             }
             drop(permit);
@@ -167,7 +176,9 @@ impl DnsServer {
             QueryTarget::Board(board) => self.board_records(board).await?,
             QueryTarget::Service { name, tag, udp } => {
                 let mut all = self.catalogue.instances(name).await?;
-                all.retain(|entry| tag.as_ref().is_none_or(|tag| entry.instance.tags.contains(tag)));
+                all.retain(|entry| {
+                    tag.as_ref().is_none_or(|tag| entry.instance.tags.contains(tag))
+                });
                 all.retain(|entry| udp.is_none_or(|udp| entry.instance.udp == udp));
                 let exists = !all.is_empty();
                 let instances = weighted_shuffle(self.catalogue.usable(all).await, limit);
@@ -179,7 +190,8 @@ impl DnsServer {
     /// The addresses at which the other members find a board.
     async fn board_records(&self, name: &str) -> Result<Records, Error> {
         let members = self.cluster.peer_urls().await?;
-        let mut matching = members.iter().filter(|(member, _)| dns_label(member) == name).peekable();
+        let mut matching =
+            members.iter().filter(|(member, _)| dns_label(member) == name).peekable();
         let exists = matching.peek().is_some();
         let urls = matching.flat_map(|(_, urls)| urls);
         let mut addresses: Vec<IpAddr> =
@@ -192,24 +204,26 @@ impl DnsServer {
     }
 }
 
-/// Picks up to `limit` instances in weighted random order. Clients use the first instance, so the chance of being first
-/// is proportional to the weight.
+/// Picks up to `limit` instances in weighted random order. Clients use the first instance, so the
+/// chance of being first is proportional to the weight.
 fn weighted_shuffle(instances: Vec<BoardInstance>, limit: usize) -> Vec<BoardInstance> {
-    // Each key is an exponentially distributed random number whose rate is the weight. Weight 0 sorts last.
+    // Each key is an exponentially distributed random number whose rate is the weight. Weight 0
+    // sorts last.
     let sort_key = |entry: &BoardInstance| match entry.instance.weight {
         0 => f64::INFINITY,
         weight => -fastrand::f64().max(f64::MIN_POSITIVE).ln() / f64::from(weight),
     };
     let mut keyed: Vec<_> = instances.into_iter().map(|entry| (sort_key(&entry), entry)).collect();
-    keyed.compact_sort_by(|a, b| a.0.total_cmp(&b.0));
+    keyed.sort_by(|a, b| a.0.total_cmp(&b.0));
     keyed.into_iter().take(limit).map(|(_, entry)| entry).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::services::Instance;
-    use solder_base::collections::VecMap;
 
     #[test]
     fn heavier_ones_come_first_more_often() {
@@ -217,7 +231,7 @@ mod tests {
             board: board.into(),
             instance: Instance { weight, ..Instance::default() }.into(),
         };
-        let mut firsts = VecMap::<String, u32>::new();
+        let mut firsts = BTreeMap::<String, u32>::new();
         for _ in 0..4000 {
             let all = || vec![entry("light", 1), entry("heavy", 3), entry("last", 0)];
             let chosen = weighted_shuffle(all(), 3);

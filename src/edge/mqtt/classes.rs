@@ -1,4 +1,5 @@
-//! Home Assistant's device classes: the values of the setting `class`, and the class that a unit implies.
+//! Home Assistant's device classes: the values of the setting `class`, and the class that a unit
+//! implies.
 
 const OUTPUT_CLASSES: [&str; 4] = ["light", "fan", "outlet", "switch"];
 
@@ -21,8 +22,9 @@ const INPUT_CLASSES: [&str; 16] = [
     "light",
 ];
 
-/// The classes of sensors with the units that Home Assistant accepts for them. It rejects an entity with another unit.
-/// Without the setting `class`, a sensor gets the first class that has its unit, unless the unit is ambiguous.
+/// The classes of sensors with the units that Home Assistant accepts for them. It rejects an entity
+/// with another unit. Without the setting `class`, a sensor gets the first class that has its unit,
+/// unless the unit is ambiguous.
 const SENSOR_CLASSES: [(&str, &[&str]); 16] = [
     ("temperature", &["°C", "°F", "K"]),
     ("pressure", &["Pa", "hPa", "kPa", "bar", "mbar", "psi"]),
@@ -53,7 +55,10 @@ pub fn classes(is_output: bool, is_sensor: bool) -> impl Iterator<Item = &'stati
         (false, false) => &INPUT_CLASSES,
         (false, true) => &[],
     };
-    others.iter().copied().chain(SENSOR_CLASSES.iter().filter(move |_| is_sensor).map(|(class, _)| *class))
+    others
+        .iter()
+        .copied()
+        .chain(SENSOR_CLASSES.iter().filter(move |_| is_sensor).map(|(class, _)| *class))
 }
 
 /// The units that a sensor of this class can have. Empty for other classes.
@@ -63,19 +68,25 @@ pub fn units_of(class: &str) -> &'static [&'static str] {
 
 /// Returns a sensor's `device_class`, if it has one, and its `state_class`.
 ///
-/// The class is the first of these that accepts the unit: the configured `class`, a class named at the end of `line`
-/// (the sensor's source, as in `.../humidity`), and a class that the unit implies.
+/// The class is the first of these that accepts the unit: the configured `class`, a class named at
+/// the end of `line` (the sensor's source, as in `.../humidity`), and a class that the unit
+/// implies.
 pub(super) fn sensor_classes<'a>(
     class: &'a str,
     unit: &str,
     line: &str,
     is_counter: bool,
 ) -> (Option<&'a str>, &'static str) {
-    let named = ["humidity", "distance"].into_iter().find(|class| line.ends_with(&format!("/{class}")));
+    let named =
+        ["humidity", "distance"].into_iter().find(|class| line.ends_with(&format!("/{class}")));
     // A volume that is not counted is more likely the content of a tank.
     let implied = SENSOR_CLASSES[..UNAMBIGUOUS_CLASSES].iter().map(|(class, _)| *class);
     let implied = implied.filter(|class| *class != "water" || is_counter);
-    let class = [class].into_iter().chain(named).chain(implied).find(|class| units_of(class).contains(&unit));
+    let class = [class]
+        .into_iter()
+        .chain(named)
+        .chain(implied)
+        .find(|class| units_of(class).contains(&unit));
     let is_total = is_counter || matches!(class, Some("energy" | "water" | "gas"));
     (class, if is_total { "total_increasing" } else { "measurement" })
 }

@@ -1,10 +1,13 @@
-//! Executes commands from the broker in background tasks, because some take seconds and must not block the session.
+//! Executes commands from the broker in background tasks, because some take seconds and must not
+//! block the session.
 
-use std::{rc::Rc, time::Duration};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
 
-use smol::{LocalExecutor, Task, lock::Semaphore};
-use solder_base::collections::VecMap;
-use solder_base::signal::{SpawnBoxed as _, within};
+use smol::lock::Semaphore;
+use smol::{LocalExecutor, Task};
+use solder_base::signal::within;
 use solder_control::device::{Action, DeviceName};
 
 use crate::devices::{Command, CommandSender, IfOffline, View};
@@ -15,7 +18,8 @@ const DEVICES_MAX: usize = 256;
 /// The maximum number of commands that run concurrently.
 const RUNNING_MAX: usize = 16;
 
-/// How long a command may wait for its turn. After that it is dropped, because switching so late would surprise people.
+/// How long a command may wait for its turn. After that it is dropped, because switching so late
+/// would surprise people.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client name that appears in `DeviceState::by`.
@@ -24,13 +28,18 @@ const CLIENT_NAME: &str = "MQTT";
 pub(super) struct CommandTasks {
     view: View,
     executor: Rc<LocalExecutor<'static>>,
-    tasks: VecMap<DeviceName, Task<()>>,
+    tasks: BTreeMap<DeviceName, Task<()>>,
     permits: Rc<Semaphore>,
 }
 
 impl CommandTasks {
     pub(super) fn new(view: View, executor: Rc<LocalExecutor<'static>>) -> CommandTasks {
-        CommandTasks { view, executor, tasks: VecMap::new(), permits: Rc::new(Semaphore::new(RUNNING_MAX)) }
+        CommandTasks {
+            view,
+            executor,
+            tasks: BTreeMap::new(),
+            permits: Rc::new(Semaphore::new(RUNNING_MAX)),
+        }
     }
 
     pub(super) fn spawn(&mut self, device: DeviceName, action: Action) {
@@ -43,12 +52,15 @@ impl CommandTasks {
             );
         }
         let (view, permits, name) = (self.view.clone(), self.permits.clone(), device.clone());
-        let task = self.executor.spawn_boxed(async move {
+        let task = self.executor.spawn(async move {
             let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
-                return log::warn!("dropping an MQTT command for {name}: other commands took too long");
+                return log::warn!(
+                    "dropping an MQTT command for {name}: other commands took too long"
+                );
             };
             let client = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
-            let result = view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await;
+            let result =
+                view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await;
             if let Err(failure) = result {
                 log::warn!("an MQTT command for {name} failed: {failure}");
             }

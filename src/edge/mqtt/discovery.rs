@@ -1,14 +1,16 @@
-//! Builds and parses Home Assistant's MQTT discovery configs. Each board has one, as retained JSON at a topic such as
-//! `homeassistant/device/solder-kitchen/config`.
+//! Builds and parses Home Assistant's MQTT discovery configs. Each board has one, as retained JSON
+//! at a topic such as `homeassistant/device/solder-kitchen/config`.
 //!
-//! Home Assistant removes a component only if a config lists it with just its platform. So a removal takes two configs:
-//! one with that stub, and one without it. Both are sent again when Home Assistant reconnects, because it may have
-//! missed them.
+//! Home Assistant removes a component only if a config lists it with just its platform. So a
+//! removal takes two configs: one with that stub, and one without it. Both are sent again when Home
+//! Assistant reconnects, because it may have missed them.
 //!
-//! A *component* describes one entity in the config. Its *platform* is its type, such as `switch` or `sensor`.
+//! A *component* describes one entity in the config. Its *platform* is its type, such as `switch`
+//! or `sensor`.
+
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use solder_base::collections::{Gather, VecMap};
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Label};
 
 use super::classes;
@@ -18,7 +20,8 @@ use super::topics::{Topic, TopicPart, Topics};
 /// The topic filter for all device configs, including those of other programs.
 pub(super) const CONFIG_FILTER: &str = "homeassistant/device/+/config";
 
-/// The properties of a device that appear in the discovery config. They change only with its settings or its label.
+/// The properties of a device that appear in the discovery config. They change only with its
+/// settings or its label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntitySpec {
     kind: DeviceKind,
@@ -38,13 +41,14 @@ pub(super) struct EntitySpec {
 pub(super) struct RetainedConfig {
     pub(super) board: String,
     /// The platform of each component, by the component's key.
-    pub(super) components: VecMap<String, String>,
+    pub(super) components: BTreeMap<String, String>,
 }
 
 impl EntitySpec {
     pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
-        let (kind, is_momentary, is_output) = (state.kind, state.momentary, state.kind == DeviceKind::Output);
+        let (kind, is_momentary, is_output) =
+            (state.kind, state.momentary, state.kind == DeviceKind::Output);
         let dims = state.dims && is_output && !is_momentary;
         let (class, state_class) = match kind {
             DeviceKind::Sensor => {
@@ -70,7 +74,8 @@ impl EntitySpec {
         }
     }
 
-    /// Returns the device's entities with their platforms. A dimmable device has a slider as a second entity.
+    /// Returns the device's entities with their platforms. A dimmable device has a slider as a
+    /// second entity.
     pub(super) fn entities(&self, device: &DeviceName) -> Vec<(Entity, &'static str)> {
         let entity = |is_slider| Entity { device: device.clone(), is_slider };
         let slider = self.dims.then(|| (entity(true), "number"));
@@ -80,8 +85,8 @@ impl EntitySpec {
 
 /// Returns a board's identifier. It includes the topic prefix, so it is unique across clusters.
 fn identifier(topics: &Topics, board: &str) -> String {
-    // The prefix `solder-1a2b` becomes `solder_1a2b`. Otherwise its board `kitchen` would collide with a board
-    // `1a2b-kitchen` under the prefix `solder`.
+    // The prefix `solder-1a2b` becomes `solder_1a2b`. Otherwise its board `kitchen` would collide
+    // with a board `1a2b-kitchen` under the prefix `solder`.
     format!("{}-{board}", topics.prefix().replace('-', "_"))
 }
 
@@ -93,7 +98,7 @@ pub(super) fn topic(ids: &Identifiers, board: &str) -> String {
 pub(super) fn components(
     ids: &Identifiers,
     board: &str,
-    devices: &VecMap<String, EntitySpec>,
+    devices: &BTreeMap<String, EntitySpec>,
 ) -> Map<String, Value> {
     let id = identifier(&ids.topics, &ids.board(board));
     let device_components = |(name, spec): (&String, &EntitySpec)| {
@@ -107,15 +112,17 @@ pub(super) fn components(
         };
         spec.entities(&device).into_iter().map(component).collect::<Vec<_>>()
     };
-    devices.iter().flat_map(device_components).gather()
+    devices.iter().flat_map(device_components).collect()
 }
 
-/// Builds one component: the fields that all platforms share, overridden by the platform-specific fields.
+/// Builds one component: the fields that all platforms share, overridden by the platform-specific
+/// fields.
 fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     let device = &entity.device;
     let name = if spec.name.is_empty() { &device.name } else { &spec.name };
     let topic_of = |part| topics.device(device, part);
-    let available = [topics.bridge(), topics.board(&device.board), topic_of(TopicPart::Availability)];
+    let available =
+        [topics.bridge(), topics.board(&device.board), topic_of(TopicPart::Availability)];
     let mut component = json!({
         "name": name,
         "state_topic": topic_of(TopicPart::State),
@@ -149,7 +156,8 @@ fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
                 extra[format!("{level}_command_template")] = json!("{{ value }}%");
             }
             if spec.dims && level == "brightness" {
-                (extra["brightness_scale"], extra["on_command_type"]) = (json!(100), json!("brightness"));
+                (extra["brightness_scale"], extra["on_command_type"]) =
+                    (json!(100), json!("brightness"));
             }
             extra
         }
@@ -161,23 +169,29 @@ fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
             json!({"payload_on": "on", "payload_off": "off", "value_template": state_template})
         }
         DeviceKind::Sensor if spec.unit.is_empty() => json!({"value_template": state_template}),
-        DeviceKind::Sensor => json!({"value_template": state_template, "unit_of_measurement": spec.unit}),
+        DeviceKind::Sensor => {
+            json!({"value_template": state_template, "unit_of_measurement": spec.unit})
+        }
     };
     if let (Value::Object(component), Value::Object(extra)) = (&mut component, extra) {
         component.extend(extra);
-        // A class that has already selected the platform, such as `light`, is not repeated as `device_class`.
-        let class = spec.class.as_deref().filter(|class| !entity.is_slider && *class != spec.platform());
+        // A class that has already selected the platform, such as `light`, is not repeated as
+        // `device_class`.
+        let class =
+            spec.class.as_deref().filter(|class| !entity.is_slider && *class != spec.platform());
         let classes = [("device_class", class), ("state_class", spec.state_class)];
-        component
-            .extend(classes.into_iter().filter_map(|(key, class)| Some((key.to_owned(), json!(class?)))));
+        component.extend(
+            classes.into_iter().filter_map(|(key, class)| Some((key.to_owned(), json!(class?)))),
+        );
         // A button has no state.
         component.retain(|key, _| !(spec.is_momentary && key == "state_topic"));
     }
     component
 }
 
-/// Returns the room that has the most devices. Home Assistant accepts only one area for a whole board.
-pub(super) fn area(devices: &VecMap<String, EntitySpec>) -> Option<String> {
+/// Returns the room that has the most devices. Home Assistant accepts only one area for a whole
+/// board.
+pub(super) fn area(devices: &BTreeMap<String, EntitySpec>) -> Option<String> {
     let rooms = devices.values().map(|spec| &spec.room).filter(|room| !room.is_empty());
     rooms.clone().max_by_key(|room| rooms.clone().filter(|other| other == room).count()).cloned()
 }
@@ -206,37 +220,51 @@ pub(super) fn config(
 }
 
 /// The platforms of components, by their keys.
-pub(super) fn platforms(components: &Map<String, Value>) -> VecMap<String, String> {
-    let platform = |component: &Value| component["platform"].as_str().unwrap_or_default().to_owned();
+pub(super) fn platforms(components: &Map<String, Value>) -> BTreeMap<String, String> {
+    let platform =
+        |component: &Value| component["platform"].as_str().unwrap_or_default().to_owned();
     components.iter().map(|(key, component)| (key.clone(), platform(component))).collect()
 }
 
-/// Parses a retained config, and records its identifiers in `ids`. Returns `None` if another program or cluster
-/// published it.
-pub(super) fn parse_config(ids: &mut Identifiers, topic: &str, text: &[u8]) -> Option<RetainedConfig> {
+/// Parses a retained config, and records its identifiers in `ids`. Returns `None` if another
+/// program or cluster published it.
+pub(super) fn parse_config(
+    ids: &mut Identifiers,
+    topic: &str,
+    text: &[u8],
+) -> Option<RetainedConfig> {
     let id = topic.strip_prefix("homeassistant/device/")?.strip_suffix("/config")?;
     let id = id.strip_prefix(&identifier(&ids.topics, ""))?;
     let config: Value = serde_json::from_slice(text).ok()?;
-    // The identifier may differ from the board's name, so take the name from the board's availability topic.
-    let available = config["availability"].as_array()?.iter().filter_map(|entry| entry["topic"].as_str());
-    let board = available.filter_map(|topic| ids.topics.parse(topic)).find_map(|topic| match topic {
-        Topic::Board(board) => Some(board),
-        Topic::Device(..) => None,
-    })?;
+    // The identifier may differ from the board's name, so take the name from the board's
+    // availability topic.
+    let available =
+        config["availability"].as_array()?.iter().filter_map(|entry| entry["topic"].as_str());
+    let board =
+        available.filter_map(|topic| ids.topics.parse(topic)).find_map(|topic| match topic {
+            Topic::Board(board) => Some(board),
+            Topic::Device(..) => None,
+        })?;
     ids.adopt_board(&board, id);
     let components = config["components"].as_object()?;
     let platforms = platforms(components);
     for (key, component) in components {
-        // A component's topic names its device. Adopt its key only if the device is on this board, and the board has
-        // got this config's identifier.
+        // A component's topic names its device. Adopt its key only if the device is on this board,
+        // and the board has got this config's identifier.
         let state = component["state_topic"].as_str().or(component["command_topic"].as_str());
         let state = state.and_then(|topic| ids.topics.parse(topic));
-        if let Some(Topic::Device(device, part @ (TopicPart::State | TopicPart::Level | TopicPart::Set))) =
-            state
+        if let Some(Topic::Device(
+            device,
+            part @ (TopicPart::State | TopicPart::Level | TopicPart::Set),
+        )) = state
             && device.board == board
             && ids.board(&board) == id
         {
-            ids.adopt_entity(&Entity { device, is_slider: part == TopicPart::Level }, key, &platforms[key]);
+            ids.adopt_entity(
+                &Entity { device, is_slider: part == TopicPart::Level },
+                key,
+                &platforms[key],
+            );
         }
     }
     Some(RetainedConfig { board, components: platforms })

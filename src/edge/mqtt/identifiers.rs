@@ -1,18 +1,17 @@
 //! Assigns the identifiers of boards and entities in Home Assistant.
 //!
-//! Home Assistant stores an entity's settings under its identifier. So an assigned identifier must never change,
-//! whichever devices are added later.
+//! Home Assistant stores an entity's settings under its identifier. So an assigned identifier must
+//! never change, whichever devices are added later.
 //!
-//! Identifiers allow fewer characters than names, so names can collide: `a b` and `a_b` both map to `a_b`. The name
-//! that already has the identifier keeps it, according to the retained configs at the broker. The other name gets a
-//! suffix that depends only on its full name.
+//! Identifiers allow fewer characters than names, so names can collide: `a b` and `a_b` both map to
+//! `a_b`. The name that already has the identifier keeps it, according to the retained configs at
+//! the broker. The other name gets a suffix that depends only on its full name.
 //!
-//! An entity's *key* is unique within its board, and its full identifier is `BOARD_ID-KEY`. Its *platform* is its type
-//! in Home Assistant, such as `switch`.
+//! An entity's *key* is unique within its board, and its full identifier is `BOARD_ID-KEY`. Its
+//! *platform* is its type in Home Assistant, such as `switch`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::collections::{CompactSort as _, VecMap};
 use solder_control::device::DeviceName;
 
 use super::topics::Topics;
@@ -29,11 +28,12 @@ pub(super) struct Identifiers {
     /// This cluster's topics. All of its identifiers start with the topic prefix.
     pub(super) topics: Topics,
     /// The identifier of each board, by the board's name.
-    boards: VecMap<String, String>,
-    /// For each entity, the part of its identifier that follows the board's identifier, and its platform.
-    entities: VecMap<Entity, (String, String)>,
-    /// The full identifiers that are in use, with their platforms. Home Assistant distinguishes entities by platform
-    /// too, so version 0.1 may have used one identifier twice.
+    boards: BTreeMap<String, String>,
+    /// For each entity, the part of its identifier that follows the board's identifier, and its
+    /// platform.
+    entities: BTreeMap<Entity, (String, String)>,
+    /// The full identifiers that are in use, with their platforms. Home Assistant distinguishes
+    /// entities by platform too, so version 0.1 may have used one identifier twice.
     taken: BTreeSet<(String, String)>,
 }
 
@@ -42,22 +42,26 @@ impl Identifiers {
         Identifiers { topics, ..Identifiers::default() }
     }
 
-    /// Assigns identifiers to the boards and entities that have none. Each entity is given with its platform.
+    /// Assigns identifiers to the boards and entities that have none. Each entity is given with its
+    /// platform.
     pub(super) fn assign(&mut self, entities: &[(Entity, &str)]) {
-        let mut boards: Vec<&str> = entities.iter().map(|(entity, _)| &*entity.device.board).collect();
+        let mut boards: Vec<&str> =
+            entities.iter().map(|(entity, _)| &*entity.device.board).collect();
         // Names that are already valid identifiers have priority.
-        boards.compact_sort_by_key(|board| (sanitize(board) != **board, *board));
+        boards.sort_by_key(|board| (sanitize(board) != **board, *board));
         for board in boards {
             if !self.boards.contains_key(board) {
-                let id =
-                    unused_id(&sanitize(board), board, |id| self.boards.values().any(|taken| taken == id));
+                let id = unused_id(&sanitize(board), board, |id| {
+                    self.boards.values().any(|taken| taken == id)
+                });
                 self.boards.insert(board.to_owned(), id);
             }
         }
         let mut new: Vec<_> =
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
-        // Earlier entities win a collision: devices before sliders, and then names that need no sanitizing.
-        new.compact_sort_by_key(|(entity, _)| {
+        // Earlier entities win a collision: devices before sliders, and then names that need no
+        // sanitizing.
+        new.sort_by_key(|(entity, _)| {
             (entity.is_slider, sanitize(&entity.device.name) != entity.device.name, entity)
         });
         for (entity, platform) in new {
@@ -82,7 +86,8 @@ impl Identifiers {
         }
     }
 
-    /// Records the identifier that Home Assistant already uses for an entity. Call `adopt_board` for its board first.
+    /// Records the identifier that Home Assistant already uses for an entity. Call `adopt_board`
+    /// for its board first.
     pub(super) fn adopt_entity(&mut self, entity: &Entity, key: &str, platform: &str) {
         let full_id = (format!("{}-{key}", self.board(&entity.device.board)), platform.to_owned());
         if !self.taken.contains(&full_id) {
@@ -120,7 +125,8 @@ impl Identifiers {
         self.boards.get(board).cloned().unwrap_or_default()
     }
 
-    /// Returns the entity's key, which is unique within its board, or an empty string if it has none.
+    /// Returns the entity's key, which is unique within its board, or an empty string if it has
+    /// none.
     pub(super) fn entity(&self, entity: &Entity) -> String {
         self.entities.get(entity).map_or(String::new(), |(key, _)| key.clone())
     }
@@ -149,14 +155,16 @@ mod tests {
     use super::*;
 
     fn entity(name: &str) -> Entity {
-        let (name, is_slider) = name.strip_suffix(" slider").map_or((name, false), |name| (name, true));
+        let (name, is_slider) =
+            name.strip_suffix(" slider").map_or((name, false), |name| (name, true));
         Entity { device: DeviceName::parse(name).expect("a name"), is_slider }
     }
 
     fn assign(ids: &mut Identifiers, names: &[&str]) -> Vec<String> {
         let entities: Vec<Entity> = names.iter().map(|name| entity(name)).collect();
         ids.assign(&entities.iter().map(|entity| (entity.clone(), "switch")).collect::<Vec<_>>());
-        let full_id = |entity: &Entity| format!("{}-{}", ids.board(&entity.device.board), ids.entity(entity));
+        let full_id =
+            |entity: &Entity| format!("{}-{}", ids.board(&entity.device.board), ids.entity(entity));
         entities.iter().map(full_id).collect()
     }
 
@@ -194,7 +202,8 @@ mod tests {
         assert_eq!(assign(&mut other, &["b/a.b"]), ["b-a_b"]);
     }
 
-    /// Version 0.1 could use one identifier on two platforms, and Home Assistant shows both entities.
+    /// Version 0.1 could use one identifier on two platforms, and Home Assistant shows both
+    /// entities.
     #[test]
     fn one_identifier_of_two_platforms_stays() {
         let mut ids = Identifiers::default();

@@ -1,4 +1,5 @@
-//! Publishes the devices of all boards over MQTT with Home Assistant discovery, and executes commands from the broker.
+//! Publishes the devices of all boards over MQTT with Home Assistant discovery, and executes
+//! commands from the broker.
 //!
 //! ```text
 //!   devices::View --DeviceRegistry--> Reconciler --messages that differ--> Session --> broker
@@ -6,11 +7,12 @@
 //!   devices::View <-------- CommandTasks <---------------commands-------------'
 //! ```
 //!
-//! Retained messages outlive boards, devices and the publishing board. So each session first reads the retained
-//! messages and corrects them (see `reconciler`). If several boards use the same broker, `election` chooses one
-//! publisher.
+//! Retained messages outlive boards, devices and the publishing board. So each session first reads
+//! the retained messages and corrects them (see `reconciler`). If several boards use the same
+//! broker, `election` chooses one publisher.
 //!
-//! `topics` has the table of topics. `prefix_claim` explains what happens if other clusters use the same broker.
+//! `topics` has the table of topics. `prefix_claim` explains what happens if other clusters use the
+//! same broker.
 
 mod classes;
 mod commands;
@@ -24,18 +26,20 @@ mod session;
 mod topics;
 mod transport;
 
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{path::PathBuf, rc::Rc};
 
 use async_io::Timer;
 use smol::LocalExecutor;
+use solder_base::input::percent::decode_path;
+use solder_base::logging::Reminder;
+use solder_base::types::Backoff;
+use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
 pub use self::classes::{classes, units_of};
 use self::publisher::MqttPublisher;
 use crate::devices::View;
-use solder_base::input::percent::decode_path;
-use solder_base::{logging::Reminder, types::Backoff};
-use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -62,18 +66,24 @@ pub enum Tls {
 }
 
 impl Broker {
-    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that differs. Version
-    /// 0.1 did not decode them.
+    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that
+    /// differs. Version 0.1 did not decode them.
     fn logins(&self) -> Vec<(String, String)> {
         let Some(written) = &self.user else { return Vec::new() };
         let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();
-        let decoded = decode(&written.0).zip(decode(&written.1)).filter(|decoded| decoded != written);
+        let decoded =
+            decode(&written.0).zip(decode(&written.1)).filter(|decoded| decoded != written);
         [written.clone()].into_iter().chain(decoded).collect()
     }
 }
 
 /// Publishes until the future is dropped. Reconnects whenever the connection to the broker is lost.
-pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
+pub async fn publish(
+    view: View,
+    broker: Broker,
+    data_dir: PathBuf,
+    executor: Rc<LocalExecutor<'static>>,
+) {
     let cluster = view.cluster().clone();
     let mut publisher =
         MqttPublisher::new(view, broker.clone(), prefix_claim::hardware_id(&data_dir), executor);
@@ -84,7 +94,8 @@ pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc
     loop {
         let connected_at = Instant::now();
         let result = publisher.serve().await;
-        // Only a lasting connection resets them: some brokers accept every connection and close it soon.
+        // Only a lasting connection resets them: some brokers accept every connection and close it
+        // soon.
         if connected_at.elapsed() > RETRY_MAX {
             (since, reminder, backoff) = fresh_retry_state();
         }
@@ -115,7 +126,10 @@ mod tests {
         };
         let login = |user: &str, password: &str| (user.to_owned(), password.to_owned());
         assert_eq!(logins("home", "plain"), [login("home", "plain")]);
-        assert_eq!(logins("home", "s%C3%A9%20%25"), [login("home", "s%C3%A9%20%25"), login("home", "sé %")]);
+        assert_eq!(
+            logins("home", "s%C3%A9%20%25"),
+            [login("home", "s%C3%A9%20%25"), login("home", "sé %")]
+        );
         assert_eq!(logins("a%3Ab", ""), [login("a%3Ab", ""), login("a:b", "")]);
         for password in ["cret%", "50%é", "%+1", "%FF"] {
             assert_eq!(logins("home", password), [login("home", password)]);

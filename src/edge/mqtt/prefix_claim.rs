@@ -1,18 +1,19 @@
 //! Decides which topic prefix this cluster uses when several clusters share a broker.
 //!
-//! Each cluster generates a random *owner ID* and keeps it in its store. The retained message `solder/cluster` holds
-//! the owner ID of the cluster that owns the prefix `solder`. Any other cluster switches to a prefix with digits of its
-//! own ID, such as `solder-1a2b`. It keeps that prefix unless it finds another cluster there.
+//! Each cluster generates a random *owner ID* and keeps it in its store. The retained message
+//! `solder/cluster` holds the owner ID of the cluster that owns the prefix `solder`. Any other
+//! cluster switches to a prefix with digits of its own ID, such as `solder-1a2b`. It keeps that
+//! prefix unless it finds another cluster there.
 //!
-//! If two clusters start at the same moment, both find no owner and both publish their own ID. The last ID wins,
-//! because the broker delivers the messages to both clusters in the same order.
+//! If two clusters start at the same moment, both find no owner and both publish their own ID. The
+//! last ID wins, because the broker delivers the messages to both clusters in the same order.
 //!
-//! The cluster ID cannot serve as the owner ID. As in etcd, it depends only on the URLs and the token, so boards with
-//! default settings have the same cluster ID.
+//! The cluster ID cannot serve as the owner ID. As in etcd, it depends only on the URLs and the
+//! token, so boards with default settings have the same cluster ID.
 //!
-//! A copied SD card has the same owner ID. So the key `mqtt/origin/<member>` records the hardware and the name of each
-//! publishing board. If both have changed, the data is a copy and gets a new owner ID. A renamed board, or a card in a
-//! replacement board, keeps the ID.
+//! A copied SD card has the same owner ID. So the key `mqtt/origin/<member>` records the hardware
+//! and the name of each publishing board. If both have changed, the data is a copy and gets a new
+//! owner ID. A renamed board, or a card in a replacement board, keeps the ID.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -21,7 +22,9 @@ use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRe
 use solder_control::device::txn::{if_unchanged, put};
 use solder_node::member::{Cluster, Hardware};
 
-use super::{reconciler::Message, session::BrokerSession, topics::Topics};
+use super::reconciler::Message;
+use super::session::BrokerSession;
+use super::topics::Topics;
 
 /// Holds the owner ID and the prefix, separated by a space.
 const CLAIM_KEY: &str = "mqtt/cluster";
@@ -37,7 +40,8 @@ const RACE_WINDOW: Duration = Duration::from_secs(1);
 /// Identifies this machine, and the data directory on it.
 pub(super) fn hardware_id(data_dir: &Path) -> String {
     let path = data_dir.canonicalize().unwrap_or_default();
-    let origin = [&Hardware::detect().fingerprint(0)[..], path.as_os_str().as_encoded_bytes()].concat();
+    let origin =
+        [&Hardware::detect().fingerprint(0)[..], path.as_os_str().as_encoded_bytes()].concat();
     format!("{:08x}", crc32fast::hash(&origin))
 }
 
@@ -51,14 +55,22 @@ pub(super) struct PrefixClaim {
 impl PrefixClaim {
     /// Generates a random owner ID, with the default prefix.
     pub(super) fn generate() -> PrefixClaim {
-        PrefixClaim { owner_id: format!("{:016x}", fastrand::u64(..)), prefix: DEFAULT_PREFIX.to_owned() }
+        PrefixClaim {
+            owner_id: format!("{:016x}", fastrand::u64(..)),
+            prefix: DEFAULT_PREFIX.to_owned(),
+        }
     }
 
-    /// Reads the claim from the store. Creates one if there is none or if the data is a copy, which needs a quorum.
+    /// Reads the claim from the store. Creates one if there is none or if the data is a copy, which
+    /// needs a quorum.
     ///
-    /// The loop ends when the stored claim is valid, and this board's origin key is up to date or cannot be written
-    /// now. Otherwise it writes what is missing and reads again, because another board may have written first.
-    pub(super) async fn load_or_create(cluster: &Cluster, hardware_id: &str) -> Result<PrefixClaim, Error> {
+    /// The loop ends when the stored claim is valid, and this board's origin key is up to date or
+    /// cannot be written now. Otherwise it writes what is missing and reads again, because another
+    /// board may have written first.
+    pub(super) async fn load_or_create(
+        cluster: &Cluster,
+        hardware_id: &str,
+    ) -> Result<PrefixClaim, Error> {
         let origin_key = Bytes::from(&*format!("{ORIGIN_KEY_PREFIX}{}", cluster.id()));
         let origin = format!("{hardware_id} {}", cluster.name());
         loop {
@@ -66,11 +78,14 @@ impl PrefixClaim {
             let (origins, _) = cluster.read_local(KeyRange::single(origin_key.clone())).await?;
             let stored_origin = origins.first().map(|row| String::from_utf8_lossy(&row.value));
             let is_copy = stored_origin.as_ref().and_then(|text| text.split_once(' ')).is_some_and(
-                |(old_hardware, old_name)| old_hardware != hardware_id && old_name != cluster.name(),
+                |(old_hardware, old_name)| {
+                    old_hardware != hardware_id && old_name != cluster.name()
+                },
             );
             let is_origin_current = stored_origin.as_deref() == Some(&*origin);
             let mut writes = vec![put(origin_key.clone(), &*origin, LeaseId::NONE)];
-            match rows.first().and_then(|row| PrefixClaim::decode(&row.value)).filter(|_| !is_copy) {
+            match rows.first().and_then(|row| PrefixClaim::decode(&row.value)).filter(|_| !is_copy)
+            {
                 // Without a quorum, the origin cannot be updated now.
                 Some(claim) if is_origin_current || !cluster.is_current() => return Ok(claim),
                 Some(_) => {}
@@ -78,7 +93,9 @@ impl PrefixClaim {
             }
             // Another board may have written a claim that this board has not seen yet.
             let revision = rows.first().map_or(Revision(0), |row| row.rev.main);
-            if cluster.txn(if_unchanged(CLAIM_KEY.into(), revision, writes)).await?.succeeded && is_copy {
+            if cluster.txn(if_unchanged(CLAIM_KEY.into(), revision, writes)).await?.succeeded
+                && is_copy
+            {
                 log::warn!(
                     "MQTT: this board has a copy of another board's data, so it takes a new identity at the broker"
                 );
@@ -88,7 +105,10 @@ impl PrefixClaim {
 
     /// Writes the claim to the store.
     pub(super) async fn save(&self, cluster: &Cluster) -> Result<(), Error> {
-        cluster.txn(TxnRequest { success: vec![self.put_op()], ..TxnRequest::default() }).await.map(drop)
+        cluster
+            .txn(TxnRequest { success: vec![self.put_op()], ..TxnRequest::default() })
+            .await
+            .map(drop)
     }
 
     fn encode(&self) -> String {
@@ -102,7 +122,8 @@ impl PrefixClaim {
     /// Returns `None` if the value is invalid, which means that another program wrote the key.
     fn decode(value: &[u8]) -> Option<PrefixClaim> {
         let (owner_id, prefix) = std::str::from_utf8(value).ok()?.split_once(' ')?;
-        let is_valid_id = owner_id.len() == 16 && owner_id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_valid_id =
+            owner_id.len() == 16 && owner_id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let claim = PrefixClaim { owner_id: owner_id.to_owned(), prefix: prefix.to_owned() };
         let is_valid_prefix = claim.candidate_prefixes().any(|candidate| candidate == prefix);
         (is_valid_id && is_valid_prefix).then_some(claim)
@@ -119,7 +140,10 @@ impl PrefixClaim {
     /// Returns the claim with the next prefix to try, after another cluster was found at this one.
     pub(super) fn with_next_prefix(&self) -> PrefixClaim {
         let prefix = self.candidate_prefixes().skip_while(|prefix| *prefix != self.prefix).nth(1);
-        PrefixClaim { owner_id: self.owner_id.clone(), prefix: prefix.unwrap_or(DEFAULT_PREFIX.to_owned()) }
+        PrefixClaim {
+            owner_id: self.owner_id.clone(),
+            prefix: prefix.unwrap_or(DEFAULT_PREFIX.to_owned()),
+        }
     }
 
     /// Tells whether this is the owner ID of another cluster.
@@ -127,8 +151,8 @@ impl PrefixClaim {
         !owner_id.is_empty() && owner_id != self.owner_id.as_bytes()
     }
 
-    /// Publishes the owner ID if the prefix has no owner yet. Returns false if it belongs to another cluster. The
-    /// session stays subscribed, so it receives later changes of the owner.
+    /// Publishes the owner ID if the prefix has no owner yet. Returns false if it belongs to
+    /// another cluster. The session stays subscribed, so it receives later changes of the owner.
     pub(super) async fn try_acquire(
         &self,
         session: &mut BrokerSession,
@@ -136,10 +160,14 @@ impl PrefixClaim {
     ) -> Result<bool, String> {
         let topic = topics.owner();
         let mut owner_id = Vec::new();
-        session.read_retained(std::slice::from_ref(&topic), |message| owner_id = message.payload).await?;
+        session
+            .read_retained(std::slice::from_ref(&topic), |message| owner_id = message.payload)
+            .await?;
         if owner_id.is_empty() {
             session.publish(&[Message { topic, payload: self.owner_id.clone() }]).await?;
-            session.receive_until(Instant::now() + RACE_WINDOW, |message| owner_id = message.payload).await?;
+            session
+                .receive_until(Instant::now() + RACE_WINDOW, |message| owner_id = message.payload)
+                .await?;
         }
         Ok(!self.is_other_owner(&owner_id))
     }
@@ -158,7 +186,10 @@ mod tests {
             assert_eq!(PrefixClaim::decode(claim.encode().as_bytes()), Some(claim.clone()));
             claim = claim.with_next_prefix();
         }
-        assert_eq!(seen, ["solder", "solder-1a2b", "solder-1a2b3c4d", "solder-1a2b3c4d5e6f7081", "solder"]);
+        assert_eq!(
+            seen,
+            ["solder", "solder-1a2b", "solder-1a2b3c4d", "solder-1a2b3c4d5e6f7081", "solder"]
+        );
         for text in ["", "1a2b3c4d5e6f7081", "1a2b3c4d5e6f7081 solder-0000", "1a2b solder"] {
             assert_eq!(PrefixClaim::decode(text.as_bytes()), None, "{text}");
         }

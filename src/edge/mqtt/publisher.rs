@@ -1,16 +1,22 @@
-//! The publisher's main loop. It claims the topics, reads and corrects the retained messages, and then publishes
-//! changes and receives commands.
+//! The publisher's main loop. It claims the topics, reads and corrects the retained messages, and
+//! then publishes changes and receives commands.
 //!
 //! Each call of `serve` goes through these steps:
 //!
-//! 1. Connect with a random client ID, and check the *claim*: the topic prefix that this cluster uses, with the
-//!    cluster's owner ID. If another cluster owns the prefix, store the next prefix and start again.
+//! 1. Connect with a random client ID, and check the *claim*: the topic prefix that this cluster
+//!    uses, with the cluster's owner ID. If another cluster owns the prefix, store the next prefix
+//!    and start again.
 //! 2. Stand by for as long as another board of this cluster publishes (see `election`).
-//! 3. Reconnect with the client ID that the cluster shares. The last will sets the `bridge` topic to `offline`.
-//! 4. Read and correct the retained messages, then publish changes. Repeat this step on `FollowUp::ReadAgain`, and when
-//!    a missing quorum returns, because only then may unknown devices be removed.
+//! 3. Reconnect with the client ID that the cluster shares. The last will sets the `bridge` topic
+//!    to `offline`.
+//! 4. Read and correct the retained messages, then publish changes. Repeat this step on
+//!    `FollowUp::ReadAgain`, and when a missing quorum returns, because only then may unknown
+//!    devices be removed.
 
-use std::{future::pending, pin::pin, rc::Rc, time::Duration};
+use std::future::pending;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
@@ -20,11 +26,14 @@ use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 use solder_control::device::{Action, ChangeSet, DeviceName};
 use solder_node::member::Cluster;
 
+use super::Broker;
+use super::commands::CommandTasks;
+use super::discovery::CONFIG_FILTER;
 use super::election::{self, StandbyEnd};
+use super::prefix_claim::PrefixClaim;
 use super::reconciler::{Message, OFFLINE, ONLINE, Reconciler};
 use super::session::{BrokerSession, IncomingMessage, LOGIN_REFUSED, Responder, SessionInput};
 use super::topics::{Topic, TopicPart, Topics};
-use super::{Broker, commands::CommandTasks, discovery::CONFIG_FILTER, prefix_claim::PrefixClaim};
 use crate::devices::{Subscription, View};
 
 /// How long a session waits for a quorum before it treats this server as cut off.
@@ -63,14 +72,16 @@ enum PublisherEvent {
     Quorum,
 }
 
-/// The action that a message from the broker requires. For several messages, the last variant in this list wins.
+/// The action that a message from the broker requires. For several messages, the last variant in
+/// this list wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FollowUp {
     Nothing,
     /// Correct the retained messages, because one of them arrived late.
     Reconcile,
-    /// Read all retained messages again. Either another publisher has disconnected, and its last messages may be wrong.
-    /// Or Home Assistant has started, and it removes the configs of devices that a user deleted there.
+    /// Read all retained messages again. Either another publisher has disconnected, and its last
+    /// messages may be wrong. Or Home Assistant has started, and it removes the configs of devices
+    /// that a user deleted there.
     ReadAgain,
 }
 
@@ -92,7 +103,8 @@ impl MqttPublisher {
         }
     }
 
-    /// Publishes until the connection ends. `Ok` means that the claim has changed, and the caller should reconnect.
+    /// Publishes until the connection ends. `Ok` means that the claim has changed, and the caller
+    /// should reconnect.
     pub(super) async fn serve(&mut self) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
         let claim = self.load_claim().await?;
@@ -100,7 +112,8 @@ impl MqttPublisher {
         if *self.reconciler.topics() != topics {
             self.reconciler = Reconciler::new(topics.clone());
         }
-        let mut session = self.connect(&client_id(&format!("{:016x}", fastrand::u64(..))), None).await?;
+        let mut session =
+            self.connect(&client_id(&format!("{:016x}", fastrand::u64(..))), None).await?;
         if !claim.try_acquire(&mut session, &topics).await? {
             let next = claim.with_next_prefix();
             log::warn!(
@@ -132,7 +145,8 @@ impl MqttPublisher {
         let reply = Box::new(move || election::reply(&reply_cluster, &reply_topics));
         session.set_responder(Responder { topic: topics.publisher_query(), reply }).await?;
         log::info!("publishing devices to {:?} under {}/", self.broker, claim.prefix);
-        let filters = [topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()];
+        let filters =
+            [topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()];
         session.subscribe(&filters).await?;
         loop {
             self.read_retained(&mut session, &claim).await?;
@@ -149,7 +163,8 @@ impl MqttPublisher {
         claim.map_err(|error| error.to_string())
     }
 
-    /// Connects to the broker. If it rejects the credentials, tries their other form, and keeps the one that works.
+    /// Connects to the broker. If it rejects the credentials, tries their other form, and keeps the
+    /// one that works.
     async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<BrokerSession, String> {
         let logins = self.broker.logins();
         let attempts = logins.len().max(1);
@@ -157,7 +172,9 @@ impl MqttPublisher {
             let login = logins.get(self.login_index);
             let opening = BrokerSession::open(&self.broker, login, client, will);
             match within(CONNECT_TIMEOUT, opening).await.ok_or("no response within 10 s")? {
-                Err(error) if error == LOGIN_REFUSED => self.login_index = (self.login_index + 1) % attempts,
+                Err(error) if error == LOGIN_REFUSED => {
+                    self.login_index = (self.login_index + 1) % attempts
+                }
                 opened => return opened,
             }
         }
@@ -171,12 +188,16 @@ impl MqttPublisher {
         claim: &PrefixClaim,
     ) -> Result<(), String> {
         let topics = self.reconciler.topics().clone();
-        let filters = Vec::from_iter(topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]));
+        let filters =
+            Vec::from_iter(topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]));
         self.reconciler.clear_retained();
         let mut deferred = Vec::new();
-        // Commands and changes of the prefix's owner are deferred. All else is recorded, where `b""` means absent.
+        // Commands and changes of the prefix's owner are deferred. All else is recorded, where
+        // `b""` means absent.
         let on_message = |message: IncomingMessage| match topics.parse(&message.topic) {
-            Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => deferred.push(message),
+            Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => {
+                deferred.push(message)
+            }
             None if message.topic == topics.owner() && deferred.len() < COMMANDS_MAX => {
                 deferred.push(message)
             }
@@ -190,8 +211,13 @@ impl MqttPublisher {
         deferred.iter().try_for_each(|received| self.handle_message(claim, received).map(drop))
     }
 
-    /// Corrects the retained messages. `is_complete` means that this server has applied all of the cluster's changes.
-    async fn reconcile(&mut self, session: &mut BrokerSession, is_complete: bool) -> Result<(), String> {
+    /// Corrects the retained messages. `is_complete` means that this server has applied all of the
+    /// cluster's changes.
+    async fn reconcile(
+        &mut self,
+        session: &mut BrokerSession,
+        is_complete: bool,
+    ) -> Result<(), String> {
         let registry = self.view.read_stale().await.map_err(|error| error.to_string())?;
         // Discard the queued changes, because the following call compares every device.
         self.subscription.take_changes();
@@ -216,7 +242,8 @@ impl MqttPublisher {
             match or(input, or(changed, quorum_event)).await? {
                 PublisherEvent::Changed(changed) => {
                     let registry = self.subscription.registry();
-                    let messages = registry.map(|registry| self.reconciler.update(&registry, &changed));
+                    let messages =
+                        registry.map(|registry| self.reconciler.update(&registry, &changed));
                     session.publish(&messages.unwrap_or_default()).await?;
                 }
                 PublisherEvent::Input(input) => {
@@ -242,9 +269,14 @@ impl MqttPublisher {
     ///
     /// - Another cluster has taken the prefix: the session ends with an error.
     /// - A command starts executing, unless it is retained.
-    /// - Another publisher has just disconnected, or Home Assistant has just started: read everything again.
+    /// - Another publisher has just disconnected, or Home Assistant has just started: read
+    ///   everything again.
     /// - A retained message about a device or board has arrived late: record it, and correct it.
-    fn handle_message(&mut self, claim: &PrefixClaim, message: &IncomingMessage) -> Result<FollowUp, String> {
+    fn handle_message(
+        &mut self,
+        claim: &PrefixClaim,
+        message: &IncomingMessage,
+    ) -> Result<FollowUp, String> {
         let IncomingMessage { topic, payload, is_retained, not_before } = message;
         let topics = self.reconciler.topics();
         if *topic == topics.owner() && claim.is_other_owner(payload) {
@@ -252,7 +284,8 @@ impl MqttPublisher {
         }
         let is_publisher_lost = *topic == topics.bridge() && payload == OFFLINE.as_bytes();
         let has_home_assistant_started = topic == BIRTH_TOPIC && payload == ONLINE.as_bytes();
-        let is_device_topic = *topic != topics.bridge() && *topic != topics.owner() && topic != BIRTH_TOPIC;
+        let is_device_topic =
+            *topic != topics.bridge() && *topic != topics.owner() && topic != BIRTH_TOPIC;
         Ok(match topics.parse(topic) {
             Some(Topic::Device(device, TopicPart::Set)) => {
                 // Ignore a retained command, because it may be arbitrarily old.
@@ -261,7 +294,9 @@ impl MqttPublisher {
                 }
                 FollowUp::Nothing
             }
-            _ if !is_retained && (is_publisher_lost || has_home_assistant_started) => FollowUp::ReadAgain,
+            _ if !is_retained && (is_publisher_lost || has_home_assistant_started) => {
+                FollowUp::ReadAgain
+            }
             _ if *is_retained && is_device_topic => {
                 self.reconciler.record_retained(topic, payload);
                 FollowUp::Reconcile
@@ -270,7 +305,8 @@ impl MqttPublisher {
         })
     }
 
-    /// Starts a command, unless it is invalid or may be too old. `age_max` is an upper bound on its age.
+    /// Starts a command, unless it is invalid or may be too old. `age_max` is an upper bound on its
+    /// age.
     fn spawn_command(&mut self, device: DeviceName, text: &[u8], age_max: Duration) {
         match Action::parse(&String::from_utf8_lossy(text)) {
             Ok(_) if age_max > COMMAND_AGE_MAX => {

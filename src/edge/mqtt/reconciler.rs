@@ -1,28 +1,32 @@
-//! Compares the broker's retained messages with the state of the devices, and computes the messages to send.
+//! Compares the broker's retained messages with the state of the devices, and computes the messages
+//! to send.
 //!
 //! ```text
 //!   retained messages --record_retained--> Reconciler --> the messages that differ
 //!   DeviceRegistry -----update, reconcile------^
 //! ```
 //!
-//! Only a digest of each retained payload is stored, so memory use depends only on the number of topics.
+//! Only a digest of each retained payload is stored, so memory use depends only on the number of
+//! topics.
 //!
-//! This module uses no sockets or clocks. `prefix_claim` decides which cluster owns the topic prefix.
+//! This module uses no sockets or clocks. `prefix_claim` decides which cluster owns the topic
+//! prefix.
 //!
-//! A *config* is a board's Home Assistant discovery message. It lists the board's *components* (entities), each with
-//! its *platform*, such as `switch`. An `EntitySpec` holds the properties of a device that appear in the config.
+//! A *config* is a board's Home Assistant discovery message. It lists the board's *components*
+//! (entities), each with its *platform*, such as `switch`. An `EntitySpec` holds the properties of
+//! a device that appear in the config.
 //!
-//! Removing a device also deletes its settings in Home Assistant. So a device is removed only if the registry is
-//! complete (it was read with a quorum), and never from an offline board that runs version 0.1, whose devices may not
-//! all be known.
+//! Removing a device also deletes its settings in Home Assistant. So a device is removed only if
+//! the registry is complete (it was read with a quorum), and never from an offline board that runs
+//! version 0.1, whose devices may not all be known.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use serde_json::{Map, Value, json};
-use solder_base::collections::{CompactSort as _, Gather, VecMap};
 use solder_control::device::{
-    BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, ListedDevice, UNKNOWN,
+    BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health,
+    ListedDevice, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -32,8 +36,8 @@ use super::topics::{Topic, TopicPart, Topics};
 pub(super) const ONLINE: &str = "online";
 pub(super) const OFFLINE: &str = "offline";
 
-/// The maximum number of retained messages to track, enough for 100 boards with 40 devices each. Untracked messages are
-/// sent again, and are never removed.
+/// The maximum number of retained messages to track, enough for 100 boards with 40 devices each.
+/// Untracked messages are sent again, and are never removed.
 const TOPICS_MAX: usize = 20_000;
 
 /// The maximum number of removed components to remember per board. Each takes about 40 bytes.
@@ -54,14 +58,15 @@ pub(super) struct Message {
 pub(super) struct Reconciler {
     ids: Identifiers,
     /// The digest of each retained payload, by topic.
-    retained: VecMap<String, u64>,
+    retained: BTreeMap<String, u64>,
     /// The retained discovery configs, by topic.
-    configs: VecMap<String, RetainedConfig>,
+    configs: BTreeMap<String, RetainedConfig>,
     /// The published devices, by board and device name.
-    boards: VecMap<String, VecMap<String, EntitySpec>>,
+    boards: BTreeMap<String, BTreeMap<String, EntitySpec>>,
     /// The removed components that Home Assistant must delete, with their platforms, by board.
-    removed: VecMap<String, VecMap<String, String>>,
-    /// The devices were read while the cluster had a quorum. Otherwise recently added devices may be missing.
+    removed: BTreeMap<String, BTreeMap<String, String>>,
+    /// The devices were read while the cluster had a quorum. Otherwise recently added devices may
+    /// be missing.
     is_complete: bool,
     /// The messages to send.
     messages: Vec<Message>,
@@ -76,8 +81,8 @@ impl Reconciler {
         &self.ids.topics
     }
 
-    /// Forgets the retained messages before they are read again. Identifiers are kept, in case the broker has lost its
-    /// data.
+    /// Forgets the retained messages before they are read again. Identifiers are kept, in case the
+    /// broker has lost its data.
     pub(super) fn clear_retained(&mut self) {
         self.retained.clear();
         self.configs.clear();
@@ -107,15 +112,24 @@ impl Reconciler {
         }
     }
 
-    /// Returns the messages that correct all retained topics. If `is_complete`, this server knows all devices, so the
-    /// topics of unknown devices are removed.
-    pub(super) fn reconcile(&mut self, registry: &DeviceRegistry, is_complete: bool) -> Vec<Message> {
+    /// Returns the messages that correct all retained topics. If `is_complete`, this server knows
+    /// all devices, so the topics of unknown devices are removed.
+    pub(super) fn reconcile(
+        &mut self,
+        registry: &DeviceRegistry,
+        is_complete: bool,
+    ) -> Vec<Message> {
         self.is_complete = is_complete;
-        let known = self.boards.iter().flat_map(|(board, devices)| devices_of(board, devices.keys()));
-        let listed = registry.boards().flat_map(|(board, list)| devices_of(board, listed(list).keys()));
-        let devices = known.chain(listed).chain(registry.devices().map(|(name, _)| name)).gather();
-        let boards =
-            registry.boards().map(|(board, _)| board.to_owned()).chain(self.boards.keys().cloned()).gather();
+        let known =
+            self.boards.iter().flat_map(|(board, devices)| devices_of(board, devices.keys()));
+        let listed =
+            registry.boards().flat_map(|(board, list)| devices_of(board, listed(list).keys()));
+        let devices = known.chain(listed).chain(registry.devices().map(|(name, _)| name)).collect();
+        let boards = registry
+            .boards()
+            .map(|(board, _)| board.to_owned())
+            .chain(self.boards.keys().cloned())
+            .collect();
         // Clearing the entity specs makes `update` compare every config with the retained config.
         self.boards.clear();
         let mut messages = self.update(registry, &ChangeSet { devices, boards });
@@ -128,16 +142,22 @@ impl Reconciler {
 
     /// Returns the messages to send for the changed devices and boards.
     ///
-    /// It first updates the topics of each device, then the config and availability of each affected board. Last, it
-    /// deletes the topics of removed devices.
-    pub(super) fn update(&mut self, registry: &DeviceRegistry, changed: &ChangeSet) -> Vec<Message> {
-        let known = changed.boards.iter().filter_map(|board| Some((board, self.boards.get(board)?)));
+    /// It first updates the topics of each device, then the config and availability of each
+    /// affected board. Last, it deletes the topics of removed devices.
+    pub(super) fn update(
+        &mut self,
+        registry: &DeviceRegistry,
+        changed: &ChangeSet,
+    ) -> Vec<Message> {
+        let known =
+            changed.boards.iter().filter_map(|board| Some((board, self.boards.get(board)?)));
         let known = known.flat_map(|(board, devices)| devices_of(board, devices.keys()));
-        let names: BTreeSet<DeviceName> = known.chain(changed.devices.iter().cloned()).gather();
+        let names: BTreeSet<DeviceName> = known.chain(changed.devices.iter().cloned()).collect();
         let unlisted_boards = offline_v0_1(registry);
         let mut removed = Vec::new();
-        // Each affected board, and whether a spec was added, changed or removed, so that its config may differ.
-        let mut boards: VecMap<String, bool> =
+        // Each affected board, and whether a spec was added, changed or removed, so that its config
+        // may differ.
+        let mut boards: BTreeMap<String, bool> =
             changed.boards.iter().map(|board| (board.clone(), false)).collect();
         for name in names {
             let has_new_spec = boards.entry(name.board.clone()).or_default();
@@ -189,7 +209,8 @@ impl Reconciler {
         }
     }
 
-    /// Publishes a device's attributes, level (in percent, only if it is dimmable), state and availability.
+    /// Publishes a device's attributes, level (in percent, only if it is dimmable), state and
+    /// availability.
     fn put_device(&mut self, name: &DeviceName, state: &DeviceState) {
         let is_available = state.health == Health::Healthy;
         let available = if is_available { ONLINE } else { OFFLINE };
@@ -205,7 +226,8 @@ impl Reconciler {
             (TopicPart::State, text.to_owned()),
             (TopicPart::Availability, available.to_owned()),
         ];
-        // Send "offline" before the state, so that an unavailable device never appears to change its state.
+        // Send "offline" before the state, so that an unavailable device never appears to change
+        // its state.
         if !is_available {
             parts.reverse();
         }
@@ -214,14 +236,22 @@ impl Reconciler {
         }
     }
 
-    /// Publishes a board's availability, and its config if necessary. `replaces_config` overwrites a retained config.
-    /// `has_new_spec` means that a device was added, changed or removed. A board without devices loses its availability
-    /// topic only in that case. A board with devices always gets a config if the broker has none.
-    fn put_board(&mut self, board: &str, is_online: bool, has_new_spec: bool, replaces_config: bool) {
+    /// Publishes a board's availability, and its config if necessary. `replaces_config` overwrites
+    /// a retained config. `has_new_spec` means that a device was added, changed or removed. A board
+    /// without devices loses its availability topic only in that case. A board with devices always
+    /// gets a config if the broker has none.
+    fn put_board(
+        &mut self,
+        board: &str,
+        is_online: bool,
+        has_new_spec: bool,
+        replaces_config: bool,
+    ) {
         let devices = self.boards.get(board).cloned().unwrap_or_default();
         if devices.is_empty() {
             self.boards.remove(board);
-            // No device was removed, so the board's devices are merely unknown. Leave its topics alone.
+            // No device was removed, so the board's devices are merely unknown. Leave its topics
+            // alone.
             if !has_new_spec {
                 return;
             }
@@ -239,19 +269,23 @@ impl Reconciler {
         self.put(self.ids.topics.board(board), available);
     }
 
-    /// Publishes a board's config, or deletes it if the board has no devices. Remembers the components that the config
-    /// no longer has, for `repeat_removals`.
-    fn put_config(&mut self, topic: &str, board: &str, devices: &VecMap<String, EntitySpec>) {
+    /// Publishes a board's config, or deletes it if the board has no devices. Remembers the
+    /// components that the config no longer has, for `repeat_removals`.
+    fn put_config(&mut self, topic: &str, board: &str, devices: &BTreeMap<String, EntitySpec>) {
         if devices.is_empty() {
             self.configs.remove(topic);
             return self.put(topic.to_owned(), "");
         }
         let components = discovery::components(&self.ids, board, devices);
         let platforms = discovery::platforms(&components);
-        let known = self.configs.get(topic).map(|known| known.components.clone()).unwrap_or_default();
-        // The components of the retained config that were removed, or that now have another platform.
-        let changed: VecMap<String, String> =
-            known.into_iter().filter(|(key, platform)| platforms.get(key) != Some(platform)).collect();
+        let known =
+            self.configs.get(topic).map(|known| known.components.clone()).unwrap_or_default();
+        // The components of the retained config that were removed, or that now have another
+        // platform.
+        let changed: BTreeMap<String, String> = known
+            .into_iter()
+            .filter(|(key, platform)| platforms.get(key) != Some(platform))
+            .collect();
         let removed = self.removed.entry(board.to_owned()).or_default();
         removed.retain(|key, _| !platforms.contains_key(key));
         for (key, platform) in changed.iter().filter(|(key, _)| !platforms.contains_key(*key)) {
@@ -265,27 +299,35 @@ impl Reconciler {
         self.configs.insert(topic.to_owned(), config);
     }
 
-    /// Publishes a board's config. If components were removed, a config with their stubs goes first (see `discovery`).
+    /// Publishes a board's config. If components were removed, a config with their stubs goes first
+    /// (see `discovery`).
     fn send_config(
         &mut self,
         board: &str,
         components: &Map<String, Value>,
-        removed: &VecMap<String, String>,
+        removed: &BTreeMap<String, String>,
     ) {
         let (topic, area) =
             (discovery::topic(&self.ids, board), self.boards.get(board).and_then(discovery::area));
         if !removed.is_empty() {
-            let stubs = removed.iter().map(|(key, platform)| (key.clone(), json!({ "platform": platform })));
-            let with_stubs = components.clone().into_iter().chain(stubs).gather();
-            self.put(topic.clone(), &discovery::config(&self.ids, board, area.as_deref(), &with_stubs));
+            let stubs = removed
+                .iter()
+                .map(|(key, platform)| (key.clone(), json!({ "platform": platform })));
+            let with_stubs = components.clone().into_iter().chain(stubs).collect();
+            self.put(
+                topic.clone(),
+                &discovery::config(&self.ids, board, area.as_deref(), &with_stubs),
+            );
         }
         self.put(topic, &discovery::config(&self.ids, board, area.as_deref(), components));
     }
 
-    /// Repeats the removal of the components that were removed while this server was publishing. Home Assistant may
-    /// have missed them before it reconnected.
+    /// Repeats the removal of the components that were removed while this server was publishing.
+    /// Home Assistant may have missed them before it reconnected.
     pub(super) fn repeat_removals(&mut self) -> Vec<Message> {
-        for (board, removed) in self.removed.clone().into_iter().filter(|(_, removed)| !removed.is_empty()) {
+        for (board, removed) in
+            self.removed.clone().into_iter().filter(|(_, removed)| !removed.is_empty())
+        {
             let Some(devices) = self.boards.get(&board) else { continue };
             let components = discovery::components(&self.ids, &board, devices);
             self.send_config(&board, &components, &removed);
@@ -294,8 +336,11 @@ impl Reconciler {
     }
 
     fn remove_device(&mut self, name: &DeviceName) {
-        // Remove the availability last, because `remove_unknown` uses it to recognize this cluster's boards.
-        for part in [TopicPart::State, TopicPart::Level, TopicPart::Attributes, TopicPart::Availability] {
+        // Remove the availability last, because `remove_unknown` uses it to recognize this
+        // cluster's boards.
+        for part in
+            [TopicPart::State, TopicPart::Level, TopicPart::Attributes, TopicPart::Availability]
+        {
             self.put(self.ids.topics.device(name, part), "");
         }
         self.ids.remove_device(name);
@@ -306,25 +351,29 @@ impl Reconciler {
 
     /// Removes the retained messages of boards and devices that no longer exist.
     ///
-    /// It touches only boards that certainly belong to this cluster. Configs are deleted first and the availability of
-    /// devices last, so that the board is still recognized after an interruption. Offline boards that run version 0.1
-    /// keep their topics, and are marked as offline.
+    /// It touches only boards that certainly belong to this cluster. Configs are deleted first and
+    /// the availability of devices last, so that the board is still recognized after an
+    /// interruption. Offline boards that run version 0.1 keep their topics, and are marked as
+    /// offline.
     fn remove_unknown(&mut self, registry: &DeviceRegistry) {
         let unlisted_boards = offline_v0_1(registry);
         let parse = |topic: &String| Some((topic.clone(), self.ids.topics.parse(topic)?));
-        let retained_topics: Vec<(String, Topic)> = self.retained.keys().filter_map(parse).collect();
-        // Version 0.1 does not publish the availability of a device, and all its clusters share one prefix. So a
-        // board without such a topic may belong to another cluster.
+        let retained_topics: Vec<(String, Topic)> =
+            self.retained.keys().filter_map(parse).collect();
+        // Version 0.1 does not publish the availability of a device, and all its clusters share one
+        // prefix. So a board without such a topic may belong to another cluster.
         let ours = retained_topics.iter().filter_map(|(_, topic)| match topic {
             Topic::Device(name, TopicPart::Availability) => Some(&name.board),
             _ => None,
         });
-        let ours: BTreeSet<&String> = ours.gather();
+        let ours: BTreeSet<&String> = ours.collect();
         let may_remove = |board: &String| {
-            !unlisted_boards.contains(&**board) && (ours.contains(board) || self.boards.contains_key(board))
+            !unlisted_boards.contains(&**board)
+                && (ours.contains(board) || self.boards.contains_key(board))
         };
         let is_obsolete = |(topic, RetainedConfig { board, .. }): &(&String, &RetainedConfig)| {
-            let is_current = self.boards.contains_key(board) && **topic == discovery::topic(&self.ids, board);
+            let is_current =
+                self.boards.contains_key(board) && **topic == discovery::topic(&self.ids, board);
             !is_current && may_remove(board)
         };
         let old_configs =
@@ -341,7 +390,7 @@ impl Reconciler {
             may_remove(board) && !is_known(topic)
         };
         let mut old: Vec<_> = retained_topics.iter().filter(|(_, topic)| is_stale(topic)).collect();
-        old.compact_sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
+        old.sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
         for topic in old_configs.iter().chain(old.into_iter().map(|(topic, _)| topic)) {
             self.configs.remove(topic);
             self.put(topic.clone(), "");
@@ -367,24 +416,29 @@ fn devices_of<'a>(
     names.map(move |name| DeviceName::new(board, name))
 }
 
-fn listed(list: Option<&BoardList>) -> &VecMap<String, ListedDevice> {
-    static EMPTY: VecMap<String, ListedDevice> = VecMap::new();
+fn listed(list: Option<&BoardList>) -> &BTreeMap<String, ListedDevice> {
+    static EMPTY: BTreeMap<String, ListedDevice> = BTreeMap::new();
     list.and_then(|list| list.devices.as_ref()).unwrap_or(&EMPTY)
 }
 
-/// Returns the offline boards that run version 0.1. Those boards do not list their devices, so a server that has
-/// not seen their reports may know only some devices.
+/// Returns the offline boards that run version 0.1. Those boards do not list their devices, so a
+/// server that has not seen their reports may know only some devices.
 fn offline_v0_1(registry: &DeviceRegistry) -> BTreeSet<&str> {
     let is_offline_v0_1 = |board: &str, list: Option<&BoardList>| {
         list.is_some_and(|list| list.devices.is_none()) && !registry.is_online(board)
     };
-    registry.boards().filter(|(board, list)| is_offline_v0_1(board, *list)).map(|(board, _)| board).gather()
+    registry
+        .boards()
+        .filter(|(board, list)| is_offline_v0_1(board, *list))
+        .map(|(board, _)| board)
+        .collect()
 }
 
 /// Returns a device's state, or `None` if it was removed.
 ///
-/// A removal deletes the device's settings in Home Assistant, so it must be certain. If this server's board cannot run
-/// its devices, the registry has none of them, but the board's list still does. Such devices count as failed.
+/// A removal deletes the device's settings in Home Assistant, so it must be certain. If this
+/// server's board cannot run its devices, the registry has none of them, but the board's list still
+/// does. Such devices count as failed.
 fn state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceState> {
     registry.state(name).or_else(|| {
         let (_, list) = registry.boards().find(|(board, _)| *board == name.board)?;
@@ -398,23 +452,26 @@ fn state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceState> {
 fn attributes(state: &DeviceState) -> String {
     let texts = [("reason", &state.reason), ("since", &state.since), ("by", &state.by)];
     let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
-    let mut fields: Map<String, Value> = texts.map(|(name, text)| (name.to_owned(), json!(text))).gather();
+    let mut fields: Map<String, Value> =
+        texts.map(|(name, text)| (name.to_owned(), json!(text))).collect();
     fields.extend(state.wanted.as_ref().map(|wanted| ("wanted".to_owned(), json!(wanted))));
     Value::Object(fields).to_string()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::Revision;
     use solder_control::device::{KeyPart, ListedLine, Report};
 
-    /// Simulates the broker's retained messages, and the entities that Home Assistant creates from the configs.
+    use super::*;
+
+    /// Simulates the broker's retained messages, and the entities that Home Assistant creates from
+    /// the configs.
     #[derive(Default)]
     struct Broker {
-        retained: VecMap<String, String>,
+        retained: BTreeMap<String, String>,
         /// The platform and name of each entity, by identifier.
-        entities: VecMap<String, (String, String)>,
+        entities: BTreeMap<String, (String, String)>,
     }
 
     impl Broker {
@@ -433,13 +490,19 @@ mod tests {
                 }
                 let config: Value = serde_json::from_str(payload).expect("JSON");
                 for (key, component) in config["components"].as_object().expect("components") {
-                    let field = |name: &str| component[name].as_str().unwrap_or_default().to_owned();
+                    let field =
+                        |name: &str| component[name].as_str().unwrap_or_default().to_owned();
                     match component["unique_id"].as_str() {
                         Some(id) => {
-                            let known =
-                                self.entities.insert(id.to_owned(), (field("platform"), field("name")));
+                            let known = self
+                                .entities
+                                .insert(id.to_owned(), (field("platform"), field("name")));
                             let platform = known.map_or(field("platform"), |known| known.0);
-                            assert_eq!(platform, field("platform"), "Home Assistant changes no platform");
+                            assert_eq!(
+                                platform,
+                                field("platform"),
+                                "Home Assistant changes no platform"
+                            );
                         }
                         None => drop(self.entities.remove(&format!("{prefix}{key}"))),
                     }
@@ -458,27 +521,42 @@ mod tests {
 
     fn publication(broker: &Broker) -> Reconciler {
         let mut publication = Reconciler::new(Topics::new("solder"));
-        broker.retained.iter().for_each(|(topic, text)| publication.record_retained(topic, text.as_bytes()));
+        broker
+            .retained
+            .iter()
+            .for_each(|(topic, text)| publication.record_retained(topic, text.as_bytes()));
         publication
     }
 
     /// Adds a board. Each device is given as name, kind and state: `lamp output 40%`.
     fn board(registry: &mut DeviceRegistry, board: &str, devices: &[&str]) {
-        let mut list = VecMap::new();
+        let mut list = BTreeMap::new();
         for (at, device) in devices.iter().enumerate() {
             let [name, kind, state] = device.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 panic!("{device}")
             };
             let name = name.replace('_', " ");
             let direction = if kind == "sensor" { "input" } else { kind }.to_owned();
-            let (kind, dims) = (kind.replace("input", "").replace("output", ""), state.contains('%'));
-            let (line, unit) = (format!("line{at}"), if kind.is_empty() { "" } else { "°C" }.to_owned());
-            let listed = ListedDevice { line, direction, kind, dims, unit, ..ListedDevice::default() };
+            let (kind, dims) =
+                (kind.replace("input", "").replace("output", ""), state.contains('%'));
+            let (line, unit) =
+                (format!("line{at}"), if kind.is_empty() { "" } else { "°C" }.to_owned());
+            let listed =
+                ListedDevice { line, direction, kind, dims, unit, ..ListedDevice::default() };
             let error = if state == UNKNOWN { "it is broken".to_owned() } else { String::new() };
-            let report =
-                Report { state: state.to_owned(), device: listed.clone(), error, ..Report::default() };
+            let report = Report {
+                state: state.to_owned(),
+                device: listed.clone(),
+                error,
+                ..Report::default()
+            };
             let report = serde_json::to_vec(&report).expect("a report");
-            registry.apply_key(&DeviceName::new(board, &name), Revision(5), KeyPart::Info, Some(&report));
+            registry.apply_key(
+                &DeviceName::new(board, &name),
+                Revision(5),
+                KeyPart::Info,
+                Some(&report),
+            );
             list.insert(name, listed);
         }
         registry.apply_list(board, Some(BoardList { devices: Some(list), ..BoardList::default() }));
@@ -499,7 +577,11 @@ mod tests {
     #[test]
     fn states_in_the_words_of_the_config() {
         let (mut registry, mut broker) = (DeviceRegistry::new(None), Broker::default());
-        board(&mut registry, "kitchen", &["lamp output 40%", "bell_push input off", "outside sensor -1.5"]);
+        board(
+            &mut registry,
+            "kitchen",
+            &["lamp output 40%", "bell_push input off", "outside sensor -1.5"],
+        );
         broker.take(&publication(&broker).reconcile(&registry, true));
         for (topic, text) in [
             ("solder/kitchen/availability", "online"),
@@ -514,9 +596,11 @@ mod tests {
             assert_eq!(broker.text(topic), text, "{topic}");
         }
         let config: Value =
-            serde_json::from_str(broker.text("homeassistant/device/solder-kitchen/config")).expect("JSON");
-        let component =
-            |key: &str, field: &str| config["components"][key][field].as_str().unwrap_or_default().to_owned();
+            serde_json::from_str(broker.text("homeassistant/device/solder-kitchen/config"))
+                .expect("JSON");
+        let component = |key: &str, field: &str| {
+            config["components"][key][field].as_str().unwrap_or_default().to_owned()
+        };
         for (key, field, text) in [
             ("lamp", "platform", "switch"),
             ("lamp", "unique_id", "solder-kitchen-lamp"),
@@ -556,11 +640,12 @@ mod tests {
     #[test]
     fn a_board_that_is_cut_off_announces_its_own_devices() {
         let own = |names: &[&str]| {
-            let report =
-                Report::parse(br#"{"state":"off","direction":"output","line":"line"}"#).expect("a report");
+            let report = Report::parse(br#"{"state":"off","direction":"output","line":"line"}"#)
+                .expect("a report");
             let mut registry = DeviceRegistry::new(Some("kitchen"));
-            registry
-                .set_local_reports(names.iter().map(|name| ((*name).to_owned(), report.clone())).collect());
+            registry.set_local_reports(
+                names.iter().map(|name| ((*name).to_owned(), report.clone())).collect(),
+            );
             registry.set_cut_off(true);
             registry
         };
@@ -582,7 +667,11 @@ mod tests {
         broker.take(&follow(&mut publication, &mut registry));
         assert_eq!(broker.names(), ["fan"]);
         assert_eq!(broker.text("solder/kitchen/availability"), "online");
-        assert!(!broker.retained.keys().any(|topic| topic.contains("lamp")), "{:?}", broker.retained);
+        assert!(
+            !broker.retained.keys().any(|topic| topic.contains("lamp")),
+            "{:?}",
+            broker.retained
+        );
         board(&mut registry, "kitchen", &[]);
         broker.take(&follow(&mut publication, &mut registry));
         assert!(broker.names().is_empty() && broker.retained.is_empty(), "{:?}", broker.retained);
@@ -597,10 +686,16 @@ mod tests {
         let ids: Vec<String> = broker.entities.keys().cloned().collect();
         registry.take_changed();
         let label: &[u8] = b"Ceiling light";
-        for (label, names) in
-            [(Some(label), ["Ceiling light", "Ceiling light level"]), (None, ["lamp", "lamp level"])]
-        {
-            registry.apply_key(&DeviceName::new("kitchen", "lamp"), Revision(9), KeyPart::Label, label);
+        for (label, names) in [
+            (Some(label), ["Ceiling light", "Ceiling light level"]),
+            (None, ["lamp", "lamp level"]),
+        ] {
+            registry.apply_key(
+                &DeviceName::new("kitchen", "lamp"),
+                Revision(9),
+                KeyPart::Label,
+                label,
+            );
             broker.take(&follow(&mut publication, &mut registry));
             assert_eq!(broker.names(), names);
             assert!(broker.entities.keys().eq(&ids), "they are the same entities");
@@ -638,7 +733,8 @@ mod tests {
         board(&mut registry, "hall", &["lamp output on"]);
         board(&mut registry, "attic", &["lamp output on"]);
         broker.take(&publication(&broker).reconcile(&registry, true));
-        // The publisher dies. Then the hall goes offline, the attic is renamed, and the button becomes an output.
+        // The publisher dies. Then the hall goes offline, the attic is renamed, and the button
+        // becomes an output.
         let mut registry = DeviceRegistry::new(None);
         board(&mut registry, "kitchen", &["light output on", "button output off"]);
         board(&mut registry, "hall", &["lamp output on"]);
@@ -681,7 +777,11 @@ mod tests {
         broker.take(&publication(&broker).reconcile(&registry, true));
         assert_eq!(broker.entities["solder-_____-_____"].1, "Насос", "it keeps its identifier");
         assert_eq!(broker.names().len(), 3);
-        assert_eq!(broker.text("solder/shed/availability"), "online", "it may be of another cluster");
+        assert_eq!(
+            broker.text("solder/shed/availability"),
+            "online",
+            "it may be of another cluster"
+        );
         // Now the board belongs to this cluster, and is offline.
         let line = |user: &str| ListedLine { consumer: user.into(), ..ListedLine::default() };
         let lines = vec![line("solder fan"), line("")];
@@ -701,11 +801,20 @@ mod tests {
         board(&mut registry, "kitchen", &["outside sensor unknown", "lamp output on"]);
         let messages = follow(&mut publication, &mut registry);
         broker.take(&messages);
-        assert_eq!(messages[0].topic, "solder/kitchen/outside/availability", "it comes before the state");
+        assert_eq!(
+            messages[0].topic, "solder/kitchen/outside/availability",
+            "it comes before the state"
+        );
         assert_eq!(broker.text("solder/kitchen/outside"), "unknown");
         assert_eq!(broker.text("solder/kitchen/outside/availability"), "offline");
-        assert_eq!(broker.text("solder/kitchen/outside/attributes"), r#"{"reason":"it is broken"}"#);
+        assert_eq!(
+            broker.text("solder/kitchen/outside/attributes"),
+            r#"{"reason":"it is broken"}"#
+        );
         assert_eq!(broker.text("solder/kitchen/lamp/availability"), "online");
-        assert!(!messages.iter().any(|message| message.topic.contains("config")), "it stays a sensor");
+        assert!(
+            !messages.iter().any(|message| message.topic.contains("config")),
+            "it stays a sensor"
+        );
     }
 }

@@ -1,32 +1,41 @@
 //! One connection to a broker. It uses MQTT 3.1.1, which all brokers support.
 //!
-//! The protocol library does no I/O. It returns events (send this packet, set this timer, a packet has arrived), which
-//! `handle_events` executes. There is no background task: the session reads and sends pings only while a caller drives
-//! it with `next_input` and `handle_input`, or waits in a method that does so.
+//! The protocol library does no I/O. It returns events (send this packet, set this timer, a packet
+//! has arrived), which `handle_events` executes. There is no background task: the session reads and
+//! sends pings only while a caller drives it with `next_input` and `handle_input`, or waits in a
+//! method that does so.
 //!
-//! Besides keeping the connection alive, pings serve to find the end of the retained messages (`read_retained`) and to
-//! bound the age of commands (`PROBE_INTERVAL`).
+//! Besides keeping the connection alive, pings serve to find the end of the retained messages
+//! (`read_retained`) and to bound the age of commands (`PROBE_INTERVAL`).
 
+use std::collections::VecDeque;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
-use std::{collections::VecDeque, net::TcpStream};
 
 use async_io::Async;
-use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, future::or};
+use futures_lite::future::or;
+use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
+use mqtt_protocol_core::mqtt::common::Cursor;
 use mqtt_protocol_core::mqtt::connection::{ConnectionOptions, Event, TimerKind};
-use mqtt_protocol_core::mqtt::packet::{GenericPacketTrait as _, Packet, Qos, SubEntry, SubOpts, v3_1_1};
+use mqtt_protocol_core::mqtt::packet::{
+    GenericPacketTrait as _, Packet, Qos, SubEntry, SubOpts, v3_1_1,
+};
 use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, SubackReturnCode};
-use mqtt_protocol_core::mqtt::{Connection, Version, common::Cursor, role::Client};
-use solder_base::signal::{returning, sleep_until, unblock, within};
+use mqtt_protocol_core::mqtt::role::Client;
+use mqtt_protocol_core::mqtt::{Connection, Version};
+use solder_base::signal::{returning, sleep_until, within};
 
+use super::Broker;
+use super::discovery::CONFIG_FILTER;
 use super::reconciler::{Message, OFFLINE};
 use super::transport::{self, Transport};
-use super::{Broker, discovery::CONFIG_FILTER};
 
-/// The keep-alive interval. A broker that is silent for one and a half intervals is considered down.
+/// The keep-alive interval. A broker that is silent for one and a half intervals is considered
+/// down.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// MQTT 3.1.1 has no timestamps, but TCP keeps order. So a message cannot be older than the last ping that was answered
-/// before it. The publisher pings this often to know the age of commands.
+/// MQTT 3.1.1 has no timestamps, but TCP keeps order. So a message cannot be older than the last
+/// ping that was answered before it. The publisher pings this often to know the age of commands.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) const LOGIN_REFUSED: &str = "the broker rejected the user and password in `mqtt`";
@@ -81,8 +90,8 @@ pub(super) struct IncomingMessage {
 }
 
 impl BrokerSession {
-    /// Connects and logs in. The broker publishes `offline` to the topic `will` if the connection is lost. The error is
-    /// `LOGIN_REFUSED` or another message for the user.
+    /// Connects and logs in. The broker publishes `offline` to the topic `will` if the connection
+    /// is lost. The error is `LOGIN_REFUSED` or another message for the user.
     pub(super) async fn open(
         broker: &Broker,
         login: Option<&(String, String)>,
@@ -114,11 +123,16 @@ impl BrokerSession {
             .keep_alive(KEEP_ALIVE.as_secs() as u16);
         if let Some(will) = will {
             let is_retained = true;
-            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained).map_err(describe)?;
+            connect = connect
+                .will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained)
+                .map_err(describe)?;
         }
         if let Some((user, password)) = login {
-            connect =
-                connect.user_name(&**user).map_err(describe)?.password(&**password).map_err(describe)?;
+            connect = connect
+                .user_name(&**user)
+                .map_err(describe)?
+                .password(&**password)
+                .map_err(describe)?;
         }
         let events = session.connection.checked_send(connect.build().map_err(describe)?);
         session.handle_events(events).await?;
@@ -129,7 +143,8 @@ impl BrokerSession {
         Ok(session)
     }
 
-    /// Makes this the session of the board that publishes: it answers queries, and pings at `PROBE_INTERVAL`.
+    /// Makes this the session of the board that publishes: it answers queries, and pings at
+    /// `PROBE_INTERVAL`.
     pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), String> {
         self.subscribe(std::slice::from_ref(&responder.topic)).await?;
         self.responder = Some(responder);
@@ -145,7 +160,8 @@ impl BrokerSession {
 
     pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), String> {
         let id = self.connection.acquire_packet_id().map_err(describe)?;
-        // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a ping could overtake them.
+        // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a ping
+        // could overtake them.
         let entry = |topic: &String| {
             SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce)).map_err(describe)
         };
@@ -158,23 +174,26 @@ impl BrokerSession {
     pub(super) async fn unsubscribe(&mut self, filters: &[String]) -> Result<(), String> {
         let id = self.connection.acquire_packet_id().map_err(describe)?;
         let entries = filters.iter().map(|filter| &**filter);
-        let unsubscribe = v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries).map_err(describe)?;
+        let unsubscribe =
+            v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries).map_err(describe)?;
         let events = self.connection.checked_send(unsubscribe.build().map_err(describe)?);
         self.handle_events(events).await
     }
 
-    /// Subscribes to the filters, and passes messages to `on_message` until all retained messages have arrived.
+    /// Subscribes to the filters, and passes messages to `on_message` until all retained messages
+    /// have arrived.
     ///
-    /// MQTT 3.1.1 does not mark the end of the retained messages. Most brokers respond in order, so the response to a
-    /// ping follows those messages. Some brokers send retained messages from a separate task, so this also waits for a
-    /// quiet period.
+    /// MQTT 3.1.1 does not mark the end of the retained messages. Most brokers respond in order, so
+    /// the response to a ping follows those messages. Some brokers send retained messages from a
+    /// separate task, so this also waits for a quiet period.
     pub(super) async fn read_retained(
         &mut self,
         filters: &[String],
         mut on_message: impl FnMut(IncomingMessage),
     ) -> Result<(), String> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        // Subscribe to one filter at a time, because brokers drop messages if too many are queued for one client.
+        // Subscribe to one filter at a time, because brokers drop messages if too many are queued
+        // for one client.
         for filter in filters {
             self.subscribe(std::slice::from_ref(filter)).await?;
             self.ping_round_trip(deadline, &mut on_message).await?;
@@ -264,21 +283,30 @@ impl BrokerSession {
         Ok(())
     }
 
-    pub(super) async fn send(&mut self, message: &Message, is_retained: bool) -> Result<(), String> {
+    pub(super) async fn send(
+        &mut self,
+        message: &Message,
+        is_retained: bool,
+    ) -> Result<(), String> {
         let publish = v3_1_1::Publish::builder().topic_name(&*message.topic).map_err(describe)?;
-        let publish = publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.payload.as_bytes());
+        let publish =
+            publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.payload.as_bytes());
         let events = self.connection.checked_send(publish.build().map_err(describe)?);
         self.handle_events(events).await
     }
 
     /// Waits for the next event without processing it. Cancel-safe.
     pub(super) async fn next_input(&mut self) -> Result<SessionInput, String> {
-        // Only the publisher has a responder. It pings at `PROBE_INTERVAL` instead of the keep-alive interval.
+        // Only the publisher has a responder. It pings at `PROBE_INTERVAL` instead of the
+        // keep-alive interval.
         let probe = (self.responder.is_some() && self.pings_in_flight.is_empty())
             .then(|| self.last_acked_ping + PROBE_INTERVAL);
-        let timers =
-            [(probe.or(self.ping_at), TimerKind::PingreqSend), (self.pong_deadline, TimerKind::PingrespRecv)];
-        let next = timers.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at);
+        let timers = [
+            (probe.or(self.ping_at), TimerKind::PingreqSend),
+            (self.pong_deadline, TimerKind::PingrespRecv),
+        ];
+        let next =
+            timers.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at);
         let mut buffer = [0; 4096];
         let read = async {
             let bytes = self.stream.read(&mut buffer).await?;
@@ -330,8 +358,9 @@ impl BrokerSession {
             self.stream.flush().await
         };
         // A blocked write also blocks pings, so it needs its own timeout.
-        let written =
-            within(KEEP_ALIVE, written).await.ok_or("the broker has not accepted a message for 30 s")?;
+        let written = within(KEEP_ALIVE, written)
+            .await
+            .ok_or("the broker has not accepted a message for 30 s")?;
         written.map_err(|error| transport::describe_error(&error))
     }
 
@@ -376,14 +405,17 @@ impl BrokerSession {
                 }
                 code => return Err(format!("the broker rejected the connection: {code:?}")),
             },
-            Packet::V3_1_1Suback(ack) if ack.return_codes().contains(&SubackReturnCode::Failure) => {
+            Packet::V3_1_1Suback(ack)
+                if ack.return_codes().contains(&SubackReturnCode::Failure) =>
+            {
                 log::warn!(
                     "the broker does not let the user in `mqtt` read all of Solder's topics. Commands may \
                      be lost, and removed devices stay on the broker. Allow solder/# and {CONFIG_FILTER}"
                 );
             }
             Packet::V3_1_1Pingresp(_) => {
-                self.last_acked_ping = self.pings_in_flight.pop_front().unwrap_or(self.last_acked_ping)
+                self.last_acked_ping =
+                    self.pings_in_flight.pop_front().unwrap_or(self.last_acked_ping)
             }
             Packet::V3_1_1Publish(publish) => self.received.push(IncomingMessage {
                 topic: publish.topic_name().to_owned(),
@@ -399,7 +431,8 @@ impl BrokerSession {
 
 async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
     let (host, port) = (broker.host.clone(), broker.port);
-    let resolved = unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
+    let resolved =
+        smol::unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
     let mut last = format!("cannot resolve {}", broker.host);
     for address in resolved.map_err(describe)? {
         match Async::<TcpStream>::connect(address).await {

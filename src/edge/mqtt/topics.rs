@@ -12,8 +12,9 @@
 //! | `solder/cluster` | yes | the owner ID of the cluster that owns these topics, see `prefix_claim` |
 //! | `solder/publisher-query`, `solder/publisher-reply` | never | see `election` |
 //!
-//! Each name is exactly one topic level, and different names never map to the same level. A character that is not
-//! allowed in a topic is escaped as `,` and two hexadecimal digits per byte, so `a+b` becomes `a,2Bb`.
+//! Each name is exactly one topic level, and different names never map to the same level. A
+//! character that is not allowed in a topic is escaped as `,` and two hexadecimal digits per byte,
+//! so `a+b` becomes `a,2Bb`.
 
 use std::fmt::Write as _;
 
@@ -79,10 +80,12 @@ impl Topics {
         format!("{}/+/+/set", self.prefix)
     }
 
-    /// Returns filters that together match all retained topics of boards and devices, but no command topic.
+    /// Returns filters that together match all retained topics of boards and devices, but no
+    /// command topic.
     pub(super) fn retained_filters(&self) -> [String; 4] {
         let prefix = &self.prefix;
-        let parts = [TopicPart::Level, TopicPart::Availability, TopicPart::Attributes].map(TopicPart::name);
+        let parts =
+            [TopicPart::Level, TopicPart::Availability, TopicPart::Attributes].map(TopicPart::name);
         let [level, availability, attributes] = parts.map(|part| format!("{prefix}/+/+/{part}"));
         [format!("{prefix}/+/+"), level, availability, attributes]
     }
@@ -128,8 +131,8 @@ fn is_escape(text: &[u8]) -> bool {
     matches!(text, [b',', b'0'..=b'9' | b'A'..=b'F', b'0'..=b'9' | b'A'..=b'F', ..])
 }
 
-/// Tells whether a character must be escaped. Brokers may reject control characters and Unicode noncharacters (MQTT
-/// 3.1.1, 1.5.3).
+/// Tells whether a character must be escaped. Brokers may reject control characters and Unicode
+/// noncharacters (MQTT 3.1.1, 1.5.3).
 fn must_escape(char: char) -> bool {
     let code = u32::from(char);
     "+#/".contains(char)
@@ -198,7 +201,11 @@ mod tests {
             ] {
                 let topic = topics.device(&device, part);
                 assert!(!topic.contains(['+', '#']), "{topic}");
-                assert_eq!(topics.parse(&topic), Some(Topic::Device(device.clone(), part)), "{topic}");
+                assert_eq!(
+                    topics.parse(&topic),
+                    Some(Topic::Device(device.clone(), part)),
+                    "{topic}"
+                );
                 assert!(seen.insert(topic));
             }
         }

@@ -1,6 +1,10 @@
-//! The byte stream to a broker, with or without TLS. Also turns TLS errors into messages that suggest a fix.
+//! The byte stream to a broker, with or without TLS. Also turns TLS errors into messages that
+//! suggest a fix.
 
-use std::{io, net::TcpStream, sync::Arc, time::SystemTime};
+use std::io;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use async_io::Async;
 use futures_lite::{AsyncRead, AsyncWrite};
@@ -8,14 +12,12 @@ use futures_rustls::TlsConnector;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use solder_base::logging::format_utc;
-use solder_base::signal::unblock;
 use solder_base::tls::{self, Clock, Trust};
 
 use super::{Broker, Tls};
 
 /// The message for a handshake that finds no common version or cipher.
-const TOO_OLD: &str =
-    "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE. Update the broker, or change its settings";
+const TOO_OLD: &str = "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE. Update the broker, or change its settings";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -25,15 +27,21 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 pub(super) type Transport = Box<dyn Stream>;
 
 /// Performs the TLS handshake, if TLS is configured. The error is a message for the user.
-pub(super) async fn maybe_tls(socket: Async<TcpStream>, broker: &Broker) -> Result<Transport, String> {
+pub(super) async fn maybe_tls(
+    socket: Async<TcpStream>,
+    broker: &Broker,
+) -> Result<Transport, String> {
     if broker.tls == Tls::Off {
         return Ok(Box::new(socket));
     }
     let tls = broker.tls.clone();
     // The file is read for each connection, so a new CA needs no restart.
-    let config = unblock(move || config(&tls)).await?;
+    let config = smol::unblock(move || config(&tls)).await?;
     let name = ServerName::try_from(broker.host.clone()).map_err(|_| {
-        format!("{:?} is not a valid name for a certificate. Use a host name or an IP address", broker.host)
+        format!(
+            "{:?} is not a valid name for a certificate. Use a host name or an IP address",
+            broker.host
+        )
     })?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, socket).await;
     Ok(Box::new(connected.map_err(|error| handshake_error(&error, broker))?))
@@ -41,7 +49,9 @@ pub(super) async fn maybe_tls(socket: Async<TcpStream>, broker: &Broker) -> Resu
 
 fn config(tls: &Tls) -> Result<ClientConfig, String> {
     let trusted = match tls {
-        Tls::Ca(file) => tls::read_certificates(file).map_err(|error| format!("mqtt-ca: {error}"))?,
+        Tls::Ca(file) => {
+            tls::read_certificates(file).map_err(|error| format!("mqtt-ca: {error}"))?
+        }
         Tls::Off | Tls::SystemCas => tls::system_authorities()
             .map_err(|error| format!("{error}, or set `mqtt-ca` to the broker's CA certificate"))?,
     };
@@ -70,7 +80,9 @@ fn handshake_error(error: &io::Error, broker: &Broker) -> String {
         }
         Some(
             Error::PeerIncompatible(_)
-            | Error::AlertReceived(AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure),
+            | Error::AlertReceived(
+                AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure,
+            ),
         ) => TOO_OLD.to_owned(),
         // Mosquitto closes the connection if the port does not use TLS.
         None if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
@@ -145,8 +157,8 @@ fn name_mismatch(presented: &[String], host: &str) -> String {
     }
 }
 
-/// Describes an expired certificate. If the clock is earlier than this version's release date, `tls` uses that date
-/// instead.
+/// Describes an expired certificate. If the clock is earlier than this version's release date,
+/// `tls` uses that date instead.
 fn expired(now: UnixTime, end: UnixTime, is_clock_set: bool) -> String {
     let day = |time: UnixTime| format_utc(time.as_secs())[..10].to_owned();
     let (now, end) = (day(now), day(end));
@@ -165,14 +177,15 @@ fn expired(now: UnixTime, end: UnixTime, is_clock_set: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{Read as _, Write as _},
-        net::TcpListener,
-        thread,
-    };
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+    use std::thread;
 
-    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType, date_time_ymd};
-    use rustls::{ServerConnection, StreamOwned, pki_types::PrivateKeyDer};
+    use rcgen::{
+        BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType, date_time_ymd,
+    };
+    use rustls::pki_types::PrivateKeyDer;
+    use rustls::{ServerConnection, StreamOwned};
     use tempfile::TempDir;
 
     use super::*;
@@ -239,7 +252,9 @@ mod tests {
         };
         let (ca, wrong) = (file("ca", &ours.pem), file("other", &other.pem));
         let key = KeyPair::generate().expect("a key");
-        let sign = |params: &CertificateParams| params.signed_by(&key, &ours.issuer).expect("a certificate");
+        let sign = |params: &CertificateParams| {
+            params.signed_by(&key, &ours.issuer).expect("a certificate")
+        };
         let good = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
 
         assert_eq!(connect(&sign(&good), &key, ca.clone()), Ok(()));
@@ -254,7 +269,10 @@ mod tests {
         let refused = refusal(&sign(&named), &key, ca.clone());
         assert!(refused.contains("is for broker.local, not for 127.0.0.1"), "{refused}");
         let refused = refusal(&sign(&CertificateParams::default()), &key, ca.clone());
-        assert!(refused.contains("Create a certificate with subjectAltName 127.0.0.1"), "{refused}");
+        assert!(
+            refused.contains("Create a certificate with subjectAltName 127.0.0.1"),
+            "{refused}"
+        );
 
         let mut old = good.clone();
         old.not_after = date_time_ymd(2025, 3, 1);

@@ -1,5 +1,5 @@
-//! A server for the pigpiod protocol. It lets pigpio clients (gpiozero, pigpio.py, Node-RED) use the lines of this
-//! board or of another board.
+//! A server for the pigpiod protocol. It lets pigpio clients (gpiozero, pigpio.py, Node-RED) use
+//! the lines of this board or of another board.
 //!
 //! ```text
 //!   TCP --PigpioRequest-----> Session -----PinCall--> PinBackend --+--> Local:  the agent of this board's devices
@@ -7,10 +7,10 @@
 //!                               '--Notification-- Notifier <------ levels
 //! ```
 //!
-//! - Writes take effect immediately, and a later read returns the written level. The level is published to the cluster
-//!   after two seconds without a write.
-//! - A command number outside pigpio's range closes the connection. This keeps a web page from smuggling a command
-//!   inside another protocol, such as HTTP.
+//! - Writes take effect immediately, and a later read returns the written level. The level is
+//!   published to the cluster after two seconds without a write.
+//! - A command number outside pigpio's range closes the connection. This keeps a web page from
+//!   smuggling a command inside another protocol, such as HTTP.
 //! - pigpiod's file and shell commands are never served.
 
 mod notifier;
@@ -23,7 +23,6 @@ use std::rc::Rc;
 
 use async_io::Async;
 use smol::LocalExecutor;
-use solder_base::signal::SpawnBoxed as _;
 
 pub use self::pins::{PinBackend, RemoteBoard};
 use self::session::PigpioServer;
@@ -33,17 +32,20 @@ const CONNECTIONS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PigpioSettings {
-    /// The addresses to listen on, each with the board whose lines it serves. `None` means this board.
+    /// The addresses to listen on, each with the board whose lines it serves. `None` means this
+    /// board.
     pub listen: Vec<(SocketAddr, Option<String>)>,
     /// Other machines that may connect.
     pub allow: Vec<IpAddr>,
-    /// A connection's first write to a line cannot switch it off, because some programs write zeros when they start.
+    /// A connection's first write to a line cannot switch it off, because some programs write zeros
+    /// when they start.
     pub ignores_first_off: bool,
 }
 
 /// Binds the address. The error is a one-line message for the user.
 pub fn bind(address: SocketAddr) -> Result<TcpListener, String> {
-    TcpListener::bind(address).map_err(|error| format!("--pigpio cannot listen on {address}: {error}"))
+    TcpListener::bind(address)
+        .map_err(|error| format!("--pigpio cannot listen on {address}: {error}"))
 }
 
 /// Serves until it is dropped.
@@ -58,7 +60,7 @@ pub async fn serve(
         Err(error) => return log::error!("cannot serve the pigpio protocol: {error}"),
     };
     let server = Rc::new(PigpioServer::new(pins, settings.ignores_first_off));
-    let _notifying = executor.spawn_boxed({
+    let _notifying = executor.spawn({
         let server = server.clone();
         async move { server.run_notifier().await }
     });
@@ -80,7 +82,9 @@ pub async fn serve(
             continue;
         }
         if Rc::strong_count(&connections) > CONNECTIONS_MAX {
-            log::warn!("rejected the pigpio client {from}: {CONNECTIONS_MAX} clients are already connected");
+            log::warn!(
+                "rejected the pigpio client {from}: {CONNECTIONS_MAX} clients are already connected"
+            );
             continue;
         }
         let (server, permit) = (server.clone(), connections.clone());
@@ -90,6 +94,6 @@ pub async fn serve(
             }
             drop(permit);
         };
-        executor.spawn_boxed(serving).detach();
+        executor.spawn(serving).detach();
     }
 }

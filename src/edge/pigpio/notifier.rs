@@ -1,20 +1,22 @@
-//! Sends pigpio notifications: level changes of watched lines, watchdog timeouts, and a keep-alive once a minute.
+//! Sends pigpio notifications: level changes of watched lines, watchdog timeouts, and a keep-alive
+//! once a minute.
 //!
-//! A report holds the levels of all lines, and a client detects edges by comparing it with the previous report. If a
-//! line has changed without a report, the client misses that line's first edge. pigpio.py starts comparing when it
-//! connects, and every client compares once it watches a line. So these clients get reports for all lines, and ignore
-//! the lines that they do not watch.
+//! A report holds the levels of all lines, and a client detects edges by comparing it with the
+//! previous report. If a line has changed without a report, the client misses that line's first
+//! edge. pigpio.py starts comparing when it connects, and every client compares once it watches a
+//! line. So these clients get reports for all lines, and ignore the lines that they do not watch.
 //!
-//! pigpio.py also reads reports in a separate thread. A program that sets a pull resistor and then watches the line is
-//! faster than that thread, which would then mistake the pull for an edge. So if a call that sets up or reads a line
-//! changes a line that a client compares but does not watch yet, its response is delayed by `CLIENT_SETTLE_TIME`.
+//! pigpio.py also reads reports in a separate thread. A program that sets a pull resistor and then
+//! watches the line is faster than that thread, which would then mistake the pull for an edge. So
+//! if a call that sets up or reads a line changes a line that a client compares but does not watch
+//! yet, its response is delayed by `CLIENT_SETTLE_TIME`.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
-use solder_base::collections::VecMap;
 use solder_base::signal::{Signal, returning, sleep_until};
 
 use super::protocol::Notification;
@@ -23,7 +25,8 @@ use crate::devices::LevelMask;
 /// The maximum number of notification handles, matching pigpio's limit.
 const HANDLES_MAX: u32 = 256;
 
-/// The maximum number of unread reports per client. The oldest are dropped first, which the sequence numbers reveal.
+/// The maximum number of unread reports per client. The oldest are dropped first, which the
+/// sequence numbers reveal.
 const REPORTS_MAX: usize = 256;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,9 +46,9 @@ pub(super) struct Notifier {
 #[derive(Default)]
 struct NotifierState {
     levels: LevelMask,
-    handles: VecMap<u32, NotifyHandle>,
+    handles: BTreeMap<u32, NotifyHandle>,
     /// By line number. A watchdog sends a report whenever its line has not changed for its timeout.
-    watchdogs: VecMap<u32, Watchdog>,
+    watchdogs: BTreeMap<u32, Watchdog>,
     /// Counts the changes of lines that a client compares but does not watch yet.
     unwatched: u64,
 }
@@ -82,7 +85,12 @@ impl NotifyHandle {
 impl Notifier {
     pub(super) fn new() -> Notifier {
         let started_at = Instant::now();
-        Self { started_at, state: RefCell::default(), reschedule: Signal::new(), changes: OnceCell::new() }
+        Self {
+            started_at,
+            state: RefCell::default(),
+            reschedule: Signal::new(),
+            changes: OnceCell::new(),
+        }
     }
 
     /// Returns pigpio's tick: a microsecond counter that wraps around every 72 minutes.
@@ -90,16 +98,26 @@ impl Notifier {
         self.started_at.elapsed().as_micros() as u32
     }
 
-    /// Opens a handle that watches no lines yet. `last_read` holds the levels that the client last read, if any. The
-    /// client compares reports with those levels. Returns `None` if all handles are in use.
-    pub(super) fn open(&self, last_read: Option<LevelMask>) -> Option<(u32, Receiver<(u16, Notification)>)> {
+    /// Opens a handle that watches no lines yet. `last_read` holds the levels that the client last
+    /// read, if any. The client compares reports with those levels. Returns `None` if all handles
+    /// are in use.
+    pub(super) fn open(
+        &self,
+        last_read: Option<LevelMask>,
+    ) -> Option<(u32, Receiver<(u16, Notification)>)> {
         let mut state = self.state.borrow_mut();
         let free = (0..HANDLES_MAX).find(|handle| !state.handles.contains_key(handle))?;
         let (reports, receiver) = bounded(REPORTS_MAX);
         let (now, levels) = (Instant::now(), state.levels);
         let compares = last_read.is_some();
-        let mut handle =
-            NotifyHandle { lines: 0, compares, is_behind: false, last_sent: now, reports, sequence: 0 };
+        let mut handle = NotifyHandle {
+            lines: 0,
+            compares,
+            is_behind: false,
+            last_sent: now,
+            reports,
+            sequence: 0,
+        };
         if last_read.is_some_and(|last_read| last_read != levels) {
             handle.send(now, Notification { flags: 0, tick: self.tick(), levels });
         }
@@ -155,7 +173,8 @@ impl Notifier {
         let changes = self.changes.get_or_init(|| changes);
         loop {
             let changed = async { Some(changes.recv().await) };
-            let due = returning(or(self.reschedule.notified(), sleep_until(self.next_deadline())), None);
+            let due =
+                returning(or(self.reschedule.notified(), sleep_until(self.next_deadline())), None);
             match or(changed, due).await {
                 Some(Ok(levels)) => {
                     self.apply_levels(levels);
@@ -172,14 +191,18 @@ impl Notifier {
         let state = self.state.borrow();
         let watched = state.handles.values().filter(|handle| handle.lines != 0);
         let alive = watched.map(|handle| handle.last_sent + KEEP_ALIVE_INTERVAL);
-        alive.chain(state.watchdogs.values().map(|watchdog| watchdog.last_change + watchdog.timeout)).min()
+        alive
+            .chain(state.watchdogs.values().map(|watchdog| watchdog.last_change + watchdog.timeout))
+            .min()
     }
 
-    /// Records new levels, and restarts the watchdogs of the changed lines. A client that watches a changed line gets a
-    /// report now. A client that only compares it is marked as behind, and gets a report from `flush`.
+    /// Records new levels, and restarts the watchdogs of the changed lines. A client that watches a
+    /// changed line gets a report now. A client that only compares it is marked as behind, and gets
+    /// a report from `flush`.
     fn apply_levels(&self, levels: LevelMask) {
         let (now, tick) = (Instant::now(), self.tick());
-        let NotifierState { levels: current, handles, watchdogs, unwatched } = &mut *self.state.borrow_mut();
+        let NotifierState { levels: current, handles, watchdogs, unwatched } =
+            &mut *self.state.borrow_mut();
         let toggled = std::mem::replace(current, levels) ^ levels;
         for (line, watchdog) in watchdogs {
             if toggled >> line & 1 == 1 {
@@ -212,7 +235,8 @@ impl Notifier {
         }
         let watching = handles.values_mut().filter(|handle| handle.lines != 0);
         for handle in watching.filter(|handle| handle.last_sent + KEEP_ALIVE_INTERVAL <= now) {
-            handle.send(now, Notification { flags: Notification::KEEP_ALIVE, tick, levels: *levels });
+            handle
+                .send(now, Notification { flags: Notification::KEEP_ALIVE, tick, levels: *levels });
         }
     }
 }

@@ -1,28 +1,32 @@
 //! Routes pigpio calls to this board's agent, or to another board through the keys of its devices.
 //!
-//! The *agent* is the task that drives a board's devices. A *free line* is a GPIO line that no device in the board's
-//! config uses. It is addressed as a device named `GPIO<number>`. To *claim* it is to send it a command that makes it
-//! an input or output.
+//! The *agent* is the task that drives a board's devices. A *free line* is a GPIO line that no
+//! device in the board's config uses. It is addressed as a device named `GPIO<number>`. To *claim*
+//! it is to send it a command that makes it an input or output.
 //!
-//! For another board, a command is a write to the device's `set` key. That board publishes a *report* with the device's
-//! state and the revision of the last command that it has processed. Reads are served from a cache of those reports.
+//! For another board, a command is a write to the device's `set` key. That board publishes a
+//! *report* with the device's state and the revision of the last command that it has processed.
+//! Reads are served from a cache of those reports.
 
-use std::collections::BTreeSet;
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
-use solder_base::collections::VecMap;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
-use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, Level, Report, txn::put};
+use solder_control::device::txn::put;
+use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, Level, Report};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, into_events};
 
 use crate::devices::{AgentHandle, Bias, LevelMask, PinCall, PinError, level};
 
-/// The capacity of the queue of changes for the notifier. If the queue is full, the oldest change is dropped.
+/// The capacity of the queue of changes for the notifier. If the queue is full, the oldest change
+/// is dropped.
 const CHANGES_MAX: usize = 64;
 
 /// The frequency in hertz that pigpio reports for lines without PWM.
@@ -31,8 +35,8 @@ const DEFAULT_FREQUENCY_HZ: u32 = 800;
 /// How long another board may take to turn a free line into a device.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The delay before an output becomes an input. Within this time, a client can cancel the change by requesting an
-/// output again.
+/// The delay before an output becomes an input. Within this time, a client can cancel the change by
+/// requesting an output again.
 const INPUT_DELAY: Duration = Duration::from_secs(2);
 
 /// The lines that one pigpio listener serves.
@@ -57,15 +61,17 @@ impl PinBackend {
     }
 }
 
-/// A proxy for the lines of another board. It caches that board's reports, and sends commands through the cluster.
+/// A proxy for the lines of another board. It caches that board's reports, and sends commands
+/// through the cluster.
 pub struct RemoteBoard {
     cluster: Cluster,
     board: String,
     /// The cached state of each line, by line number.
-    lines: RefCell<VecMap<u32, RemoteLine>>,
+    lines: RefCell<BTreeMap<u32, RemoteLine>>,
     /// Lines that the board does not have, or does not allow clients to use.
     unavailable: RefCell<BTreeSet<u32>>,
-    /// Calls wait on this channel for the next report. Each report closes the channel and replaces it.
+    /// Calls wait on this channel for the next report. Each report closes the channel and replaces
+    /// it.
     next_change: RefCell<(Sender<()>, Receiver<()>)>,
     /// Carries the levels of all lines to the notifier, which sends them to pigpio clients.
     changes: (Sender<LevelMask>, Receiver<LevelMask>),
@@ -88,7 +94,8 @@ struct RemoteLine {
 }
 
 impl RemoteLine {
-    /// Tells whether the line is missing from the board's config, so that clients may choose its direction.
+    /// Tells whether the line is missing from the board's config, so that clients may choose its
+    /// direction.
     fn is_free(&self, line: u32) -> bool {
         self.name == format!("GPIO{line}")
     }
@@ -111,7 +118,8 @@ impl RemoteBoard {
     async fn call(&self, call: PinCall) -> Result<u32, PinError> {
         let cached = |line: u32| self.lines.borrow().get(&line).cloned();
         match call {
-            // Calls that only change something return 0. Only a free line can change its direction or pull.
+            // Calls that only change something return 0. Only a free line can change its direction
+            // or pull.
             PinCall::LevelMask => Ok(self.levels()),
             PinCall::IsOutput(line) => {
                 let is_output = cached(line).is_some_and(|cached| cached.is_output);
@@ -131,7 +139,8 @@ impl RemoteBoard {
                 let revision = self.send_command(&name, &level.to_string()).await?;
                 let is_on = level.is_on();
                 // Cache the state that the board is about to report.
-                let written = RemoteLine { name, is_output: true, is_on, revision, is_unconfirmed: true };
+                let written =
+                    RemoteLine { name, is_output: true, is_on, revision, is_unconfirmed: true };
                 self.lines.borrow_mut().insert(line, written);
                 self.pending_inputs.borrow_mut().remove(&line);
                 self.notify_levels();
@@ -157,7 +166,9 @@ impl RemoteBoard {
                 }
             }
             PinCall::Pull(line, bias) => match cached(line) {
-                Some(cached) if !cached.is_output && cached.is_free(line) => self.pull(line, bias).await,
+                Some(cached) if !cached.is_output && cached.is_free(line) => {
+                    self.pull(line, bias).await
+                }
                 Some(_) => Ok(0),
                 None => Err(PinError::NoSuchLine),
             },
@@ -175,8 +186,8 @@ impl RemoteBoard {
         }
     }
 
-    /// Returns the device that uses the line according to the board's list, or else the name of the free line. Returns
-    /// `None` if the board has published no list.
+    /// Returns the device that uses the line according to the board's list, or else the name of the
+    /// free line. Returns `None` if the board has published no list.
     async fn device_on_line(&self, line: u32) -> Option<String> {
         let key = KeyRange::single(BoardList::key(&self.board));
         let (rows, _) = self.cluster.read_local(key).await.ok()?;
@@ -186,18 +197,21 @@ impl RemoteBoard {
         Some(owner.map_or(free, |(name, _)| name))
     }
 
-    /// Asks the board to make a free line an input or output. Waits for the result, because clients usually read the
-    /// line next.
+    /// Asks the board to make a free line an input or output. Waits for the result, because clients
+    /// usually read the line next.
     async fn claim(&self, line: u32, command: &str) -> Result<u32, PinError> {
         self.unavailable.borrow_mut().remove(&line);
         let revision = match self.device_on_line(line).await {
-            Some(name) if name == format!("GPIO{line}") => self.send_command(&name, command).await?,
-            // The line may belong to a configured device that has not been reported yet. The board would reject a
-            // command for it.
+            Some(name) if name == format!("GPIO{line}") => {
+                self.send_command(&name, command).await?
+            }
+            // The line may belong to a configured device that has not been reported yet. The board
+            // would reject a command for it.
             _ => Revision(0),
         };
         // With revision 0, no command was sent, and any report of the line ends the wait.
-        let is_done = || self.lines.borrow().get(&line).is_some_and(|cached| cached.revision >= revision);
+        let is_done =
+            || self.lines.borrow().get(&line).is_some_and(|cached| cached.revision >= revision);
         let confirmed = async {
             while !is_done() && !self.unavailable.borrow().contains(&line) {
                 let changed = self.next_change.borrow().1.clone();
@@ -208,8 +222,8 @@ impl RemoteBoard {
         if self.lines.borrow().contains_key(&line) { Ok(0) } else { Err(PinError::NoSuchLine) }
     }
 
-    /// Sets a pull resistor, but ignores requests to remove it. gpiozero removes a line's pull before it sets a new
-    /// one, and the floating input would look pressed in between.
+    /// Sets a pull resistor, but ignores requests to remove it. gpiozero removes a line's pull
+    /// before it sets a new one, and the floating input would look pressed in between.
     async fn pull(&self, line: u32, bias: Bias) -> Result<u32, PinError> {
         match bias {
             Bias::PullUp => self.claim(line, "input pull-up").await,
@@ -238,17 +252,19 @@ impl RemoteBoard {
     }
 
     fn notify_levels(&self) {
-        // The notifier listens for as long as `self` exists. If the queue is full, the oldest change is dropped.
+        // The notifier listens for as long as `self` exists. If the queue is full, the oldest
+        // change is dropped.
         let _ = self.changes.0.force_send(self.levels());
     }
 
-    /// Turns outputs into inputs after a delay, if clients still want that. gpiozero first makes every line an input,
-    /// even a line that drives a lamp that is on.
+    /// Turns outputs into inputs after a delay, if clients still want that. gpiozero first makes
+    /// every line an input, even a line that drives a lamp that is on.
     async fn apply_pending_inputs(&self) {
         while let Ok(line) = self.input_queue.1.recv().await {
             Timer::after(INPUT_DELAY).await;
             if self.pending_inputs.borrow().contains(&line) {
-                // The error is already logged, and the client sees that the line is still an output.
+                // The error is already logged, and the client sees that the line is still an
+                // output.
                 let _ = self.claim(line, "input").await;
                 self.pending_inputs.borrow_mut().remove(&line);
             }
@@ -295,13 +311,16 @@ impl RemoteBoard {
                 is_unconfirmed: false,
             };
             let mut lines = self.lines.borrow_mut();
-            // Ignore a report that is older than the newest write, because it would briefly undo that write.
-            let is_newer = |known: &RemoteLine| known.is_unconfirmed && known.revision > cached.revision;
+            // Ignore a report that is older than the newest write, because it would briefly undo
+            // that write.
+            let is_newer =
+                |known: &RemoteLine| known.is_unconfirmed && known.revision > cached.revision;
             if !lines.get(&line).is_some_and(is_newer) {
                 lines.insert(line, cached);
             }
         } else if let Some(line) = number(&device.name).filter(|_| info.device.line.is_empty()) {
-            // A report for a free line's name that has no line means that the board could not provide it.
+            // A report for a free line's name that has no line means that the board could not
+            // provide it.
             self.unavailable.borrow_mut().insert(line);
         }
         // Dropping the old sender closes its channel, which wakes the waiting calls.

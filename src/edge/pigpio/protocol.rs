@@ -1,4 +1,5 @@
-//! The wire format of pigpiod's requests, responses and notification reports. All integers are little-endian.
+//! The wire format of pigpiod's requests, responses and notification reports. All integers are
+//! little-endian.
 //!
 //! ```text
 //!   request   command u32, p1 u32, p2 u32, length of the extension that follows u32
@@ -47,8 +48,10 @@ impl PigpioRequest {
     /// Returns `None` if the bytes are not a pigpio request.
     pub(super) fn parse(bytes: &[u8; REQUEST_BYTES]) -> Option<PigpioRequest> {
         let word = |index: usize| u32::from_le_bytes(bytes.as_chunks().0[index]);
-        let request = PigpioRequest { command: word(0), p1: word(1), p2: word(2), extension_bytes: word(3) };
-        (request.command <= COMMAND_MAX && request.extension_bytes <= EXTENSION_MAX).then_some(request)
+        let request =
+            PigpioRequest { command: word(0), p1: word(1), p2: word(2), extension_bytes: word(3) };
+        (request.command <= COMMAND_MAX && request.extension_bytes <= EXTENSION_MAX)
+            .then_some(request)
     }
 
     /// Encodes the response to this request.
@@ -90,7 +93,10 @@ mod tests {
         let bytes = [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
         let request = PigpioRequest::parse(&bytes).expect("a write");
         assert_eq!(request, PigpioRequest { command: 4, p1: 17, p2: 1, extension_bytes: 0 });
-        assert_eq!(request.response(-3), [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0xfd, 0xff, 0xff, 0xff]);
+        assert_eq!(
+            request.response(-3),
+            [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0xfd, 0xff, 0xff, 0xff]
+        );
     }
 
     #[test]
@@ -103,7 +109,8 @@ mod tests {
 
     #[test]
     fn reports() {
-        let report = Notification { flags: Notification::watchdog_flags(17), tick: 1, levels: 1 << 17 };
+        let report =
+            Notification { flags: Notification::watchdog_flags(17), tick: 1, levels: 1 << 17 };
         assert_eq!(report.encode(258), [2, 1, 49, 0, 1, 0, 0, 0, 0, 0, 2, 0]);
     }
 }

@@ -1,18 +1,20 @@
 //! Serves one pigpio connection: executes its commands, and sends its notification reports.
 //!
-//! A request has a command number and two parameters. `p1` is usually the line number, and `p2` the value. The response
-//! holds a result, which is negative for an error. After the command NOIB, the same connection also carries reports of
-//! level changes.
+//! A request has a command number and two parameters. `p1` is usually the line number, and `p2` the
+//! value. The response holds a result, which is negative for an error. After the command NOIB, the
+//! same connection also carries reports of level changes.
 
-use std::collections::BTreeSet;
-use std::{cell::RefCell, io, net::TcpStream, time::Duration};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::TcpStream;
+use std::time::Duration;
 
 use async_io::{Async, Timer};
 use futures_lite::future::{or, yield_now};
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustix::net::sockopt;
 use smol::channel::Receiver;
-use solder_base::collections::VecMap;
 use solder_control::device::Level;
 
 use super::notifier::{CLIENT_SETTLE_TIME, Notifier};
@@ -25,7 +27,8 @@ const LINES: u32 = 54;
 /// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
 const USER_LINES: u32 = 32;
 
-/// The version and hardware revision to report. 79 is pigpio's newest version, and the revision is a Raspberry Pi 4.
+/// The version and hardware revision to report. 79 is pigpio's newest version, and the revision is
+/// a Raspberry Pi 4.
 const VERSION: i32 = 79;
 const HARDWARE_REVISION: i32 = 0x00c0_3111;
 
@@ -46,8 +49,9 @@ pub(super) struct PigpioServer {
     pins: PinBackend,
     notifier: Notifier,
     /// The PWM ranges that clients have set, by line. All other lines use `DEFAULT_RANGE`.
-    ranges: RefCell<VecMap<u32, u32>>,
-    /// A connection's first write to a line cannot switch it off, because some programs write zeros when they start.
+    ranges: RefCell<BTreeMap<u32, u32>>,
+    /// A connection's first write to a line cannot switch it off, because some programs write zeros
+    /// when they start.
     ignores_first_off: bool,
 }
 
@@ -59,8 +63,9 @@ struct Session {
     reports: Option<Receiver<(u16, Notification)>>,
     /// The lines that the client has written.
     written: BTreeSet<u32>,
-    /// Configured outputs that the client has tried to make inputs, as it does when it closes a line. They are reported
-    /// as inputs, so that the client can reuse them like lines that are not in the board's config.
+    /// Configured outputs that the client has tried to make inputs, as it does when it closes a
+    /// line. They are reported as inputs, so that the client can reuse them like lines that are not
+    /// in the board's config.
     closed: BTreeSet<u32>,
     /// The levels that the client last read.
     levels: Option<LevelMask>,
@@ -73,7 +78,12 @@ enum SessionEvent {
 
 impl PigpioServer {
     pub(super) fn new(pins: PinBackend, ignores_first_off: bool) -> PigpioServer {
-        PigpioServer { pins, notifier: Notifier::new(), ranges: RefCell::default(), ignores_first_off }
+        PigpioServer {
+            pins,
+            notifier: Notifier::new(),
+            ranges: RefCell::default(),
+            ignores_first_off,
+        }
     }
 
     pub(super) async fn run_notifier(&self) {
@@ -96,7 +106,11 @@ impl PigpioServer {
         result
     }
 
-    async fn serve_requests(&self, mut stream: Async<TcpStream>, session: &mut Session) -> io::Result<()> {
+    async fn serve_requests(
+        &self,
+        mut stream: Async<TcpStream>,
+        session: &mut Session,
+    ) -> io::Result<()> {
         let (mut head, mut filled) = ([0; REQUEST_BYTES], 0);
         loop {
             let event = {
@@ -115,7 +129,9 @@ impl PigpioServer {
             match event {
                 SessionEvent::Read(0) => return Ok(()),
                 SessionEvent::Read(bytes) => filled += bytes,
-                SessionEvent::Report(sequence, report) => stream.write_all(&report.encode(sequence)).await?,
+                SessionEvent::Report(sequence, report) => {
+                    stream.write_all(&report.encode(sequence)).await?
+                }
             }
             if filled < REQUEST_BYTES {
                 continue;
@@ -127,13 +143,15 @@ impl PigpioServer {
             let mut extension = vec![0; call.extension_bytes as usize];
             stream.read_exact(&mut extension).await?;
             let unwatched = self.notifier.unwatched_changes();
-            let result = self.execute(&call, &extension, session).await.unwrap_or_else(|error| error);
-            // Report the call's changes before responding, because the caller may watch the same line next.
+            let result =
+                self.execute(&call, &extension, session).await.unwrap_or_else(|error| error);
+            // Report the call's changes before responding, because the caller may watch the same
+            // line next.
             self.notifier.flush();
             yield_now().await;
-            // If the call changed a line that a client does not watch yet, give the client time to read that report.
-            // Otherwise it could start watching first, and mistake the change for an edge.
-            // These commands set the mode, pull or filter of a line, or read it.
+            // If the call changed a line that a client does not watch yet, give the client time to
+            // read that report. Otherwise it could start watching first, and mistake the change for
+            // an edge. These commands set the mode, pull or filter of a line, or read it.
             let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
             if may_watch_next && self.notifier.unwatched_changes() != unwatched {
                 Timer::after(CLIENT_SETTLE_TIME).await;
@@ -143,7 +161,12 @@ impl PigpioServer {
     }
 
     /// Executes a request. Comments give the command names from `pigpio.h`.
-    async fn execute(&self, call: &PigpioRequest, extension: &[u8], session: &mut Session) -> CommandResult {
+    async fn execute(
+        &self,
+        call: &PigpioRequest,
+        extension: &[u8],
+        session: &mut Session,
+    ) -> CommandResult {
         let PigpioRequest { command, p1, p2, .. } = *call;
         // Check the line number of the commands that take one.
         match command {
@@ -244,7 +267,8 @@ impl PigpioServer {
             // NOIB: open a notification handle on this connection
             99 => {
                 self.flush_edges().await;
-                let (handle, reports) = self.notifier.open(session.levels).ok_or(errors::NO_HANDLE)?;
+                let (handle, reports) =
+                    self.notifier.open(session.levels).ok_or(errors::NO_HANDLE)?;
                 session.handles.insert(handle);
                 session.reports = Some(reports);
                 Ok(handle as i32)
@@ -253,9 +277,11 @@ impl PigpioServer {
         }
     }
 
-    /// Reports pending edges now, so that a client does not receive edges from before its current request.
+    /// Reports pending edges now, so that a client does not receive edges from before its current
+    /// request.
     async fn flush_edges(&self) {
-        // Reading the levels makes the device task process pending edges. If that fails, there are none to report.
+        // Reading the levels makes the device task process pending edges. If that fails, there are
+        // none to report.
         let _ = self.call_pin(PinCall::LevelMask).await;
         self.notifier.flush();
     }
@@ -297,8 +323,15 @@ impl PigpioServer {
         self.switch(line, level.is_on(), PinCall::Write(line, level), session).await
     }
 
-    /// Executes a call that switches an output. `is_on` says whether the output would be on afterwards.
-    async fn switch(&self, line: u32, is_on: bool, call: PinCall, session: &mut Session) -> CommandResult {
+    /// Executes a call that switches an output. `is_on` says whether the output would be on
+    /// afterwards.
+    async fn switch(
+        &self,
+        line: u32,
+        is_on: bool,
+        call: PinCall,
+        session: &mut Session,
+    ) -> CommandResult {
         session.closed.remove(&line);
         let is_first = session.written.insert(line);
         if self.ignores_first_off && is_first && !is_on {
@@ -325,7 +358,12 @@ impl PigpioServer {
         self.switch(line, fraction.is_on(), PinCall::SetDutyCycle(line, fraction), session).await
     }
 
-    async fn set_servo(&self, line: u32, microseconds: u32, session: &mut Session) -> CommandResult {
+    async fn set_servo(
+        &self,
+        line: u32,
+        microseconds: u32,
+        session: &mut Session,
+    ) -> CommandResult {
         let (shortest, longest) = SERVO_PULSE_RANGE_US;
         if microseconds != 0 && !(shortest..=longest).contains(&microseconds) {
             return Err(errors::BAD_PULSEWIDTH);
@@ -335,7 +373,12 @@ impl PigpioServer {
     }
 
     /// Sends a trigger pulse of up to 100 microseconds.
-    async fn trigger(&self, call: &PigpioRequest, extension: &[u8], session: &mut Session) -> CommandResult {
+    async fn trigger(
+        &self,
+        call: &PigpioRequest,
+        extension: &[u8],
+        session: &mut Session,
+    ) -> CommandResult {
         let PigpioRequest { p1: line, p2: microseconds, .. } = *call;
         let Ok(level) = <[u8; 4]>::try_from(extension) else { return Err(errors::BAD_LEVEL) };
         let level: Level = (u32::from_le_bytes(level) == 1).into();

@@ -1,12 +1,15 @@
-//! Runs the `on-alert` program. The alert is passed in environment variables, so its text is never interpreted as code.
+//! Runs the `on-alert` program. The alert is passed in environment variables, so its text is never
+//! interpreted as code.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Program, run::run_with_env};
+use super::Program;
+use super::run::run_with_env;
 
-/// Identifies the alert program where a device name is expected. A device's name on its own board has no slash.
+/// Identifies the alert program where a device name is expected. A device's name on its own board
+/// has no slash.
 pub const NAME: &str = "alert/send";
 
 /// The prefix of the keys that boards use to elect the sender of alerts.
@@ -46,7 +49,8 @@ pub async fn run(program: &Program, json: &str) -> Result<String, String> {
         ("SOLDER_ALERT_FIX", &fix),
         ("SOLDER_ALERT_BOARD", &board),
     ];
-    // Replace control characters. Scripts put these values in mail and HTTP headers, where a line break adds a header.
+    // Replace control characters. Scripts put these values in mail and HTTP headers, where a line
+    // break adds a header.
     let variables = variables.map(|(name, text)| (name, text.replace(char::is_control, " ")));
     run_with_env(program, None, &variables).await
 }

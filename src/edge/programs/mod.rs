@@ -1,6 +1,7 @@
 //! Runs external programs that switch a device, read a sensor, check a service or send an alert.
 //!
-//! Only this board's own configuration can specify a program. A key, a request or another board never can.
+//! Only this board's own configuration can specify a program. A key, a request or another board
+//! never can.
 
 pub mod alert;
 mod run;
@@ -19,8 +20,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Parses a command line by splitting it at whitespace. No shell is involved, so shell syntax such as quotes and
-    /// pipes is rejected. The error is a message for the user.
+    /// Parses a command line by splitting it at whitespace. No shell is involved, so shell syntax
+    /// such as quotes and pipes is rejected. The error is a message for the user.
     pub fn parse(text: &str, time_limit: Duration) -> Result<Program, String> {
         let argv: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
         let is_shell_syntax = |word: &&String| {

@@ -1,8 +1,10 @@
 //! Runs a program as a child of this process.
 
-use std::{os::unix::process::CommandExt as _, process::Stdio};
+use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
 
-use futures_lite::{AsyncRead, AsyncReadExt as _, future::zip, io};
+use futures_lite::future::zip;
+use futures_lite::{AsyncRead, AsyncReadExt as _, io};
 use rustix::process::{Pid, Signal, kill_process_group};
 use solder_base::signal::within;
 
@@ -11,19 +13,20 @@ use super::Program;
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
-/// Starts a shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and
-/// finish after the "off" that follows the crash. Returns `None` on a system without a shell.
+/// Starts a shell that kills its process group if this process dies. Without it, a slow "on" could
+/// outlive a crash, and finish after the "off" that follows the crash. Returns `None` on a system
+/// without a shell.
 fn start_group_killer() -> Option<smol::process::Child> {
     let mut shell = std::process::Command::new("/bin/sh");
-    // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
-    // all processes of a service.
+    // The shell's stdin closes when this process exits. The shell ignores the signals that a
+    // supervisor sends to all processes of a service.
     shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
     let mut shell = smol::process::Command::from(shell);
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }
 
-/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a message for the
-/// user.
+/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a
+/// message for the user.
 pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, String> {
     run_with_env(program, last_arg, &[]).await
 }
@@ -39,9 +42,10 @@ pub(super) async fn run_with_env(
     };
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
-    // Use a separate process group, so that the program can be killed together with its descendants.
-    // Only a program that switches an output has `last_arg` (the level), so only that needs a group killer. The killer
-    // then leads the group. Otherwise the ID 0 makes the program lead a new group.
+    // Use a separate process group, so that the program can be killed together with its
+    // descendants. Only a program that switches an output has `last_arg` (the level), so only that
+    // needs a group killer. The killer then leads the group. Otherwise the ID 0 makes the program
+    // lead a new group.
     let killer = last_arg.and_then(|_| start_group_killer());
     let leader = killer.as_ref().map(smol::process::Child::id);
     command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
@@ -67,16 +71,20 @@ pub(super) async fn run_with_env(
         }
         return Err(format!("{name} was killed after its time limit of {:?}", program.time_limit));
     };
-    // The program has exited normally, so let any background processes that it started keep running.
+    // The program has exited normally, so let any background processes that it started keep
+    // running.
     if let Some(mut killer) = killer {
         drop(killer.kill());
     }
     let status = status.map_err(|error| format!("cannot wait for {name}: {error}"))?;
     if status.success() {
-        return output.map(|text| text.trim().to_owned()).map_err(|error| format!("{name}: {error}"));
+        return output
+            .map(|text| text.trim().to_owned())
+            .map_err(|error| format!("{name}: {error}"));
     }
     let errors = errors.unwrap_or_default();
-    let reason = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").trim();
+    let reason =
+        errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").trim();
     Err(format!("{name} failed with {status}: {reason}"))
 }
 
@@ -94,7 +102,11 @@ mod tests {
 
     use super::*;
 
-    fn ran_within(time_limit: Duration, args: &[&str], level: Option<&str>) -> Result<String, String> {
+    fn ran_within(
+        time_limit: Duration,
+        args: &[&str],
+        level: Option<&str>,
+    ) -> Result<String, String> {
         let args = args.iter().map(|word| (*word).to_owned()).collect();
         smol::block_on(run(&Program { argv: args, time_limit }, level))
     }
@@ -105,7 +117,10 @@ mod tests {
 
     #[test]
     fn programs() {
-        assert_eq!(ran(&["/bin/echo", "a  b", "$HOME;"], Some("40%")), Ok("a  b $HOME; 40%".to_owned()));
+        assert_eq!(
+            ran(&["/bin/echo", "a  b", "$HOME;"], Some("40%")),
+            Ok("a  b $HOME; 40%".to_owned())
+        );
         let failed = ran(&["/bin/sh", "-c", "echo no blinds >&2; exit 3"], Some("on"));
         assert_eq!(failed, Err("/bin/sh failed with exit status: 3: no blinds".to_owned()));
         // Under an emulator it starts, and ends with status 127.
@@ -132,7 +147,8 @@ mod tests {
         };
         let status = format!("/proc/{}/stat", child.trim());
         // The killed process may remain a zombie, because its parent is dead and cannot reap it.
-        let is_gone = || std::fs::read_to_string(&status).map_or(true, |stat| stat.contains(") Z "));
+        let is_gone =
+            || std::fs::read_to_string(&status).map_or(true, |stat| stat.contains(") Z "));
         let ends = std::time::Instant::now() + Duration::from_secs(30);
         while !is_gone() && std::time::Instant::now() < ends {
             std::thread::sleep(Duration::from_millis(5));

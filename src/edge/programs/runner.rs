@@ -1,18 +1,19 @@
 //! Runs a program either in a separate systemd unit or as a child process.
 //!
-//! The Solder service has few privileges, and its children have no more. So the package has systemd start programs in
-//! a separate unit, to which an operator can grant other privileges:
+//! The Solder service has few privileges, and its children have no more. So the package has systemd
+//! start programs in a separate unit, to which an operator can grant other privileges:
 //!
 //! ```text
 //!   solder serve --"blinds on"--> systemd socket --> solder run-device - --> the configured program
 //!                <----"ok"-------
 //! ```
 //!
-//! The socket carries only a device's name and level, `service/NAME` for a service's health check, or an alert as JSON.
-//! If there is no socket, programs run as children of this process.
+//! The socket carries only a device's name and level, `service/NAME` for a service's health check,
+//! or an alert as JSON. If there is no socket, programs run as children of this process.
 
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::{os::unix::net::UnixStream, time::Duration};
+use std::time::Duration;
 
 use async_io::Async;
 use futures_lite::{AsyncWriteExt as _, io};
@@ -24,26 +25,34 @@ use super::{Program, alert};
 /// The extra time that the systemd unit gets on top of the program's time limit.
 pub const UNIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Where programs run: behind the systemd socket at this path, or as child processes if there is no path.
+/// Where programs run: behind the systemd socket at this path, or as child processes if there is no
+/// path.
 #[derive(Clone, Debug, Default)]
 pub struct ProgramRunner(pub Option<PathBuf>);
 
 impl ProgramRunner {
-    /// Runs the program for `name` and returns its output. `arg` is the level for an output device's program, or the
-    /// JSON for the alert program.
-    pub async fn run(self, name: String, program: Program, arg: Option<String>) -> Result<String, String> {
+    /// Runs the program for `name` and returns its output. `arg` is the level for an output
+    /// device's program, or the JSON for the alert program.
+    pub async fn run(
+        self,
+        name: String,
+        program: Program,
+        arg: Option<String>,
+    ) -> Result<String, String> {
         let socket = match (&self.0, arg.as_deref()) {
             (Some(socket), _) => socket,
             (None, Some(json)) if name == alert::NAME => return alert::run(&program, json).await,
             (None, arg) => return run(&program, arg).await,
         };
         let request = format!("{name} {}\n", arg.unwrap_or_default());
-        let response = within(program.time_limit + UNIT_GRACE_PERIOD, call_unit(socket, &request)).await;
+        let response =
+            within(program.time_limit + UNIT_GRACE_PERIOD, call_unit(socket, &request)).await;
         let response = response.ok_or(
             "solder-command@.service did not respond in time. See `journalctl -u 'solder-command@*'`",
         )?;
         let fix = "Try `systemctl enable --now solder-command.socket`";
-        let describe = |error: io::Error| format!("cannot reach {}: {error}. {fix}", socket.display());
+        let describe =
+            |error: io::Error| format!("cannot reach {}: {error}. {fix}", socket.display());
         decode_response(&response.map_err(describe)?)
     }
 }

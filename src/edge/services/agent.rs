@@ -1,42 +1,48 @@
-//! The task that manages this board's services. It runs their health checks, publishes changes to the cluster, and
-//! provides their names for multicast DNS.
+//! The task that manages this board's services. It runs their health checks, publishes changes to
+//! the cluster, and provides their names for multicast DNS.
 //!
 //! ```text
 //!   settings, services.toml, requests --> services --checks--> health --> publisher    keys on a lease
 //!                                                                    '--> HealthyNames web.local
 //! ```
 //!
-//! A service comes from the config file or from a client's request. A service from the config file is *trusted*:
-//! requests cannot replace or remove it, and only its check may run a program or connect to another machine. A
-//! requested service is saved in `services.toml`, unless it is temporary.
+//! A service comes from the config file or from a client's request. A service from the config file
+//! is *trusted*: requests cannot replace or remove it, and only its check may run a program or
+//! connect to another machine. A requested service is saved in `services.toml`, unless it is
+//! temporary.
 //!
-//! A service with a *heartbeat* check is not probed. It must send a request in every interval instead.
+//! A service with a *heartbeat* check is not probed. It must send a request in every interval
+//! instead.
 //!
-//! A check that leaves a service's health unchanged takes constant work. The keys and names are rebuilt only after a
-//! change, so idle work grows linearly with the number of services.
+//! A check that leaves a service's health unchanged takes constant work. The keys and names are
+//! rebuilt only after a change, so idle work grows linearly with the number of services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{mem, path::PathBuf, rc::Rc};
 
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, unbounded};
 use smol::{LocalExecutor, Task};
-use solder_base::collections::VecMap;
 use solder_base::logging;
-use solder_base::signal::{SpawnBoxed as _, returning, sleep_until, unblock};
+use solder_base::signal::{returning, sleep_until};
 use solder_client::rpc::conditions::SERVICES_MISSING;
 use solder_node::clock;
 use solder_node::mdns::Network;
 use solder_node::member::{Cluster, networks, primary_address};
 
+use super::announce::HealthyNames;
+use super::checks::check;
 use super::handle::{QueuedRequest, ServiceError, ServiceRequest, ServiceRequests};
 use super::health::{HealthState, HealthTracker};
+use super::instance::Instance;
+use super::names::validate_name;
 use super::publisher::{REGISTRATION_MARK, ServicePublisher, ServiceValues};
 use super::saved::{self, ServiceDefinitions};
 use super::settings::{HealthCheck, Service, ServiceSettings};
-use super::{announce::HealthyNames, checks::check, instance::Instance, names::validate_name};
 use crate::programs::ProgramRunner;
 
 /// More services would use up a small board's memory and its clients' timeouts.
@@ -58,8 +64,8 @@ struct LocalService {
     running_check: Option<Task<Result<(), String>>>,
     /// A heartbeat has arrived since the last check.
     has_heartbeat: bool,
-    /// The uptime at which the service became unhealthy. It stays fixed while the service is failing,
-    /// because every change would be written to all boards' disks.
+    /// The uptime at which the service became unhealthy. It stays fixed while the service is
+    /// failing, because every change would be written to all boards' disks.
     failing_since: Option<Duration>,
 }
 
@@ -79,10 +85,11 @@ struct ServiceAgent {
     data_dir: PathBuf,
     runner: ProgramRunner,
     started_at: Instant,
-    services: VecMap<String, LocalService>,
+    services: BTreeMap<String, LocalService>,
     /// Runs the checks, so that only those that can make progress are polled.
     executor: Rc<LocalExecutor<'static>>,
-    /// The names of services whose checks have finished. It holds one name for each check that was started.
+    /// The names of services whose checks have finished. It holds one name for each check that was
+    /// started.
     checked: (Sender<String>, Receiver<String>),
     /// When `start_checks` last searched for due checks, and when it must search again.
     scanned_at: Duration,
@@ -118,7 +125,7 @@ pub async fn run(
         data_dir,
         runner: ProgramRunner(settings.command_socket),
         started_at: Instant::now(),
-        services: VecMap::new(),
+        services: BTreeMap::new(),
         executor: Rc::default(),
         checked: unbounded(),
         scanned_at: Duration::ZERO,
@@ -147,9 +154,14 @@ impl ServiceAgent {
 
     fn add(&mut self, name: String, service: Service) {
         let next_check = self.now()
-            + if service.check == HealthCheck::Heartbeat { service.interval } else { Duration::ZERO };
+            + if service.check == HealthCheck::Heartbeat {
+                service.interval
+            } else {
+                Duration::ZERO
+            };
         let mut health = HealthTracker::new(service.failures);
-        // A service with a heartbeat check or no check starts out healthy, since it has just been registered.
+        // A service with a heartbeat check or no check starts out healthy, since it has just been
+        // registered.
         if matches!(service.check, HealthCheck::Off | HealthCheck::Heartbeat) {
             health.record(next_check, Ok(()));
         }
@@ -169,7 +181,8 @@ impl ServiceAgent {
     fn load_saved(&mut self) {
         let saved = saved::read(&self.data_dir).unwrap_or_else(|error| {
             let details = format!("{error}. Services that were added at runtime are missing");
-            self.cluster.warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
+            self.cluster
+                .warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
             ServiceDefinitions::new()
         });
         let is_trusted = false;
@@ -213,10 +226,15 @@ impl ServiceAgent {
         }
     }
 
-    /// Waits for a change of leader, a request, a finished check or a timer, in that order of priority.
+    /// Waits for a change of leader, a request, a finished check or a timer, in that order of
+    /// priority.
     async fn next_event(&mut self, requests: &ServiceRequests) -> AgentEvent {
-        let request = async { requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request) };
-        if self.services.is_empty() && self.checked.1.is_empty() && self.publisher.is_idle(&self.desired) {
+        let request =
+            async { requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request) };
+        if self.services.is_empty()
+            && self.checked.1.is_empty()
+            && self.publisher.is_idle(&self.desired)
+        {
             return request.await;
         }
         // There may be no services left, with only a key deletion still waiting for quorum.
@@ -226,8 +244,10 @@ impl ServiceAgent {
         let publisher = &mut self.publisher;
         let due = returning(or(publisher.finish_pending(), sleep_until(due)), AgentEvent::Due);
         let (cluster, had_leader) = (&self.cluster, self.has_leader);
-        let leader_change = returning(cluster.wait_leader_changed(had_leader), AgentEvent::LeaderChanged);
-        let checked = async { self.checked.1.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Checked) };
+        let leader_change =
+            returning(cluster.wait_leader_changed(had_leader), AgentEvent::LeaderChanged);
+        let checked =
+            async { self.checked.1.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Checked) };
         or(leader_change, or(request, or(checked, due))).await
     }
 
@@ -242,26 +262,34 @@ impl ServiceAgent {
             self.is_changed = true;
         }
         if self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL {
-            // Fall back to localhost, so that programs on this board find each other without a network.
-            let (primary_ip, networks) = (primary_address().or(Some(Ipv4Addr::LOCALHOST.into())), networks());
+            // Fall back to localhost, so that programs on this board find each other without a
+            // network.
+            let (primary_ip, networks) =
+                (primary_address().or(Some(Ipv4Addr::LOCALHOST.into())), networks());
             self.is_changed |= primary_ip != self.primary_ip || networks != self.networks;
             (self.primary_ip, self.networks, self.addresses_read_at) = (primary_ip, networks, now);
         }
         let mut next_due = self.addresses_read_at + ADDRESS_POLL_INTERVAL;
         // `record_check` schedules the services whose checks are running.
-        for (name, local) in self.services.iter_mut().filter(|(_, local)| local.running_check.is_none()) {
+        for (name, local) in
+            self.services.iter_mut().filter(|(_, local)| local.running_check.is_none())
+        {
             if local.next_check > now {
                 next_due = next_due.min(local.next_check);
                 continue;
             }
             let (service, interval) = (&local.service, local.service.interval);
             local.next_check = now + local.health.next_check_delay(interval);
-            let is_missed = service.check == HealthCheck::Heartbeat && !mem::take(&mut local.has_heartbeat);
+            let is_missed =
+                service.check == HealthCheck::Heartbeat && !mem::take(&mut local.has_heartbeat);
             let probe = check(name.clone(), service.clone(), self.primary_ip, self.runner.clone());
             let (name, checked) = (name.clone(), self.checked.0.clone());
-            local.running_check = Some(self.executor.spawn_boxed(async move {
-                let result =
-                    if is_missed { Err(format!("no heartbeat for {interval:?}")) } else { probe.await };
+            local.running_check = Some(self.executor.spawn(async move {
+                let result = if is_missed {
+                    Err(format!("no heartbeat for {interval:?}"))
+                } else {
+                    probe.await
+                };
                 // The agent holds the receiver.
                 let _ = checked.try_send(name);
                 result
@@ -270,7 +298,8 @@ impl ServiceAgent {
         (self.scanned_at, self.next_scan) = (now, next_due.max(now + SCAN_INTERVAL_MIN));
     }
 
-    /// Records the result of a finished check, unless the service has been removed or replaced since.
+    /// Records the result of a finished check, unless the service has been removed or replaced
+    /// since.
     async fn record_check(&mut self, name: &str) {
         let now = self.now();
         let Some(local) = self.services.get_mut(name) else { return };
@@ -280,14 +309,17 @@ impl ServiceAgent {
         local.health.record(now, result);
         self.is_changed |= local.record_transition(name, &previous);
         // Recheck sooner after a failure.
-        local.next_check = local.next_check.min(now + local.health.next_check_delay(local.service.interval));
-        self.next_scan = self.next_scan.min(local.next_check.max(self.scanned_at + SCAN_INTERVAL_MIN));
+        local.next_check =
+            local.next_check.min(now + local.health.next_check_delay(local.service.interval));
+        self.next_scan =
+            self.next_scan.min(local.next_check.max(self.scanned_at + SCAN_INTERVAL_MIN));
     }
 
     /// Recomputes the values to publish and the multicast DNS names from the services' health.
     ///
-    /// Each service has two values: its instance, and its *registration*. The registration holds only the address and
-    /// has no lease, so that the service is shown as down while this board is offline.
+    /// Each service has two values: its instance, and its *registration*. The registration holds
+    /// only the address and has no lease, so that the service is shown as down while this board is
+    /// offline.
     fn update(&mut self) {
         log::debug!("rebuilding the keys of {} services", self.services.len());
         let (mut values, mut names) = (ServiceValues::new(), BTreeSet::new());
@@ -295,8 +327,11 @@ impl ServiceAgent {
             let registration = format!("{REGISTRATION_MARK}{name}");
             let error = match &health.state {
                 HealthState::Unknown => {
-                    // Publish no instance before the first result, but keep an existing registration.
-                    values.extend(self.desired.remove(&registration).map(|value| (registration, value)));
+                    // Publish no instance before the first result, but keep an existing
+                    // registration.
+                    values.extend(
+                        self.desired.remove(&registration).map(|value| (registration, value)),
+                    );
                     continue;
                 }
                 HealthState::Healthy => String::new(),
@@ -312,12 +347,14 @@ impl ServiceAgent {
             let mut instance = Instance { healthy, error, since, ..service.instance.clone() };
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses();
-                // Only announce services that use this board's addresses, not those on other machines.
+                // Only announce services that use this board's addresses, not those on other
+                // machines.
                 if instance.healthy {
                     names.insert(name.clone());
                 }
             }
-            let address = instance.socket_addr().map(|address| address.to_string()).unwrap_or_default();
+            let address =
+                instance.socket_addr().map(|address| address.to_string()).unwrap_or_default();
             values.insert(registration, address.into_bytes());
             values.insert(name.clone(), instance.to_json());
         }
@@ -338,17 +375,24 @@ impl ServiceAgent {
             return self.register(name, pairs).await;
         }
         let now = self.now();
-        let missing = || ServiceError::NotFound(format!("{} has no service {name}", self.cluster.name()));
+        let missing =
+            || ServiceError::NotFound(format!("{} has no service {name}", self.cluster.name()));
         let local = self.services.get_mut(&name).ok_or_else(missing)?;
         let previous = local.health.state.clone();
         let is_checked_by_board = local.service.check != HealthCheck::Heartbeat;
         match &request.action {
             ServiceRequest::Add(_) => unreachable!("Add is handled above"),
-            ServiceRequest::Remove | ServiceRequest::RemoveTemporary if local.service.is_trusted => {
-                return reject(format!("{name} is defined in this board's config file. Remove it there"));
+            ServiceRequest::Remove | ServiceRequest::RemoveTemporary
+                if local.service.is_trusted =>
+            {
+                return reject(format!(
+                    "{name} is defined in this board's config file. Remove it there"
+                ));
             }
             ServiceRequest::RemoveTemporary if !local.service.is_temporary => {
-                return reject(format!("{name} is not temporary. Remove it with `solder service rm {name}`"));
+                return reject(format!(
+                    "{name} is not temporary. Remove it with `solder service rm {name}`"
+                ));
             }
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
                 self.services.remove(&name);
@@ -380,16 +424,23 @@ impl ServiceAgent {
     }
 
     /// Adds or replaces a service at a client's request, and saves it unless it is temporary.
-    async fn register(&mut self, name: String, pairs: &VecMap<String, String>) -> Result<(), ServiceError> {
+    async fn register(
+        &mut self,
+        name: String,
+        pairs: &BTreeMap<String, String>,
+    ) -> Result<(), ServiceError> {
         let is_trusted = false;
-        let service =
-            Service::parse(pairs, is_trusted).map_err(|error| ServiceError::Invalid(error.to_string()))?;
+        let service = Service::parse(pairs, is_trusted)
+            .map_err(|error| ServiceError::Invalid(error.to_string()))?;
         match self.services.get(&name) {
             Some(existing) if existing.service.is_trusted => {
-                return reject(format!("{name} is defined in this board's config file. Change it there"));
+                return reject(format!(
+                    "{name} is defined in this board's config file. Change it there"
+                ));
             }
             Some(existing) if existing.service == service => return Ok(()),
-            // A temporary service must not replace a permanent one, which would be lost when the command exits.
+            // A temporary service must not replace a permanent one, which would be lost when the
+            // command exits.
             Some(existing) if service.is_temporary && !existing.service.is_temporary => {
                 return reject(format!(
                     "this board already has a service {name}. Use another name, or remove the service with \
@@ -415,7 +466,7 @@ impl ServiceAgent {
     /// Writes `services.toml`.
     async fn save(&self) -> Result<(), String> {
         let (data_dir, saved) = (self.data_dir.clone(), self.saved.clone());
-        unblock(move || saved::write(&data_dir, &saved)).await?;
+        smol::unblock(move || saved::write(&data_dir, &saved)).await?;
         self.cluster.clear(SERVICES_MISSING);
         Ok(())
     }
@@ -426,8 +477,8 @@ fn reject(message: String) -> Result<(), ServiceError> {
 }
 
 impl LocalService {
-    /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of a failing service
-    /// never changes. Returns whether the state has changed.
+    /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of
+    /// a failing service never changes. Returns whether the state has changed.
     fn record_transition(&mut self, name: &str, previous: &HealthState) -> bool {
         match &self.health.state {
             state if state == previous => return false,

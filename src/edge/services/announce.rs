@@ -1,29 +1,31 @@
-//! Announces this board's healthy services by multicast DNS: `web.local` resolves to every board that serves `web`.
+//! Announces this board's healthy services by multicast DNS: `web.local` resolves to every board
+//! that serves `web`.
 //!
-//! Each board announces its own addresses, so this works without a leader. A name that another machine already uses is
-//! not announced.
+//! Each board announces its own addresses, so this works without a leader. A name that another
+//! machine already uses is not announced.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use solder_base::collections::{Gather, VecMap};
 use solder_base::signal::{join_all, sleep_until};
-use solder_base::{system::is_own_address, types::KeyRange};
+use solder_base::system::is_own_address;
+use solder_base::types::KeyRange;
 use solder_node::mdns::{self, SharedNames};
 use solder_node::member::{Cluster, mdns_source_addresses};
 
 use super::instance::Instance;
 use super::names::{SERVICES_PREFIX, dns_label};
 
-/// How often to recheck a conflicting name. The name may become free, or its owner may be a board that has just started
-/// the same service and is not in this board's store yet.
+/// How often to recheck a conflicting name. The name may become free, or its owner may be a board
+/// that has just started the same service and is not in this board's store yet.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The maximum number of concurrent lookups. Each needs its own sockets.
 const LOOKUPS_MAX: usize = 8;
 
-/// The names of this board's healthy services. [announce] publishes those that no other host has taken.
+/// The names of this board's healthy services. [announce] publishes those that no other host has
+/// taken.
 pub type HealthyNames = SharedNames;
 
 /// Announces the names for as long as the future is polled.
@@ -34,15 +36,17 @@ pub async fn announce(cluster: Cluster, healthy: &HealthyNames) {
 
 /// Copies the names from `healthy` to `published`, except for those that another machine uses.
 async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: &SharedNames) {
-    // The names that no other machine uses. They are not checked again while the service stays healthy.
+    // The names that no other machine uses. They are not checked again while the service stays
+    // healthy.
     let mut free = BTreeSet::new();
     // Each conflicting name, with the machine that uses it.
-    let mut conflicts: VecMap<String, String> = VecMap::new();
+    let mut conflicts: BTreeMap<String, String> = BTreeMap::new();
     loop {
         let wanted = healthy.desired();
         free.retain(|name| wanted.names.contains(name));
         conflicts.retain(|name, _| wanted.names.contains(name));
-        // Publish the names known to be free first, so that a recovered service can be found immediately.
+        // Publish the names known to be free first, so that a recovered service can be found
+        // immediately.
         published.set(mdns_names(&free), wanted.networks.clone());
         let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
         for (name, owner) in owners(cluster, &unchecked).await {
@@ -71,14 +75,17 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
 }
 
 fn mdns_names(services: &BTreeSet<String>) -> BTreeSet<String> {
-    services.iter().map(|name| format!("{name}.local")).gather()
+    services.iter().map(|name| format!("{name}.local")).collect()
 }
 
-/// Looks up the owners of these names, several at a time, because each lookup waits for answers that may never come.
+/// Looks up the owners of these names, several at a time, because each lookup waits for answers
+/// that may never come.
 async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, Option<String>)> {
     let mut owners = Vec::new();
     for chunk in names.chunks(LOOKUPS_MAX) {
-        owners.extend(chunk.iter().zip(join_all(chunk.iter().map(|name| owner(cluster, name))).await));
+        owners.extend(
+            chunk.iter().zip(join_all(chunk.iter().map(|name| owner(cluster, name))).await),
+        );
     }
     owners
 }
@@ -96,6 +103,7 @@ async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
     let rows = cluster.read_local(range).await.map_or(Vec::new(), |(rows, _)| rows);
     let instances = rows.iter().filter_map(|row| Instance::parse(&row.value));
     let known: Vec<_> = instances.flat_map(|instance| instance.addresses).collect();
-    let foreign = found.iter().find(|address| !is_own_address(**address) && !known.contains(address));
+    let foreign =
+        found.iter().find(|address| !is_own_address(**address) && !known.contains(address));
     foreign.map(ToString::to_string)
 }

@@ -1,21 +1,24 @@
-//! An in-memory cache of all service instances, for frequent lookups. It is loaded at the first lookup.
+//! An in-memory cache of all service instances, for frequent lookups. It is loaded at the first
+//! lookup.
 //!
-//! A board that is not receiving the cluster's changes does not learn when instances fail. In that case it probes the
-//! instances itself, and returns only those that respond.
+//! A board that is not receiving the cluster's changes does not learn when instances fail. In that
+//! case it probes the instances itself, and returns only those that respond.
 //!
 //! Such a board is not *current* (`Cluster::is_current`).
 //!
-//! This module also builds the listing for `GET /services`, which reads the store instead of the cache. An instance's
-//! key expires with its board's lease. So each board also writes a *registration* without a lease, hidden from clients,
-//! from which the listing shows the services of an offline board as down.
+//! This module also builds the listing for `GET /services`, which reads the store instead of the
+//! cache. An instance's key expires with its board's lease. So each board also writes a
+//! *registration* without a lease, hidden from clients, from which the listing shows the services
+//! of an offline board as down.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
 use std::net::{SocketAddr, TcpStream};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{io, rc::Rc};
 
 use async_io::{Async, Timer};
-use solder_base::collections::VecMap;
 use solder_base::signal::{Signal, join_all, within};
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_core::store::RevRecord;
@@ -27,23 +30,25 @@ use super::names::{REGISTRY_PREFIX, SERVICES_PREFIX, key, parse_key};
 /// The delay before reloading the cache after an error. Until then, every lookup reads the store.
 const RELOAD_DELAY: Duration = Duration::from_secs(30);
 
-/// Enough for a hundred boards with forty services each. Any client can write more, which disables the cache.
+/// Enough for a hundred boards with forty services each. Any client can write more, which disables
+/// the cache.
 const INSTANCES_MAX: usize = 4000;
 
 /// The maximum number of instances probed for one lookup.
 const PROBES_MAX: usize = 100;
 
-/// The probe timeout. Instances on a local network respond much sooner, and DNS clients wait longer than this.
+/// The probe timeout. Instances on a local network respond much sooner, and DNS clients wait longer
+/// than this.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a probe result is cached.
 const PROBE_CACHE_TTL: Duration = Duration::from_secs(5);
 
 /// Instances by service and board.
-type InstanceMap = VecMap<String, VecMap<Rc<str>, Rc<Instance>>>;
+type InstanceMap = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
 
 /// Instances by service and board, as `GET /services` returns them.
-pub type ServiceListing = VecMap<String, VecMap<String, Instance>>;
+pub type ServiceListing = BTreeMap<String, BTreeMap<String, Instance>>;
 
 pub struct Catalogue {
     cluster: Cluster,
@@ -52,7 +57,7 @@ pub struct Catalogue {
     /// Raised by the first lookup, which starts loading the cache.
     load_requested: Signal,
     /// The time and result of recent probes, by address. Only used while this board is not current.
-    probes: RefCell<VecMap<SocketAddr, (Instant, bool)>>,
+    probes: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
 }
 
 /// A lookup result: one instance of a service, and the board that it runs on.
@@ -88,11 +93,12 @@ impl Catalogue {
     }
 
     async fn follow_store(&self) -> Result<(), Error> {
-        let (rows, mut stream) = self.cluster.follow(KeyRange::prefix(SERVICES_PREFIX.as_bytes())).await?;
+        let (rows, mut stream) =
+            self.cluster.follow(KeyRange::prefix(SERVICES_PREFIX.as_bytes())).await?;
         self.services.replace(services(&rows));
         self.is_loaded.set(true);
         loop {
-            if self.services.borrow().values().map(VecMap::len).sum::<usize>() > INSTANCES_MAX {
+            if self.services.borrow().values().map(BTreeMap::len).sum::<usize>() > INSTANCES_MAX {
                 return Err(Error::RequestTooLarge);
             }
             let Some(events) = into_events(stream.next().await?.payload) else { return Ok(()) };
@@ -101,7 +107,8 @@ impl Catalogue {
         }
     }
 
-    /// Returns all instances of a service, including unhealthy ones. The list is empty if there is no such service.
+    /// Returns all instances of a service, including unhealthy ones. The list is empty if there is
+    /// no such service.
     pub async fn instances(&self, service: &str) -> Result<Vec<BoardInstance>, Error> {
         if !self.is_loaded.get() {
             self.load_requested.notify();
@@ -112,20 +119,28 @@ impl Catalogue {
         Ok(instances_of(&self.services.borrow(), service))
     }
 
-    /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as
-    /// unhealthy.
+    /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards
+    /// are included as unhealthy.
     pub async fn list(&self, prefix: &[u8]) -> Result<ServiceListing, Error> {
         let mut listing = ServiceListing::new();
-        for (service, instances) in services(&self.cluster.read_local(KeyRange::prefix(prefix)).await?.0) {
-            let owned = |(board, instance): (Rc<str>, _)| (board.to_string(), Rc::unwrap_or_clone(instance));
+        for (service, instances) in
+            services(&self.cluster.read_local(KeyRange::prefix(prefix)).await?.0)
+        {
+            let owned = |(board, instance): (Rc<str>, _)| {
+                (board.to_string(), Rc::unwrap_or_clone(instance))
+            };
             listing.insert(service, instances.into_iter().map(owned).collect());
         }
         if !self.cluster.is_current() {
-            let mut healthy: Vec<_> =
-                listing.values_mut().flat_map(VecMap::values_mut).filter(|entry| entry.healthy).collect();
+            let mut healthy: Vec<_> = listing
+                .values_mut()
+                .flat_map(BTreeMap::values_mut)
+                .filter(|entry| entry.healthy)
+                .collect();
             self.probe(healthy.iter().map(|instance| &**instance)).await;
             for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
-                let target = instance.socket_addr().map_or("it".to_owned(), |address| address.to_string());
+                let target =
+                    instance.socket_addr().map_or("it".to_owned(), |address| address.to_string());
                 instance.healthy = false;
                 instance.error = format!(
                     "cannot connect to {target}. This board is cut off from the cluster, so it probes services directly"
@@ -138,11 +153,15 @@ impl Catalogue {
         Ok(listing)
     }
 
-    /// Returns the instances that members have registered, marked as down. They are shown in place of instances whose
-    /// leased keys have expired.
-    pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
-        // `prefix` selects keys `services/SERVICE/BOARD`, but a registration's key ends in `SERVICE/MEMBER-ID`. So read
-        // by service only, and apply the whole prefix once the board's name is known.
+    /// Returns the instances that members have registered, marked as down. They are shown in place
+    /// of instances whose leased keys have expired.
+    pub async fn registered(
+        &self,
+        prefix: &[u8],
+    ) -> Result<Vec<(String, String, Instance)>, Error> {
+        // `prefix` selects keys `services/SERVICE/BOARD`, but a registration's key ends in
+        // `SERVICE/MEMBER-ID`. So read by service only, and apply the whole prefix once the board's
+        // name is known.
         let path = prefix.get(SERVICES_PREFIX.len()..).unwrap_or_default();
         let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
         let range = KeyRange::prefix(&[REGISTRY_PREFIX.as_bytes(), service].concat());
@@ -152,12 +171,18 @@ impl Catalogue {
             let (service, id) =
                 str::from_utf8(&row.key).ok()?.strip_prefix(REGISTRY_PREFIX)?.split_once('/')?;
             // Just after its first start, a member may not have published its name yet.
-            let board =
-                boards.get(&NodeId(u64::from_str_radix(id, 16).ok()?)).filter(|name| !name.is_empty())?;
+            let board = boards
+                .get(&NodeId(u64::from_str_radix(id, 16).ok()?))
+                .filter(|name| !name.is_empty())?;
             let error = format!("down, because {board} is offline or has stopped publishing it");
-            let instance =
-                Instance { healthy: false, error, ..Instance::parse(&row.value).unwrap_or_default() };
-            key(service, board).starts_with(prefix).then(|| (service.to_owned(), board.clone(), instance))
+            let instance = Instance {
+                healthy: false,
+                error,
+                ..Instance::parse(&row.value).unwrap_or_default()
+            };
+            key(service, board)
+                .starts_with(prefix)
+                .then(|| (service.to_owned(), board.clone(), instance))
         });
         Ok(registered.collect())
     }
@@ -179,13 +204,14 @@ impl Catalogue {
         self.probes.borrow().get(&address).is_some_and(|(_, responded)| *responded)
     }
 
-    /// Probes up to `PROBES_MAX` instances that have no recent result, and stores the results for `has_responded`.
+    /// Probes up to `PROBES_MAX` instances that have no recent result, and stores the results for
+    /// `has_responded`.
     async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
         let now = Instant::now();
         self.probes.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < PROBE_CACHE_TTL);
         let is_unprobed = |address: &SocketAddr| !self.probes.borrow().contains_key(address);
-        let targets =
-            instances.filter_map(|entry| Some((entry.socket_addr().filter(is_unprobed)?, entry.udp)));
+        let targets = instances
+            .filter_map(|entry| Some((entry.socket_addr().filter(is_unprobed)?, entry.udp)));
         let probe = async |(address, udp)| (address, (now, is_reachable(address, udp).await));
         let results = join_all(targets.take(PROBES_MAX).map(&probe)).await;
         self.probes.borrow_mut().extend(results);
@@ -194,7 +220,9 @@ impl Catalogue {
 
 fn instances_of(services: &InstanceMap, service: &str) -> Vec<BoardInstance> {
     let boards = services.get(service).into_iter().flatten();
-    boards.map(|(board, entry)| BoardInstance { board: board.clone(), instance: entry.clone() }).collect()
+    boards
+        .map(|(board, entry)| BoardInstance { board: board.clone(), instance: entry.clone() })
+        .collect()
 }
 
 fn services(rows: &[RevRecord]) -> InstanceMap {
@@ -216,12 +244,13 @@ fn apply_record(services: &mut InstanceMap, record: &RevRecord) {
     }
 }
 
-/// Probes an address by TCP. For a service that uses UDP or has no port, a refused connection counts as success: it
-/// shows that the machine is up, which is all that can be checked.
+/// Probes an address by TCP. For a service that uses UDP or has no port, a refused connection
+/// counts as success: it shows that the machine is up, which is all that can be checked.
 async fn is_reachable(address: SocketAddr, udp: bool) -> bool {
     let connected = within(PROBE_TIMEOUT, Async::<TcpStream>::connect(address)).await;
     let has_tcp_port = !udp && address.port() != 0;
-    let is_up = |error: io::Error| !has_tcp_port && error.kind() == io::ErrorKind::ConnectionRefused;
+    let is_up =
+        |error: io::Error| !has_tcp_port && error.kind() == io::ErrorKind::ConnectionRefused;
     connected.is_some_and(|result| result.err().is_none_or(is_up))
 }
 
@@ -229,8 +258,9 @@ async fn is_reachable(address: SocketAddr, udp: bool) -> bool {
 mod tests {
     use std::net::TcpListener;
 
-    use super::*;
     use solder_base::types::{KeyRev, LeaseId, Revision};
+
+    use super::*;
 
     fn row(key: &str, value: &str) -> RevRecord {
         RevRecord {
@@ -269,7 +299,10 @@ mod tests {
         assert!(smol::block_on(is_reachable(address, false)));
         // No test listens at this address.
         let closed = SocketAddr::from(([127, 0, 0, 7], address.port()));
-        assert_eq!([false, true].map(|udp| smol::block_on(is_reachable(closed, udp))), [false, true]);
+        assert_eq!(
+            [false, true].map(|udp| smol::block_on(is_reachable(closed, udp))),
+            [false, true]
+        );
         assert!(smol::block_on(is_reachable(SocketAddr::new(closed.ip(), 0), false)), "no port");
     }
 }

@@ -1,11 +1,16 @@
-//! Runs the health check of a service. A failed check returns a message that says why the service is unhealthy.
+//! Runs the health check of a service. A failed check returns a message that says why the service
+//! is unhealthy.
 
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
-use std::{fmt, sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_io::Async;
 use solder_base::dbus::{self, Body, Bus, Method};
-use solder_base::{signal::within, system::is_own_address, tls::Trust};
+use solder_base::signal::within;
+use solder_base::system::is_own_address;
+use solder_base::tls::Trust;
 use solder_client::client::{Endpoint, Security, ask_status};
 
 use super::settings::{HealthCheck, Service};
@@ -14,8 +19,9 @@ use crate::programs::ProgramRunner;
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
 
-/// Runs one check. `own_ip` is the address at which other machines reach this board, and `runner` runs check
-/// programs. The caller tracks heartbeats itself, so a heartbeat check always passes here.
+/// Runs one check. `own_ip` is the address at which other machines reach this board, and `runner`
+/// runs check programs. The caller tracks heartbeats itself, so a heartbeat check always passes
+/// here.
 pub(super) async fn check(
     name: String,
     service: Service,
@@ -39,7 +45,8 @@ pub(super) async fn check(
             check_http(endpoint, path, timeout).await
         }
         HealthCheck::Unit(unit) => {
-            let state = within(timeout, unit_state(unit)).await.ok_or_else(|| timed_out(timeout))??;
+            let state =
+                within(timeout, unit_state(unit)).await.ok_or_else(|| timed_out(timeout))??;
             match &*state {
                 "active" | "reloading" => Ok(()),
                 state => Err(format!("{unit} is {state}. See `systemctl status {unit}`")),
@@ -70,7 +77,8 @@ async fn connect(addresses: &[SocketAddr], timeout: Duration) -> Result<(), Stri
     within(timeout, connected).await.ok_or_else(|| timed_out(timeout))?
 }
 
-/// Connects to the port at the address that other machines would use, to catch services that only listen on localhost.
+/// Connects to the port at the address that other machines would use, to catch services that only
+/// listen on localhost.
 async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Result<(), String> {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let address = own_ip.map_or(loopback, |own_ip| SocketAddr::new(own_ip, port));
@@ -85,9 +93,9 @@ async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Res
     }
 }
 
-/// Returns whether the service's check may connect to `address`. A service added by a request may only check this
-/// board's own addresses, so that clients cannot use checks to scan the network.
-/// A service from the config file (`is_trusted`) may check any address.
+/// Returns whether the service's check may connect to `address`. A service added by a request may
+/// only check this board's own addresses, so that clients cannot use checks to scan the network. A
+/// service from the config file (`is_trusted`) may check any address.
 fn may_reach(service: &Service, address: SocketAddr) -> bool {
     service.is_trusted || is_own_address(address.ip())
 }
@@ -101,14 +109,17 @@ fn remote_check_error(address: &dyn fmt::Display) -> String {
 }
 
 /// Resolves the target of a check to the addresses that the service may probe.
-async fn allowed_addresses(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr>, String> {
+async fn allowed_addresses(
+    endpoint: &Endpoint,
+    service: &Service,
+) -> Result<Vec<SocketAddr>, String> {
     let mut addresses = endpoint.resolve().await.map_err(|error| format!("{endpoint}: {error}"))?;
     addresses.retain(|address| may_reach(service, *address));
     if addresses.is_empty() { Err(remote_check_error(endpoint)) } else { Ok(addresses) }
 }
 
-/// Runs an HTTP check. TLS certificates are not verified, because the target is either on this board or named in its
-/// config file.
+/// Runs an HTTP check. TLS certificates are not verified, because the target is either on this
+/// board or named in its config file.
 async fn check_http(mut endpoint: Endpoint, path: &str, timeout: Duration) -> Result<(), String> {
     if endpoint.is_tls() {
         endpoint = endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?));
@@ -148,16 +159,14 @@ async fn unit_state(unit: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use solder_base::collections::VecMap;
-    use std::{
-        io::{Read as _, Write as _},
-        net::TcpListener,
-    };
+    use std::collections::BTreeMap;
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
 
     use super::*;
 
     fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), String> {
-        let pairs: VecMap<String, String> =
+        let pairs: BTreeMap<String, String> =
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let service = Service::parse(&pairs, is_trusted).expect("right");
         smol::block_on(check(
@@ -176,8 +185,9 @@ mod tests {
             let (mut stream, _) = listener.accept().expect("a connection");
             let mut request = [0; 1000];
             let length = stream.read(&mut request).expect("a request");
-            let reply =
-                format!("HTTP/1.1 {status}\r\nLocation: http://192.0.2.1/\r\nContent-Length: 5\r\n\r\nhello");
+            let reply = format!(
+                "HTTP/1.1 {status}\r\nLocation: http://192.0.2.1/\r\nContent-Length: 5\r\n\r\nhello"
+            );
             stream.write_all(reply.as_bytes()).expect("it reads");
             String::from_utf8_lossy(&request[..length]).into_owned()
         });
@@ -192,7 +202,10 @@ mod tests {
             assert_eq!(result.is_ok(), is_good, "{status}: {result:?}");
             assert!(result.is_ok_and(|()| true) || status.starts_with("503"));
             assert!(
-                serving.join().expect("one request").starts_with("GET /health HTTP/1.1\r\nHost: localhost:")
+                serving
+                    .join()
+                    .expect("one request")
+                    .starts_with("GET /health HTTP/1.1\r\nHost: localhost:")
             );
         }
     }
@@ -205,7 +218,10 @@ mod tests {
         assert_eq!(checked(&[("check", &format!("127.0.0.1:{port}"))], false), Ok(()));
         // A port that was closed could be another test's now. No test listens at this address.
         let closed = format!("127.0.0.7:{port}");
-        assert_eq!(checked(&[("check", &closed)], false), Err(format!("{closed}: connection refused")));
+        assert_eq!(
+            checked(&[("check", &closed)], false),
+            Err(format!("{closed}: connection refused"))
+        );
     }
 
     /// 192.0.2.1 is reserved for documentation, so no board has it. The test sends nothing to it.

@@ -1,18 +1,21 @@
 //! The request channel through which the rest of the process controls this board's services.
 
-use smol::channel::{Receiver, Sender, bounded};
-use solder_base::collections::VecMap;
+use std::collections::BTreeMap;
 
-/// The capacity of the request queue. Each client waits for its response, so it has at most one request queued.
+use smol::channel::{Receiver, Sender, bounded};
+
+/// The capacity of the request queue. Each client waits for its response, so it has at most one
+/// request queued.
 const REQUESTS_MAX: usize = 64;
 
 /// A client's request about one of this board's services.
 #[derive(Clone, Debug)]
 pub enum ServiceRequest {
     /// Adds or replaces a service, described by the same keys and values as in the config file.
-    Add(VecMap<String, String>),
+    Add(BTreeMap<String, String>),
     Remove,
-    /// Removes a temporary service, because its command has exited. A permanent service is not removed.
+    /// Removes a temporary service, because its command has exited. A permanent service is not
+    /// removed.
     RemoveTemporary,
     /// A heartbeat.
     Heartbeat,
@@ -20,7 +23,8 @@ pub enum ServiceRequest {
     Fail(String),
 }
 
-/// Why a request was rejected: the service does not exist, or the request is invalid. Holds the message for the user.
+/// Why a request was rejected: the service does not exist, or the request is invalid. Holds the
+/// message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceError {
     NotFound(String),
@@ -48,7 +52,10 @@ impl ServicesHandle {
     pub async fn send(&self, name: &str, action: ServiceRequest) -> Result<(), ServiceError> {
         let (reply, response) = bounded(1);
         let stopping = || ServiceError::Invalid("this board is stopping".to_owned());
-        self.0.send(QueuedRequest { name: name.to_owned(), action, reply }).await.map_err(|_| stopping())?;
+        self.0
+            .send(QueuedRequest { name: name.to_owned(), action, reply })
+            .await
+            .map_err(|_| stopping())?;
         response.recv().await.unwrap_or_else(|_| Err(stopping()))
     }
 }

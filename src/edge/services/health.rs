@@ -1,15 +1,18 @@
-//! Derives a service's health from its check results, and damps flapping. It runs no checks and reads no clock.
+//! Derives a service's health from its check results, and damps flapping. It runs no checks and
+//! reads no clock.
 
 use std::time::Duration;
 
 /// The check interval after a failure, until the service either passes or counts as failing.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A service that fails within `FLAP_WINDOW` of recovering is flapping. It must then pass its checks for at least
-/// `PROBATION_MIN` to count as healthy again, and that time doubles with each flap.
+/// A service that fails within `FLAP_WINDOW` of recovering is flapping. It must then pass its
+/// checks for at least `PROBATION_MIN` to count as healthy again, and that time doubles with each
+/// flap.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 const PROBATION_MIN: Duration = Duration::from_secs(10);
-/// The limit for that time. Every state change is written to all boards' disks, and two per minute are acceptable.
+/// The limit for that time. Every state change is written to all boards' disks, and two per minute
+/// are acceptable.
 const PROBATION_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +33,8 @@ pub(super) struct HealthTracker {
     /// The start of the current run of passed checks.
     passing_since: Option<Duration>,
     recovered_at: Option<Duration>,
-    /// How long checks must pass before a failing service counts as healthy. This limits the writes caused by flapping.
+    /// How long checks must pass before a failing service counts as healthy. This limits the writes
+    /// caused by flapping.
     probation: Duration,
 }
 
@@ -99,7 +103,10 @@ mod tests {
         let mut health = HealthTracker::new(2);
         assert_eq!(health.state, HealthState::Unknown);
         health.record(S, Ok(()));
-        assert_eq!((&health.state, health.next_check_delay(10 * S)), (&HealthState::Healthy, 10 * S));
+        assert_eq!(
+            (&health.state, health.next_check_delay(10 * S)),
+            (&HealthState::Healthy, 10 * S)
+        );
         health.record(2 * S, bad());
         assert_eq!((&health.state, health.next_check_delay(10 * S)), (&HealthState::Healthy, S));
         health.record(3 * S, Ok(()));

@@ -1,11 +1,13 @@
-//! The value stored at `services/<service>/<board>`, which tells clients where a service instance listens.
+//! The value stored at `services/<service>/<board>`, which tells clients where a service instance
+//! listens.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 
-/// A service on one board. Other programs may write such values too, and only need to give an address.
+/// A service on one board. Other programs may write such values too, and only need to give an
+/// address.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Instance {
@@ -21,8 +23,8 @@ pub struct Instance {
     /// The relative probability that DNS lists this instance first.
     #[serde(skip_serializing_if = "is_default_weight")]
     pub weight: u16,
-    #[serde(skip_serializing_if = "VecMap::is_empty")]
-    pub meta: VecMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub meta: BTreeMap<String, String>,
     /// Why the instance is unhealthy.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
@@ -52,7 +54,7 @@ impl Default for Instance {
             healthy: true,
             tags: Vec::new(),
             weight: DEFAULT_WEIGHT,
-            meta: VecMap::new(),
+            meta: BTreeMap::new(),
             error: String::new(),
             since: String::new(),
             web: false,
@@ -63,7 +65,8 @@ impl Default for Instance {
 impl Instance {
     /// Parses JSON, or a plain address such as `10.0.0.7:8080`. Returns `None` for anything else.
     pub fn parse(value: &[u8]) -> Option<Instance> {
-        let text = std::str::from_utf8(value).ok().filter(|text| text.len() <= VALUE_BYTES_MAX)?.trim();
+        let text =
+            std::str::from_utf8(value).ok().filter(|text| text.len() <= VALUE_BYTES_MAX)?.trim();
         if text.starts_with('{') {
             return serde_json::from_str(text).ok();
         }
@@ -94,8 +97,8 @@ mod tests {
             Instance::parse(b"fd00::7").and_then(|found| found.socket_addr()),
             "[fd00::7]:0".parse().ok()
         );
-        let short =
-            Instance::parse(br#"{"addresses": ["10.0.0.7"], "owner": "me"}"#).expect("the rest is usual");
+        let short = Instance::parse(br#"{"addresses": ["10.0.0.7"], "owner": "me"}"#)
+            .expect("the rest is usual");
         assert_eq!((short.port, short.weight, short.healthy), (0, 1, true));
         assert_eq!(Instance::parse(&plain.to_json()), Some(plain.clone()));
         let text = String::from_utf8(plain.to_json()).expect("JSON");

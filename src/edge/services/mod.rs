@@ -1,4 +1,5 @@
-//! Service discovery. Each board publishes its services and their health as keys that any etcd client can read.
+//! Service discovery. Each board publishes its services and their health as keys that any etcd
+//! client can read.
 //!
 //! | key | value | written by |
 //! |---|---|---|
@@ -25,9 +26,13 @@ mod publisher;
 mod saved;
 mod settings;
 
+pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
 pub use self::catalogue::{BoardInstance, Catalogue, ServiceListing};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
-pub use self::names::{SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_key, validate_name};
+pub use self::instance::Instance;
+pub use self::names::{
+    SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_key, validate_name,
+};
+pub use self::saved::FILE as SERVICES_FILE;
 pub use self::settings::{DefinitionError, HealthCheck, KEYS, Service, ServiceSettings};
-pub use self::{agent::run, instance::Instance, saved::FILE as SERVICES_FILE};

@@ -1,15 +1,18 @@
 //! The names of services and boards, as used in keys and in DNS.
 
-use solder_base::{input, types::Bytes};
+use solder_base::input;
+use solder_base::types::Bytes;
 
 /// The key prefix of all service instances.
 pub const SERVICES_PREFIX: &str = "services/";
 
-/// `/_solder/services/web/MEMBER-ID` holds the address of an instance. Unlike the instance's key, it has no lease, so
-/// the services of an offline board can be shown as down. Clients do not see it.
+/// `/_solder/services/web/MEMBER-ID` holds the address of an instance. Unlike the instance's key,
+/// it has no lease, so the services of an offline board can be shown as down. Clients do not see
+/// it.
 pub(super) const REGISTRY_PREFIX: &str = "/_solder/services/";
 
-/// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as `solder render`.
+/// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as
+/// `solder render`.
 pub const TASK_ERRORS_PREFIX: &str = "solder/trouble/";
 
 /// The maximum length of a DNS label.
@@ -30,13 +33,16 @@ pub fn parse_key(key: &[u8]) -> Option<(&str, &str)> {
     (!service.is_empty() && !board.is_empty() && !board.contains('/')).then_some((service, board))
 }
 
-/// Validates the name of a service or tag, and converts it to lower case. The error is a message for the user.
+/// Validates the name of a service or tag, and converts it to lower case. The error is a message
+/// for the user.
 pub fn validate_name(text: &str) -> Result<String, String> {
     let name = input::unquote(text).to_ascii_lowercase();
     let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let is_label = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
     if !has_valid_chars || !is_label {
-        Err(format!("{name:?} is not a valid name. Use letters, digits and '-', as in web or hot-water"))
+        Err(format!(
+            "{name:?} is not a valid name. Use letters, digits and '-', as in web or hot-water"
+        ))
     } else if name.len() > LABEL_BYTES_MAX {
         Err(format!("{name:?} is too long. The maximum is {LABEL_BYTES_MAX} characters"))
     } else if RESERVED.contains(&&*name) {
@@ -61,8 +67,13 @@ mod tests {
     fn keys() {
         assert_eq!(key("web", "kitchen")[..], *b"services/web/kitchen");
         assert_eq!(parse_key(b"services/web/kitchen"), Some(("web", "kitchen")));
-        for other in ["services/web", "services/web/", "services//kitchen", "services/web/a/b", "web/kitchen"]
-        {
+        for other in [
+            "services/web",
+            "services/web/",
+            "services//kitchen",
+            "services/web/a/b",
+            "web/kitchen",
+        ] {
             assert_eq!(parse_key(other.as_bytes()), None, "{other}");
         }
     }
@@ -71,7 +82,9 @@ mod tests {
     fn names() {
         assert_eq!(validate_name(" \"Web\" ").as_deref(), Ok("web"));
         assert_eq!(validate_name("hot-water2").as_deref(), Ok("hot-water2"));
-        for bad in ["", "-web", "web-", "hot_water", "a.b", "a/b", "küche", "board", &"x".repeat(64)] {
+        for bad in
+            ["", "-web", "web-", "hot_water", "a.b", "a/b", "küche", "board", &"x".repeat(64)]
+        {
             assert!(validate_name(bad).is_err(), "{bad}");
         }
         assert_eq!(

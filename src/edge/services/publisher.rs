@@ -1,27 +1,31 @@
-//! Writes the keys of this board's services to the cluster, one transaction at a time and only when they change.
+//! Writes the keys of this board's services to the cluster, one transaction at a time and only when
+//! they change.
 //!
 //! Each service has two keys:
 //!
-//! - The instance key `services/SERVICE/BOARD` is attached to this board's lease, so it expires if the board goes
-//!   offline.
-//! - The *registration* under `REGISTRY_PREFIX` has no lease, so that the service can then be shown as down. It is a
-//!   *hidden* key, which clients cannot see.
+//! - The instance key `services/SERVICE/BOARD` is attached to this board's lease, so it expires if
+//!   the board goes offline.
+//! - The *registration* under `REGISTRY_PREFIX` has no lease, so that the service can then be shown
+//!   as down. It is a *hidden* key, which clients cannot see.
 //!
-//! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the time that `due`
-//! returns.
+//! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the
+//! time that `due` returns.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use solder_base::collections::VecMap;
 use solder_base::signal::{Job, finished};
-use solder_base::types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled_timeout};
+use solder_base::types::{
+    DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled_timeout,
+};
 use solder_client::rpc::conditions::SERVICES_NOT_RUNNING;
 use solder_node::member::{Cluster, LeaseOutcome, OwnLease};
 
 use super::names::{REGISTRY_PREFIX, key};
 
-/// The services of an offline board expire after this time. It is long enough to ride out a brief Wi-Fi dropout.
+/// The services of an offline board expire after this time. It is long enough to ride out a brief
+/// Wi-Fi dropout.
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -35,12 +39,12 @@ const UNREPORTED_FAILURES_MAX: u32 = 5;
 /// The maximum changes per transaction, to stay within the limit on operations.
 const CHANGES_MAX: usize = 100;
 
-/// In `ServiceValues`, a service name with this prefix stands for its key under `REGISTRY_PREFIX`. Names cannot contain
-/// it.
+/// In `ServiceValues`, a service name with this prefix stands for its key under `REGISTRY_PREFIX`.
+/// Names cannot contain it.
 pub(super) const REGISTRATION_MARK: char = '~';
 
 /// The value of each service's key.
-pub(super) type ServiceValues = VecMap<String, Vec<u8>>;
+pub(super) type ServiceValues = BTreeMap<String, Vec<u8>>;
 
 /// New values by service name. `None` deletes the key.
 type ValueChanges = Vec<(String, Option<Vec<u8>>)>;
@@ -55,7 +59,8 @@ pub(super) struct ServicePublisher {
     renewals: u32,
     /// The services whose keys are yet to be verified in this round.
     unverified: Vec<String>,
-    /// `published` equals the desired values, so `start` need not compare them. Whoever changes either clears this.
+    /// `published` equals the desired values, so `start` need not compare them. Whoever changes
+    /// either clears this.
     pub(super) is_synced: bool,
     /// Consecutive attempts to publish that have failed.
     failures: u32,
@@ -70,11 +75,16 @@ struct WriteOutcome {
 impl ServicePublisher {
     /// Returns the publisher, and the registrations that an earlier process has left.
     pub(super) async fn new(cluster: Cluster) -> (ServicePublisher, ServiceValues) {
-        let rows =
-            cluster.read_hidden(KeyRange::prefix(REGISTRY_PREFIX.as_bytes())).await.unwrap_or_default();
+        let rows = cluster
+            .read_hidden(KeyRange::prefix(REGISTRY_PREFIX.as_bytes()))
+            .await
+            .unwrap_or_default();
         let suffix = format!("/{}", cluster.id());
         let own = rows.iter().filter_map(|row| {
-            let name = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTRY_PREFIX)?.strip_suffix(&suffix)?;
+            let name = str::from_utf8(&row.key)
+                .ok()?
+                .strip_prefix(REGISTRY_PREFIX)?
+                .strip_suffix(&suffix)?;
             Some((format!("{REGISTRATION_MARK}{name}"), row.value.to_vec()))
         });
         let registered: ServiceValues = own.collect();
@@ -97,13 +107,15 @@ impl ServicePublisher {
         desired.is_empty() && self.published.is_empty() && self.writing.is_none()
     }
 
-    /// Starts any lease operation or write that is due. Only call this while the cluster has a leader.
+    /// Starts any lease operation or write that is due. Only call this while the cluster has a
+    /// leader.
     pub(super) fn start(&mut self, desired: &ServiceValues) {
         if self.is_idle(desired) {
             return;
         }
         self.lease.start();
-        let may_write = !self.is_synced && self.writing.is_none() && Instant::now() >= self.retry_at;
+        let may_write =
+            !self.is_synced && self.writing.is_none() && Instant::now() >= self.retry_at;
         let Some(lease) = self.lease.id().filter(|_| may_write) else { return };
         let changes = self.changes(desired);
         self.is_synced = changes.is_empty();
@@ -112,8 +124,9 @@ impl ServicePublisher {
         }
         let cluster = self.cluster.clone();
         self.writing = Some(Box::pin(async move {
-            let operations =
-                changes.iter().map(|(service, value)| operation(&cluster, service, value.as_deref(), lease));
+            let operations = changes
+                .iter()
+                .map(|(service, value)| operation(&cluster, service, value.as_deref(), lease));
             let result = cluster.write_hidden(operations.collect()).await;
             WriteOutcome { lease, changes, result }
         }));
@@ -121,7 +134,8 @@ impl ServicePublisher {
 
     fn changes(&self, desired: &ServiceValues) -> ValueChanges {
         let removed = self.published.keys().filter(|service| !desired.contains_key(*service));
-        let new = desired.iter().filter(|(service, value)| self.published.get(*service) != Some(value));
+        let new =
+            desired.iter().filter(|(service, value)| self.published.get(*service) != Some(value));
         let removed = removed.map(|service| (service.clone(), None));
         let new = new.map(|(service, value)| (service.clone(), Some(value.clone())));
         removed.chain(new).take(CHANGES_MAX).collect()
@@ -156,14 +170,16 @@ impl ServicePublisher {
         let completion = or(leased, written).await;
         self.is_synced = false;
         match completion {
-            // A new lease has no keys, so all instance keys must be written again. Registrations have no lease.
+            // A new lease has no keys, so all instance keys must be written again. Registrations
+            // have no lease.
             Completion::Leased(LeaseOutcome::New) => {
                 self.published.retain(|name, _| name.starts_with(REGISTRATION_MARK))
             }
             Completion::Leased(LeaseOutcome::Renewed) => {
                 self.renewals += 1;
                 if self.renewals.is_multiple_of(RENEWALS_PER_VERIFY) {
-                    let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION_MARK));
+                    let services =
+                        self.published.keys().filter(|name| !name.starts_with(REGISTRATION_MARK));
                     self.unverified = services.cloned().collect();
                 }
             }
@@ -201,16 +217,20 @@ impl ServicePublisher {
         }
     }
 
-    /// Finds published keys that a client has deleted or changed by mistake, and schedules them to be written again.
+    /// Finds published keys that a client has deleted or changed by mistake, and schedules them to
+    /// be written again.
     async fn verify_published(&mut self) {
         let board = self.cluster.name();
         while let Some(service) = self.unverified.last() {
             let read = self.cluster.read_local(KeyRange::single(key(service, &board))).await;
             let (Some(service), Ok((rows, _))) = (self.unverified.pop(), read) else { continue };
-            let is_intact =
-                rows.first().is_some_and(|row| self.published.get(&service) == Some(&row.value.to_vec()));
+            let is_intact = rows
+                .first()
+                .is_some_and(|row| self.published.get(&service) == Some(&row.value.to_vec()));
             if !is_intact {
-                log::info!("the key of the service {service} was deleted or changed. Writing it again");
+                log::info!(
+                    "the key of the service {service} was deleted or changed. Writing it again"
+                );
                 self.published.remove(&service);
                 self.is_synced = false;
             }
@@ -220,13 +240,18 @@ impl ServicePublisher {
 
 fn operation(cluster: &Cluster, name: &str, value: Option<&[u8]>, lease: LeaseId) -> TxnOp {
     let (key, lease) = match name.strip_prefix(REGISTRATION_MARK) {
-        Some(service) => {
-            (format!("{REGISTRY_PREFIX}{service}/{}", cluster.id()).into_bytes().into(), LeaseId::NONE)
-        }
+        Some(service) => (
+            format!("{REGISTRY_PREFIX}{service}/{}", cluster.id()).into_bytes().into(),
+            LeaseId::NONE,
+        ),
         None => (key(name, &cluster.name()), lease),
     };
     match value {
-        Some(value) => TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() }),
-        None => TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
+        Some(value) => {
+            TxnOp::Put(PutRequest { key, value: value.into(), lease, ..PutRequest::default() })
+        }
+        None => {
+            TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false })
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Reads and writes `services.toml` in the data directory, which persists the services that were added by requests.
+//! Reads and writes `services.toml` in the data directory, which persists the services that were
+//! added by requests.
 //!
 //! ```toml
 //! format = 1
@@ -7,17 +8,17 @@
 //! check = "/health"
 //! ```
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_node::member::file;
 
 pub const FILE: &str = "services.toml";
 const FORMAT: u32 = 1;
 
 /// The settings of each service, as keys and string values.
-pub(super) type ServiceDefinitions = VecMap<String, VecMap<String, String>>;
+pub(super) type ServiceDefinitions = BTreeMap<String, BTreeMap<String, String>>;
 
 #[derive(Serialize, Deserialize)]
 struct ServicesFile {
@@ -53,7 +54,7 @@ mod tests {
     fn what_is_written_is_read() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         assert_eq!(read(dir.path()), Ok(ServiceDefinitions::new()));
-        let web = VecMap::from([("port".to_owned(), "8080".to_owned())]);
+        let web = BTreeMap::from([("port".to_owned(), "8080".to_owned())]);
         let services = ServiceDefinitions::from([("web".to_owned(), web)]);
         write(dir.path(), &services).expect("room");
         assert_eq!(read(dir.path()), Ok(services));

@@ -1,9 +1,10 @@
 //! Parses the definition of a service from the key-value pairs in the config file or in a request.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_client::client::Endpoint;
 
@@ -45,12 +46,13 @@ pub const KEYS: [&str; 12] = [
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceSettings {
-    pub services: VecMap<String, Service>,
+    pub services: BTreeMap<String, Service>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
     /// The addresses on which the DNS server listens.
     pub dns: Vec<SocketAddr>,
-    /// `dns` is the default address. If another program already listens there, this board serves no DNS.
+    /// `dns` is the default address. If another program already listens there, this board serves no
+    /// DNS.
     pub dns_is_optional: bool,
     /// Healthy services are published as `web.local`.
     pub mdns_enabled: bool,
@@ -59,7 +61,8 @@ pub struct ServiceSettings {
 /// A service of this board.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The instance to publish while the service is healthy. If it has no address, this board's addresses are used.
+    /// The instance to publish while the service is healthy. If it has no address, this board's
+    /// addresses are used.
     pub instance: Instance,
     pub check: HealthCheck,
     pub interval: Duration,
@@ -98,9 +101,12 @@ pub struct DefinitionError {
 }
 
 impl Service {
-    /// Parses a service definition. `is_trusted` means that it comes from the board's config file, which is the only
-    /// place that may name a check program.
-    pub fn parse(pairs: &VecMap<String, String>, is_trusted: bool) -> Result<Service, DefinitionError> {
+    /// Parses a service definition. `is_trusted` means that it comes from the board's config file,
+    /// which is the only place that may name a check program.
+    pub fn parse(
+        pairs: &BTreeMap<String, String>,
+        is_trusted: bool,
+    ) -> Result<Service, DefinitionError> {
         if let Some(unknown) = pairs.keys().find(|key| !KEYS.contains(&key.as_str())) {
             let message = format!("unknown key. Valid keys are {}", KEYS.join(", "));
             return Err(DefinitionError { key: unknown.clone(), message });
@@ -119,7 +125,8 @@ impl Service {
             }
         })?;
         let check = get(pairs, "check", |text| HealthCheck::parse(text, port))?;
-        // Without either key, a service with a TCP port gets a check of that port, and any other service gets none.
+        // Without either key, a service with a TCP port gets a check of that port, and any other
+        // service gets none.
         let check = match (check, program) {
             (Some(_), Some(_)) => {
                 let message = "`check` and `check-command` cannot be used together".to_owned();
@@ -151,7 +158,7 @@ impl Service {
 
 /// Parses the value of `key`, if the definition has one.
 fn get<T>(
-    pairs: &VecMap<String, String>,
+    pairs: &BTreeMap<String, String>,
     key: &str,
     read: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Option<T>, DefinitionError> {
@@ -205,7 +212,9 @@ impl HealthCheck {
         match text.split_once('/') {
             _ if text.contains("://") => Err(invalid()),
             // A URL without its scheme.
-            Some((target, _)) if target.contains([':', '.']) || target.eq_ignore_ascii_case("localhost") => {
+            Some((target, _))
+                if target.contains([':', '.']) || target.eq_ignore_ascii_case("localhost") =>
+            {
                 Self::parse_http(&format!("http://{text}"), port)
             }
             Some(_) => Err(invalid()),
@@ -241,8 +250,8 @@ fn port(text: &str) -> Result<u16, String> {
     Ok(input::parse_integer(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
 }
 
-/// Parses the target of a TCP check, such as `localhost:5432`. A bare port means this board. The port is required,
-/// because `Endpoint` would otherwise default to Solder's own port.
+/// Parses the target of a TCP check, such as `localhost:5432`. A bare port means this board. The
+/// port is required, because `Endpoint` would otherwise default to Solder's own port.
 fn parse_tcp(target: &str) -> Option<HealthCheck> {
     let target = port(target).map_or(target.to_owned(), |port| format!("localhost:{port}"));
     let (_, port) = target.rsplit_once(':')?;
@@ -266,30 +275,38 @@ fn parse_bool(text: &str) -> Result<bool, String> {
 fn parse_duration(text: &str, min: Duration) -> Result<Duration, String> {
     let duration = input::parse_duration(text, input::SECOND)?;
     if duration < min {
-        return Err(format!("{text:?} is too short. The minimum is {}", input::write_duration(min)));
+        return Err(format!(
+            "{text:?} is too short. The minimum is {}",
+            input::write_duration(min)
+        ));
     }
     Ok(duration)
 }
 
 fn address(text: &str) -> Result<IpAddr, String> {
     let text = input::unquote(text);
-    let address: IpAddr =
-        text.parse().map_err(|_| format!("{text:?} is not a valid IP address. Example: 192.168.1.20"))?;
+    let address: IpAddr = text
+        .parse()
+        .map_err(|_| format!("{text:?} is not a valid IP address. Example: 192.168.1.20"))?;
     if address.is_loopback() || address.is_unspecified() {
-        Err(format!("other machines cannot reach {address}. Omit the address to use this board's address"))
+        Err(format!(
+            "other machines cannot reach {address}. Omit the address to use this board's address"
+        ))
     } else {
         Ok(address)
     }
 }
 
 /// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
-fn meta(text: &str) -> Result<VecMap<String, String>, String> {
+fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
     let pair = |pair: &str| match pair.split_once('=') {
         None => Err(format!("{pair:?} is not a KEY=VALUE pair. Example: path=/shop")),
         Some((key, _)) if pair.len() > META_BYTES_MAX => {
             Err(format!("the pair {key:?} is too long. The maximum is {META_BYTES_MAX} bytes"))
         }
-        Some((key, value)) => Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned())),
+        Some((key, value)) => {
+            Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned()))
+        }
     };
     let text = input::unquote(text);
     // Split at commas outside quotes. A quote opens only directly after `=`.
@@ -312,7 +329,7 @@ fn meta(text: &str) -> Result<VecMap<String, String>, String> {
 mod tests {
     use super::*;
 
-    fn pairs(text: &str) -> VecMap<String, String> {
+    fn pairs(text: &str) -> BTreeMap<String, String> {
         let pairs = text.split(';').filter(|pair| !pair.is_empty());
         pairs
             .map(|pair| pair.split_once('=').expect("KEY=VALUE"))
@@ -321,7 +338,8 @@ mod tests {
     }
 
     fn read(text: &str) -> Result<Service, String> {
-        Service::parse(&pairs(text), true).map_err(|invalid| format!("{}: {}", invalid.key, invalid.message))
+        Service::parse(&pairs(text), true)
+            .map_err(|invalid| format!("{}: {}", invalid.key, invalid.message))
     }
 
     #[test]
@@ -329,12 +347,19 @@ mod tests {
         let text = "port=:8080;tags=V2, blue;weight=3;meta=path=/shop,x=1;interval=30;timeout=2s;failures=3;address=10.0.0.7";
         let service = read(text).expect("right");
         let instance = &service.instance;
-        assert_eq!((instance.port, instance.tags.join("+"), instance.weight), (8080, "v2+blue".into(), 3));
+        assert_eq!(
+            (instance.port, instance.tags.join("+"), instance.weight),
+            (8080, "v2+blue".into(), 3)
+        );
         assert_eq!(instance.meta["path"], "/shop");
         let quoted = meta("path=\"/shop\", text='a, b', owner=Ann's, x=\"\"").expect("pairs");
-        let quoted: Vec<String> = quoted.iter().map(|(key, value)| format!("{key}:{value}")).collect();
+        let quoted: Vec<String> =
+            quoted.iter().map(|(key, value)| format!("{key}:{value}")).collect();
         assert_eq!(quoted, ["owner:Ann's", "path:/shop", "text:a, b", "x:"]);
-        assert_eq!((service.interval.as_secs(), service.timeout.as_secs(), service.failures), (30, 2, 3));
+        assert_eq!(
+            (service.interval.as_secs(), service.timeout.as_secs(), service.failures),
+            (30, 2, 3)
+        );
         let address = "10.0.0.7".parse().expect("an address");
         assert_eq!((&service.check, &instance.addresses), (&HealthCheck::Port, &vec![address]));
         assert_eq!(read("").expect("nothing is needed").check, HealthCheck::Off);
@@ -343,7 +368,9 @@ mod tests {
 
     #[test]
     fn checks() {
-        let check = |text: &str| match read(&format!("port=8080;check={text}")).map(|service| service.check) {
+        let check = |text: &str| match read(&format!("port=8080;check={text}"))
+            .map(|service| service.check)
+        {
             Ok(HealthCheck::Http(endpoint, path)) => format!("{endpoint} {path}"),
             Ok(HealthCheck::Tcp(endpoint)) => format!("tcp {endpoint}"),
             other => format!("{other:?}"),
@@ -410,8 +437,11 @@ mod tests {
             let error = read(text).expect_err(text);
             assert!(error.starts_with(expected), "{error}");
         }
-        let by_request =
-            Service::parse(&pairs("check-command=/bin/x"), false).expect_err("no program by request");
-        assert!(by_request.message.contains("only be set in the board's config file"), "{by_request:?}");
+        let by_request = Service::parse(&pairs("check-command=/bin/x"), false)
+            .expect_err("no program by request");
+        assert!(
+            by_request.message.contains("only be set in the board's config file"),
+            "{by_request:?}"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! The secret of an access token, and the formats in which clients send it.
 
+use base64::Engine;
+use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use base64::{Engine, alphabet::STANDARD};
 use solder_base::tls::sha256;
 use solder_base::types::{from_hex, hex};
 
@@ -22,7 +23,8 @@ impl Secret {
     }
 }
 
-/// The prefix of a credential's name if the secret belongs to a browser that uses the named access token.
+/// The prefix of a credential's name if the secret belongs to a browser that uses the named access
+/// token.
 pub const BROWSER_PREFIX: &str = "~browser.";
 
 /// The name and the secret of an access token.
@@ -62,7 +64,8 @@ pub fn parse_bearer(header: &[u8]) -> Option<&str> {
 }
 
 impl Credential {
-    /// Parses an `Authorization` header. Returns `None` if it does not have the format of an access token.
+    /// Parses an `Authorization` header. Returns `None` if it does not have the format of an access
+    /// token.
     ///
     /// ```text
     ///   Basic bGFwdG9wOjAxMjM..        curl -u laptop:0123.., browsers
@@ -88,7 +91,8 @@ impl Credential {
         self.name.strip_prefix(BROWSER_PREFIX).unwrap_or(&self.name)
     }
 
-    /// Returns whether this is the credential of another board, whose name is `~` followed by hexadecimal digits.
+    /// Returns whether this is the credential of another board, whose name is `~` followed by
+    /// hexadecimal digits.
     pub fn is_board(&self) -> bool {
         let id = self.name.strip_prefix('~').unwrap_or_default();
         !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -1,15 +1,18 @@
-//! JSON Web Tokens with etcd's claims: `{"username":"alice","revision":7,"exp":1793500000}`. Any member that has the
-//! key can verify a token, so tokens are not stored. The additional claim `solder_ends` lets the issuing
-//! board tell the age of a token after its clock has been corrected.
+//! JSON Web Tokens with etcd's claims: `{"username":"alice","revision":7,"exp":1793500000}`. Any
+//! member that has the key can verify a token, so tokens are not stored. The additional claim
+//! `solder_ends` lets the issuing board tell the age of a token after its clock has been corrected.
 //!
-//! A token is `HEADER.CLAIMS.SIGNATURE`, each part in base64url (RFC 7515). The settings choose the signature algorithm,
-//! never the token, and nothing in a token is parsed before `ring` has verified its signature.
+//! A token is `HEADER.CLAIMS.SIGNATURE`, each part in base64url (RFC 7515). The settings choose the
+//! signature algorithm, never the token, and nothing in a token is parsed before `ring` has
+//! verified its signature.
 
 use std::time::Duration;
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use ring::hmac;
+use ring::rand::SystemRandom;
 use ring::signature::{self as sig, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
-use ring::{hmac, rand::SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use crate::clock::{self, BootInstant};
@@ -69,7 +72,8 @@ impl Jwt {
         let method = Method::parse(&keys.method)?;
         let private = keys.private.as_deref();
         let verifying_key = if let Method::Hmac(_) = method {
-            let secret = private.ok_or("priv-key is missing. Set it to the file that contains the secret")?;
+            let secret = private
+                .ok_or("priv-key is missing. Set it to the file that contains the secret")?;
             if secret.is_empty() {
                 return Err("priv-key is empty. Write the secret to that file".into());
             }
@@ -92,7 +96,8 @@ impl Jwt {
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
         let key = self.keys.private.as_ref();
-        let key = key.ok_or("this board has no priv-key to sign tokens. Log in to another member")?;
+        let key =
+            key.ok_or("this board has no priv-key to sign tokens. Log in to another member")?;
         let claims = Claims {
             username: user.to_owned(),
             revision,
@@ -109,13 +114,17 @@ impl Jwt {
     /// Verifies a token's signature and returns its claims. `now` is the Unix time.
     pub fn verify(&self, token: &str, now: Duration) -> Option<VerifiedJwt> {
         let (message, signature) = token.rsplit_once('.')?;
-        self.method.verify(&self.verifying_key, message.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
+        self.method
+            .verify(&self.verifying_key, message.as_bytes(), &BASE64.decode(signature).ok()?)
+            .ok()?;
 
         let (_header, claims) = message.split_once('.')?;
         let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
         let ends_at_uptime = match claims.solder_ends.and_then(|ends| ends.uptime()) {
             Some(uptime) => uptime,
-            None => clock::uptime().saturating_add(Duration::from_secs(claims.exp)).saturating_sub(now),
+            None => {
+                clock::uptime().saturating_add(Duration::from_secs(claims.exp)).saturating_sub(now)
+            }
         };
         Some(VerifiedJwt { user: claims.username, auth_revision: claims.revision, ends_at_uptime })
     }
@@ -129,8 +138,12 @@ impl Method {
             "HS256" => Method::Hmac(hmac::HMAC_SHA256),
             "HS384" => Method::Hmac(hmac::HMAC_SHA384),
             "HS512" => Method::Hmac(hmac::HMAC_SHA512),
-            "ES256" => Method::Ecdsa(&sig::ECDSA_P256_SHA256_FIXED_SIGNING, &sig::ECDSA_P256_SHA256_FIXED),
-            "ES384" => Method::Ecdsa(&sig::ECDSA_P384_SHA384_FIXED_SIGNING, &sig::ECDSA_P384_SHA384_FIXED),
+            "ES256" => {
+                Method::Ecdsa(&sig::ECDSA_P256_SHA256_FIXED_SIGNING, &sig::ECDSA_P256_SHA256_FIXED)
+            }
+            "ES384" => {
+                Method::Ecdsa(&sig::ECDSA_P384_SHA384_FIXED_SIGNING, &sig::ECDSA_P384_SHA384_FIXED)
+            }
             "RS256" => Method::Rsa(&sig::RSA_PKCS1_SHA256, &sig::RSA_PKCS1_2048_8192_SHA256),
             "RS384" => Method::Rsa(&sig::RSA_PKCS1_SHA384, &sig::RSA_PKCS1_2048_8192_SHA384),
             "RS512" => Method::Rsa(&sig::RSA_PKCS1_SHA512, &sig::RSA_PKCS1_2048_8192_SHA512),
@@ -144,7 +157,9 @@ impl Method {
 
     fn public_key(self, private: &[u8]) -> Result<Vec<u8>, String> {
         Ok(match self {
-            Method::Ecdsa(algorithm, _) => ecdsa_key_pair(algorithm, private)?.public_key().as_ref().to_vec(),
+            Method::Ecdsa(algorithm, _) => {
+                ecdsa_key_pair(algorithm, private)?.public_key().as_ref().to_vec()
+            }
             _ => rsa_key_pair(private)?.public_key().as_ref().to_vec(),
         })
     }
@@ -169,11 +184,22 @@ impl Method {
         }
     }
 
-    fn verify(self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), ring::error::Unspecified> {
+    fn verify(
+        self,
+        key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), ring::error::Unspecified> {
         match self {
-            Method::Hmac(algorithm) => hmac::verify(&hmac::Key::new(algorithm, key), message, signature),
-            Method::Ecdsa(_, algorithm) => UnparsedPublicKey::new(algorithm, key).verify(message, signature),
-            Method::Rsa(_, parameters) => UnparsedPublicKey::new(parameters, key).verify(message, signature),
+            Method::Hmac(algorithm) => {
+                hmac::verify(&hmac::Key::new(algorithm, key), message, signature)
+            }
+            Method::Ecdsa(_, algorithm) => {
+                UnparsedPublicKey::new(algorithm, key).verify(message, signature)
+            }
+            Method::Rsa(_, parameters) => {
+                UnparsedPublicKey::new(parameters, key).verify(message, signature)
+            }
         }
     }
 }
@@ -184,7 +210,10 @@ fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, String> {
         .map_err(|error| format!("priv-key is not a usable RSA key: {error}"))
 }
 
-fn ecdsa_key_pair(method: &'static sig::EcdsaSigningAlgorithm, key: &[u8]) -> Result<EcdsaKeyPair, String> {
+fn ecdsa_key_pair(
+    method: &'static sig::EcdsaSigningAlgorithm,
+    key: &[u8],
+) -> Result<EcdsaKeyPair, String> {
     EcdsaKeyPair::from_pkcs8(method, key, &SystemRandom::new()).map_err(|error| {
         format!(
             "priv-key is not a PKCS #8 key for this sign-method: {error}. Convert it with `openssl pkcs8 \
@@ -202,7 +231,8 @@ mod tests {
     impl Jwt {
         fn login_at(&self, token: &str, now: Duration) -> Option<(String, u64)> {
             let verified = self.verify(token, now)?;
-            (verified.ends_at_uptime > clock::uptime()).then_some((verified.user, verified.auth_revision))
+            (verified.ends_at_uptime > clock::uptime())
+                .then_some((verified.user, verified.auth_revision))
         }
 
         fn login(&self, token: &str) -> Option<(String, u64)> {
@@ -232,7 +262,10 @@ mod tests {
         let (body, _) = token.rsplit_once('.').expect("three parts");
         assert_eq!(verifier.login(&format!("{body}.AAAA")), None);
         assert_eq!(verifier.login(""), None);
-        assert!(verifier.login_at(&token, NOW * 2).is_some(), "the issuing board ignores its clock");
+        assert!(
+            verifier.login_at(&token, NOW * 2).is_some(),
+            "the issuing board ignores its clock"
+        );
     }
 
     #[test]
@@ -253,7 +286,11 @@ mod tests {
         let claims = "eyJleHAiOjQwMDAwMDAwMDAsInJldmlzaW9uIjo3LCJ1c2VybmFtZSI6ImFsaWNlIn0";
         let token = format!("{header}.{claims}.zZkOhntXpsSD-EGqARdfTSr7WQpwgeesIEGap1woZJM");
         assert_eq!(jwt.login(&token), Some(("alice".into(), 7)));
-        assert_eq!(jwt.login_at(&token, Duration::from_secs(4_000_000_000)), None, "it has expired");
+        assert_eq!(
+            jwt.login_at(&token, Duration::from_secs(4_000_000_000)),
+            None,
+            "it has expired"
+        );
         for at in 0..token.len() {
             let (before, after) = (&token[..at], &token[at + 1..]);
             assert_eq!(jwt.login(before), None, "cut at {at}");

@@ -30,7 +30,8 @@ impl JwtCache {
 
         let verified = verify()?;
         if self.entries.len() >= ENTRIES_MAX
-            && let Some((&first, _)) = self.entries.iter().min_by_key(|(_, entry)| entry.ends_at_uptime)
+            && let Some((&first, _)) =
+                self.entries.iter().min_by_key(|(_, entry)| entry.ends_at_uptime)
         {
             self.entries.remove(&first);
         }

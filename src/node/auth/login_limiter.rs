@@ -1,23 +1,27 @@
 //! Rate limits for failed password attempts. This module is pure: the caller passes in the time.
 //!
-//! Each address gets a few failed attempts per user, and a larger number across all users. After that, it has to wait
-//! before each attempt. Other addresses can still log in as the same user, so a remote attacker cannot lock a user out.
+//! Each address gets a few failed attempts per user, and a larger number across all users. After
+//! that, it has to wait before each attempt. Other addresses can still log in as the same user, so
+//! a remote attacker cannot lock a user out.
 //!
-//! Each limit is a leaky bucket, stored as one instant. A failure moves that instant one `interval` further into the
-//! future. An attempt is allowed while the instant is at most `burst - 1` intervals away.
+//! Each limit is a leaky bucket, stored as one instant. A failure moves that instant one `interval`
+//! further into the future. An attempt is allowed while the instant is at most `burst - 1`
+//! intervals away.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
-/// The limit for one address and one user: the burst of failed attempts, and the interval at which one is regained.
+/// The limit for one address and one user: the burst of failed attempts, and the interval at which
+/// one is regained.
 const PER_USER: RateLimit = RateLimit { burst: 5, interval: Duration::from_secs(10) };
 
 /// The limit for one address across all users.
 const PER_ADDRESS: RateLimit = RateLimit { burst: 20, interval: Duration::from_secs(3) };
 
-/// The maximum number of entries, at about 100 bytes each. If the table is full, the entries that expire
-/// first are evicted. Those have the fewest recent failures. A shared overflow entry would let others lock a user out.
+/// The maximum number of entries, at about 100 bytes each. If the table is full, the entries that
+/// expire first are evicted. Those have the fewest recent failures. A shared overflow entry would
+/// let others lock a user out.
 const ENTRIES_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
@@ -37,7 +41,8 @@ pub struct LoginLimiter {
 }
 
 impl LoginLimiter {
-    /// Returns how long this address must wait before its next attempt, or `None` if it may try now.
+    /// Returns how long this address must wait before its next attempt, or `None` if it may try
+    /// now.
     pub fn retry_after(&self, client: IpAddr, user: &str, now: Instant) -> Option<Duration> {
         let limits = [(limit_key(client, user), PER_USER), (limit_key(client, ""), PER_ADDRESS)];
         let waits = limits.iter().filter_map(|(key, limit)| {
@@ -52,7 +57,8 @@ impl LoginLimiter {
         let limits = [(limit_key(client, user), PER_USER), (limit_key(client, ""), PER_ADDRESS)];
         // Evict first, so that the second entry cannot displace the first.
         while self.expiries.len() + limits.len() > ENTRIES_MAX {
-            let others = self.expiries.iter().filter(|(key, _)| limits.iter().all(|(own, _)| own != *key));
+            let others =
+                self.expiries.iter().filter(|(key, _)| limits.iter().all(|(own, _)| own != *key));
             let Some((first, _)) = others.min_by_key(|(_, expiry)| **expiry) else { break };
             self.expiries.remove(&first.clone());
         }
@@ -62,7 +68,8 @@ impl LoginLimiter {
         }
     }
 
-    /// Clears this address's failed attempts for `user` after a correct password. They were only typos.
+    /// Clears this address's failed attempts for `user` after a correct password. They were only
+    /// typos.
     pub fn record_success(&mut self, client: IpAddr, user: &str) {
         self.expiries.remove(&limit_key(client, user));
     }
@@ -72,7 +79,8 @@ fn limit_key(client: IpAddr, user: &str) -> LimitKey {
     (client_network(client), user.to_owned())
 }
 
-/// Returns the address that identifies a client. For IPv6 it is the /64 prefix, since a client may own a whole network.
+/// Returns the address that identifies a client. For IPv6 it is the /64 prefix, since a client may
+/// own a whole network.
 pub fn client_network(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

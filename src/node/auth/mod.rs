@@ -1,4 +1,5 @@
-//! Credentials and permissions: decides what a client with a given credential may do. This module does no I/O.
+//! Credentials and permissions: decides what a client with a given credential may do. This module
+//! does no I/O.
 //!
 //! ```text
 //!   Authorization header --+--> access token: name, secret --> AccessToken (hash, rights) --allows--> Need
@@ -6,9 +7,10 @@
 //!                          '--> bearer token ----------------> a user's login
 //! ```
 //!
-//! An access token (`AccessToken`) belongs to one laptop, phone or program. `Rights` can limit it to reading, and to
-//! keys with a given prefix. Users and roles work as in etcd, and every member stores them (`types::AuthState`). A
-//! request states its required permissions (`Need`) in the same way for access tokens and for users.
+//! An access token (`AccessToken`) belongs to one laptop, phone or program. `Rights` can limit it
+//! to reading, and to keys with a given prefix. Users and roles work as in etcd, and every member
+//! stores them (`types::AuthState`). A request states its required permissions (`Need`) in the same
+//! way for access tokens and for users.
 //!
 //! Other modules store access tokens and users, determine what each request needs, and handle HTTP.
 

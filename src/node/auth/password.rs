@@ -1,5 +1,6 @@
-//! Hashes and verifies users' passwords. Like etcd, Solder uses bcrypt, which makes guessing a password from its hash
-//! slow. Each call takes tens to hundreds of milliseconds, and longer on a small board.
+//! Hashes and verifies users' passwords. Like etcd, Solder uses bcrypt, which makes guessing a
+//! password from its hash slow. Each call takes tens to hundreds of milliseconds, and longer on a
+//! small board.
 
 use bcrypt::{BcryptError, non_truncating_hash, non_truncating_verify};
 use solder_base::types::PasswordHash;
@@ -8,7 +9,8 @@ use solder_base::types::PasswordHash;
 pub const COST_MIN: u32 = 4;
 pub const COST_MAX: u32 = 31;
 
-/// Hashes a password. Rejects one that is so long that bcrypt would truncate it. The error is one line for the user.
+/// Hashes a password. Rejects one that is so long that bcrypt would truncate it. The error is one
+/// line for the user.
 pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
     non_truncating_hash(password, cost).map(PasswordHash).map_err(|error| match error {
         BcryptError::Truncation(_) => {
@@ -18,8 +20,8 @@ pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
     })
 }
 
-/// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long, so that the timing
-/// does not reveal which users exist.
+/// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long,
+/// so that the timing does not reveal which users exist.
 pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: u32) -> bool {
     match hash {
         Some(PasswordHash(hash)) => non_truncating_verify(password, hash).unwrap_or(false),

@@ -1,8 +1,8 @@
-//! A cache of recently verified passwords. With `curl -u`, every request carries a password, and bcrypt takes longer
-//! than the request itself.
+//! A cache of recently verified passwords. With `curl -u`, every request carries a password, and
+//! bcrypt takes longer than the request itself.
 //!
-//! The *auth revision* changes with every change to users or roles. An entry is valid only at the revision at which it
-//! was verified, so an old password stops working immediately.
+//! The *auth revision* changes with every change to users or roles. An entry is valid only at the
+//! revision at which it was verified, so an old password stops working immediately.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -12,13 +12,15 @@ use ring::hmac;
 /// How long a password is remembered after it was checked.
 const TTL: Duration = Duration::from_secs(300);
 
-/// The maximum number of entries, at about 60 bytes each. A full cache evicts the entry that expires next.
+/// The maximum number of entries, at about 60 bytes each. A full cache evicts the entry that
+/// expires next.
 const ENTRIES_MAX: usize = 256;
 
 pub struct PasswordCache {
     /// A random key for each process. The cache stores only HMACs, never passwords.
     key: hmac::Key,
-    /// For each HMAC of a name and password: the auth revision at which it was verified, and when the entry expires.
+    /// For each HMAC of a name and password: the auth revision at which it was verified, and when
+    /// the entry expires.
     entries: HashMap<[u8; 32], (u64, Instant)>,
 }
 
@@ -30,7 +32,8 @@ impl PasswordCache {
 
     fn digest(&self, user: &str, password: &str) -> [u8; 32] {
         // The length keeps "a", "bc" and "ab", "c" apart.
-        let text = [&(user.len() as u64).to_le_bytes(), user.as_bytes(), password.as_bytes()].concat();
+        let text =
+            [&(user.len() as u64).to_le_bytes(), user.as_bytes(), password.as_bytes()].concat();
         hmac::sign(&self.key, &text).as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 

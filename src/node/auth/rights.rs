@@ -2,8 +2,8 @@
 
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
-/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the prefix has the same
-/// rights on that key.
+/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the
+/// prefix has the same rights on that key.
 pub const MIRROR_PREFIX: &str = "solder/mirror/";
 
 /// A permission that a request needs. A request is allowed only if it has all of them.
@@ -66,7 +66,8 @@ impl Rights {
     }
 }
 
-/// Returns whether every possible key in `range` starts with `prefix`, including keys that do not exist yet.
+/// Returns whether every possible key in `range` starts with `prefix`, including keys that do not
+/// exist yet.
 fn is_within_prefix(range: &KeyRange, prefix: &[u8]) -> bool {
     let all = KeyRange::prefix(prefix);
     let ends_within = match (range.end(), all.end()) {
@@ -92,9 +93,13 @@ mod tests {
         let allowed = |key: &str, end: &str| {
             [Need::Read, Need::Write].map(|need| rights.allows(&need(range(key, end))))
         };
-        for (key, end) in
-            [("hall/", ""), ("hall/lamp", ""), ("hall/", "hall0"), ("hall/a", "hall/b"), ("hall/b", "hall/a")]
-        {
+        for (key, end) in [
+            ("hall/", ""),
+            ("hall/lamp", ""),
+            ("hall/", "hall0"),
+            ("hall/a", "hall/b"),
+            ("hall/b", "hall/a"),
+        ] {
             assert_eq!(allowed(key, end), [true, true], "{key} {end}");
         }
         for (key, end) in [
@@ -127,6 +132,10 @@ mod tests {
         assert!(rights.allows(&Need::Read(KeyRange::all())) && rights.allows(&Need::Authenticated));
         assert!(!rights.allows(&Need::Write(range("a", ""))) && !rights.allows(&Need::Mutate));
         let full = Rights::default();
-        assert!([Need::Admin, Need::Write(KeyRange::all())].iter().all(|required| full.allows(required)));
+        assert!(
+            [Need::Admin, Need::Write(KeyRange::all())]
+                .iter()
+                .all(|required| full.allows(required))
+        );
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use solder_base::dbus::{Body, Bus, Method};
 use solder_base::logging;
-use solder_base::signal::{unblock, within};
+use solder_base::signal::within;
 
 use super::{booted_at_s, is_step, test_root, uptime};
 
@@ -66,8 +66,11 @@ async fn check(may_query: fn() -> bool) -> bool {
         return true;
     }
 
-    let is_unknown = unblock(confirm_locally).await.is_none();
-    if is_unknown && may_query() && within(QUERY_TIMEOUT, query_timedated()).await.flatten() == Some(true) {
+    let is_unknown = smol::unblock(confirm_locally).await.is_none();
+    if is_unknown
+        && may_query()
+        && within(QUERY_TIMEOUT, query_timedated()).await.flatten() == Some(true)
+    {
         set_confirmed();
     }
     is_confirmed()
@@ -118,15 +121,17 @@ async fn query_timedated() -> Option<bool> {
     bus.call(method, body).await.ok()?.body().variant_bool().ok()
 }
 
-/// Looks for systemd-timesyncd's marker file, or for an RTC that agrees with the system clock. An RTC that has lost
-/// power is unreadable, or restarts in 1970 or 2000.
+/// Looks for systemd-timesyncd's marker file, or for an RTC that agrees with the system clock. An
+/// RTC that has lost power is unreadable, or restarts in 1970 or 2000.
 fn files_confirm(root: &Path) -> bool {
     let agrees = |rtc: fs::DirEntry| {
-        let rtc_s: u64 = fs::read_to_string(rtc.path().join("since_epoch")).ok()?.trim().parse().ok()?;
+        let rtc_s: u64 =
+            fs::read_to_string(rtc.path().join("since_epoch")).ok()?.trim().parse().ok()?;
         Some(rtc_s.abs_diff(logging::now_s()?) <= RTC_DIFFERENCE_MAX_S)
     };
     let mut rtcs = fs::read_dir(root.join("sys/class/rtc")).into_iter().flatten().flatten();
-    root.join("run/systemd/timesync/synchronized").exists() || rtcs.any(|rtc| agrees(rtc) == Some(true))
+    root.join("run/systemd/timesync/synchronized").exists()
+        || rtcs.any(|rtc| agrees(rtc) == Some(true))
 }
 
 #[allow(unsafe_code)]
@@ -154,7 +159,8 @@ mod tests {
 
     #[test]
     fn only_ntp_and_a_running_rtc_confirm_the_clock() {
-        let (now_s, rtc) = (logging::now_s().expect("the clock is set"), "sys/class/rtc/rtc1/since_epoch");
+        let (now_s, rtc) =
+            (logging::now_s().expect("the clock is set"), "sys/class/rtc/rtc1/since_epoch");
         assert!(is_confirmed_by("run/systemd/timesync/synchronized", ""));
         assert!(is_confirmed_by(rtc, &format!("{now_s}\n")));
         for text in ["", "14\n", "946684814\n", &(now_s - 3600).to_string()] {

@@ -2,8 +2,8 @@
 //!
 //! A board without a real-time clock (RTC) starts with the time of its last shutdown, which looks
 //! plausible and may be days old. So Solder measures time by the uptime, which no correction
-//! changes, and converts it to a date as late as possible. Only a *confirmed* clock, which NTP or an
-//! RTC vouches for, may decide that something has expired.
+//! changes, and converts it to a date as late as possible. Only a *confirmed* clock, which NTP or
+//! an RTC vouches for, may decide that something has expired.
 
 mod confirmation;
 

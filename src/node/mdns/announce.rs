@@ -1,15 +1,19 @@
-//! Announces this board by mDNS: through avahi if it is running, otherwise with a built-in responder.
+//! Announces this board by mDNS: through avahi if it is running, otherwise with a built-in
+//! responder.
 
-use std::{cell::RefCell, time::Duration};
+use std::cell::RefCell;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::{or, pending};
 use log::Level;
 
-use super::{MdnsService, avahi::Avahi, responder::Responder};
+use super::MdnsService;
+use super::avahi::Avahi;
+use super::responder::Responder;
 
-/// How long to wait for avahi to restart, as it does during an upgrade. Two responders would steal each other's
-/// packets.
+/// How long to wait for avahi to restart, as it does during an upgrade. Two responders would steal
+/// each other's packets.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
 
 /// The retry delay after a failure, which may be persistent.

@@ -6,7 +6,8 @@
 //!                         +-- avahi's host name changed, or avahi restarted
 //! ```
 //!
-//! Avahi withdraws the service when this connection ends, so a board that crashes leaves nothing behind.
+//! Avahi withdraws the service when this connection ends, so a board that crashes leaves nothing
+//! behind.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use async_io::Timer;
 use log::Level;
 use solder_base::dbus::{Body, Bus, Error, Message, Method};
 
-use super::{MdnsService, SERVICE_TYPE, announce::DedupLog};
+use super::announce::DedupLog;
+use super::{MdnsService, SERVICE_TYPE};
 
 pub(super) const AVAHI: &str = "org.freedesktop.Avahi";
 const SERVER: &str = "org.freedesktop.Avahi.Server";
@@ -25,7 +27,8 @@ const NAME_TAKEN: &str = "org.freedesktop.Avahi.CollisionError";
 /// The retry delay if D-Bus is unavailable. It may be restarting, or be installed later.
 const BUS_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The most names to try after collisions. A cluster has fewer members, so more collisions are not accidental.
+/// The most names to try after collisions. A cluster has fewer members, so more collisions are not
+/// accidental.
 const NAMES_MAX: usize = 100;
 
 /// On all interfaces, by IPv4 and IPv6.
@@ -51,8 +54,13 @@ pub(super) struct Unpublished {
 
 impl Avahi {
     /// Publishes the service, and returns when avahi stops or fails.
-    pub(super) async fn publish(&mut self, service: &MdnsService, logger: &DedupLog) -> Unpublished {
-        let mut publisher = Publisher { service, name: service.name.clone(), was_published: false, logger };
+    pub(super) async fn publish(
+        &mut self,
+        service: &MdnsService,
+        logger: &DedupLog,
+    ) -> Unpublished {
+        let mut publisher =
+            Publisher { service, name: service.name.clone(), was_published: false, logger };
         let reason = match self.try_publish(&mut publisher).await {
             Ok(()) => "avahi is not running".into(),
             Err(Error::Remote { text, .. }) => format!("avahi rejected the announcement: {text}"),
@@ -64,14 +72,17 @@ impl Avahi {
         Unpublished { reason, was_published: publisher.was_published }
     }
 
-    /// Publishes the service in a new group each time avahi restarts. Returns `Ok` once avahi is not running.
+    /// Publishes the service in a new group each time avahi restarts. Returns `Ok` once avahi is
+    /// not running.
     async fn try_publish(&mut self, publisher: &mut Publisher<'_>) -> Result<(), Error> {
         let bus = self.connect().await?;
         while bus.name_has_owner(AVAHI).await? {
-            let group = bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
+            let group =
+                bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
             let result = publisher.maintain(bus, &group).await;
             if let Err(Error::Remote { .. }) = &result {
-                // Free the group, or its leftover records would coexist with those of the built-in responder.
+                // Free the group, or its leftover records would coexist with those of the built-in
+                // responder.
                 bus.call(group_method(&group, "Free"), Body::default()).await?;
             }
             result?;
@@ -83,7 +94,8 @@ impl Avahi {
         if self.bus.is_none() {
             let mut bus = Bus::connect().await?;
             bus.add_match(&format!("type='signal',sender='{AVAHI}'")).await?;
-            bus.add_match(&format!("type='signal',member='NameOwnerChanged',arg0='{AVAHI}'")).await?;
+            bus.add_match(&format!("type='signal',member='NameOwnerChanged',arg0='{AVAHI}'"))
+                .await?;
             self.bus = Some(bus);
         }
         Ok(self.bus.as_mut().expect("the bus is connected"))
@@ -138,7 +150,8 @@ impl Publisher<'_> {
                 RUNNING if signal.interface == SERVER => self.add_service(bus, group).await?,
                 ESTABLISHED if is_group => {
                     self.was_published = true;
-                    let text = format!("announcing this board by mDNS as {:?} through avahi", self.name);
+                    let text =
+                        format!("announcing this board by mDNS as {:?} through avahi", self.name);
                     self.logger.log(Level::Info, text);
                 }
                 COLLISION if is_group => {
@@ -155,22 +168,33 @@ impl Publisher<'_> {
         for _ in 0..NAMES_MAX {
             bus.call(group_method(group, "Reset"), Body::default()).await?;
             // Domain and host are empty, so avahi uses its own and this board claims no host name.
-            // The arguments: interface, protocol, flags, name, type, domain, host, port and TXT records.
-            let record =
-                Body::default().i32(UNSPECIFIED).i32(UNSPECIFIED).u32(0).text(&self.name).text(SERVICE_TYPE);
+            // The arguments: interface, protocol, flags, name, type, domain, host, port and TXT
+            // records.
+            let record = Body::default()
+                .i32(UNSPECIFIED)
+                .i32(UNSPECIFIED)
+                .u32(0)
+                .text(&self.name)
+                .text(SERVICE_TYPE);
             let record = record.text("").text("").u16(self.service.port).empty_byte_arrays();
             match bus.call(group_method(group, "AddService"), record).await {
                 Err(Error::Remote { name, .. }) if name == NAME_TAKEN => self.rename(bus).await?,
                 Err(error) => return Err(error),
-                Ok(_) => return bus.call(group_method(group, "Commit"), Body::default()).await.map(drop),
+                Ok(_) => {
+                    return bus.call(group_method(group, "Commit"), Body::default()).await.map(drop);
+                }
             }
         }
-        Err(refused(format!("tried {NAMES_MAX} names, but all are taken. The last was {:?}", self.name)))
+        Err(refused(format!(
+            "tried {NAMES_MAX} names, but all are taken. The last was {:?}",
+            self.name
+        )))
     }
 
     async fn rename(&mut self, bus: &mut Bus) -> Result<(), Error> {
         let taken = Body::default().text(&self.name);
-        self.name = bus.call(server_method("GetAlternativeServiceName"), taken).await?.body().text()?;
+        self.name =
+            bus.call(server_method("GetAlternativeServiceName"), taken).await?.body().text()?;
         Ok(())
     }
 }
@@ -187,7 +211,8 @@ pub(super) fn group_method<'a>(path: &'a str, name: &'a str) -> Method<'a> {
     Method { service: AVAHI, path, interface: GROUP, name }
 }
 
-/// Returns the new owner of avahi's bus name if the signal reports a change. An empty owner means that avahi exited.
+/// Returns the new owner of avahi's bus name if the signal reports a change. An empty owner means
+/// that avahi exited.
 pub(super) fn new_owner(signal: &Message) -> Option<String> {
     let mut body = signal.body();
     let mut texts = || body.text().ok();

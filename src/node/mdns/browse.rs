@@ -1,7 +1,8 @@
 //! Sends mDNS queries to find members and to resolve `.local` names.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::{io, time::Duration};
+use std::time::Duration;
 
 use async_io::Async;
 use rustix::net::sockopt;
@@ -18,23 +19,28 @@ const RESULTS_MAX: usize = 32;
 /// The most results with the same address, so that a single host cannot fill the list.
 const PORTS_MAX: usize = 2;
 
-/// Queries for members from these local addresses, and returns those that respond within `RESPONSE_WINDOW`.
+/// Queries for members from these local addresses, and returns those that respond within
+/// `RESPONSE_WINDOW`.
 pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
     let members = |packet: &[u8], sender: SocketAddr| -> Vec<SocketAddr> {
-        packets::service_ports(packet).into_iter().map(|port| SocketAddr::new(sender.ip(), port)).collect()
+        packets::service_ports(packet)
+            .into_iter()
+            .map(|port| SocketAddr::new(sender.ip(), port))
+            .collect()
     };
     ask(from, &packets::member_query(), members, should_add).await
 }
 
-/// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`. The result is empty
-/// if the name is unknown or there is no network.
+/// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`.
+/// The result is empty if the name is unknown or there is no network.
 pub async fn resolve(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
     let addresses = |packet: &[u8], _: SocketAddr| packets::addresses(packet, name);
     let is_new = |found: &[IpAddr], address: IpAddr| !found.contains(&address);
     ask(from, &packets::address_query(name), addresses, is_new).await.unwrap_or_default()
 }
 
-/// Sends a query, and collects the wanted results until there are `RESULTS_MAX` or `RESPONSE_WINDOW` has elapsed.
+/// Sends a query, and collects the wanted results until there are `RESULTS_MAX` or
+/// `RESPONSE_WINDOW` has elapsed.
 async fn ask<T: Copy>(
     from: &[IpAddr],
     query: &[u8],
@@ -57,10 +63,12 @@ async fn ask<T: Copy>(
     Ok(found)
 }
 
-/// Sends the query from each IPv4 address, or from the first IPv6 address if there is none. Members respond on both, so
-/// one family is enough. The source port is not 5353, so responses go to this socket only (RFC 6762, 5.1).
+/// Sends the query from each IPv4 address, or from the first IPv6 address if there is none. Members
+/// respond on both, so one family is enough. The source port is not 5353, so responses go to this
+/// socket only (RFC 6762, 5.1).
 async fn send_query(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
-    let as_v4 = |address: &IpAddr| if let IpAddr::V4(address) = address { Some(*address) } else { None };
+    let as_v4 =
+        |address: &IpAddr| if let IpAddr::V4(address) = address { Some(*address) } else { None };
     let v4_sources: Vec<Ipv4Addr> = from.iter().filter_map(as_v4).collect();
     if v4_sources.is_empty() {
         let Some(from) = from.first() else { return Err(io::ErrorKind::AddrNotAvailable.into()) };

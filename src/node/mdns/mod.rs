@@ -5,14 +5,15 @@
 //!             which port             <=======================  responder   <-- announce, where no avahi runs
 //! ```
 //!
-//! Service names such as `web.local` are shared records (RFC 6762, 2). Every board that provides the service adds its
-//! own address on each network.
+//! Service names such as `web.local` are shared records (RFC 6762, 2). Every board that provides
+//! the service adds its own address on each network.
 //!
-//! A machine should have only one responder, which owns the host name and receives unicast packets to port 5353 (RFC
-//! 6762, 15.1). So Solder publishes through an existing responder if there is one. It publishes only a service there,
-//! because the host name belongs to the operator.
+//! A machine should have only one responder, which owns the host name and receives unicast packets
+//! to port 5353 (RFC 6762, 15.1). So Solder publishes through an existing responder if there is
+//! one. It publishes only a service there, because the host name belongs to the operator.
 //!
-//! Results are only hints, because any machine on the network can respond. Authentication is in `peer`.
+//! Results are only hints, because any machine on the network can respond. Authentication is in
+//! `peer`.
 
 mod announce;
 mod avahi;
@@ -49,7 +50,8 @@ pub struct MdnsService {
 }
 
 impl MdnsService {
-    /// `name` is shown to users. `id` makes a unique host name for the records of a board without avahi.
+    /// `name` is shown to users. `id` makes a unique host name for the records of a board without
+    /// avahi.
     pub fn new(name: &str, id: &str, port: u16) -> MdnsService {
         let mut label: String = name.chars().filter(|c| !c.is_control()).collect();
         while label.len() > LABEL_BYTES_MAX {
@@ -81,7 +83,8 @@ impl Network {
             }
             (IpAddr::V6(own), SocketAddr::V6(host)) => {
                 let differing = own.to_bits() ^ host.ip().to_bits();
-                host.scope_id() == self.interface || differing.leading_zeros() >= self.prefix_len.into()
+                host.scope_id() == self.interface
+                    || differing.leading_zeros() >= self.prefix_len.into()
             }
             _ => false,
         }

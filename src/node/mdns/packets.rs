@@ -1,10 +1,13 @@
 //! Encodes and decodes mDNS queries and responses (RFC 6762, 6763).
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use domain::base::iana::Class;
 use domain::base::wire::ParseError;
-use domain::base::{Message, MessageBuilder, Name, ParsedRecord, Question, Rtype, StaticCompressor, Ttl};
+use domain::base::{
+    Message, MessageBuilder, Name, ParsedRecord, Question, Rtype, StaticCompressor, Ttl,
+};
 use domain::rdata::{A, Aaaa, Srv};
 
 use super::SERVICE_TYPE;
@@ -47,8 +50,8 @@ fn records(packet: &[u8]) -> Result<Vec<ParsedRecord<'_, [u8]>>, ParseError> {
     }
 }
 
-/// Returns the ports of the Solder services in a response. Their address is the packet's source. There can be several,
-/// because one responder speaks for all members on its machine.
+/// Returns the ports of the Solder services in a response. Their address is the packet's source.
+/// There can be several, because one responder speaks for all members on its machine.
 pub(super) fn service_ports(packet: &[u8]) -> Vec<u16> {
     records(packet).unwrap_or_default().iter().filter_map(service_port).collect()
 }
@@ -82,9 +85,13 @@ pub(super) struct MatchedQuery {
     pub(super) is_unicast: bool,
 }
 
-/// Finds the names in `ours` for which the query requests an address of this family. Returns `None` if the packet is
-/// not a query or matches no name.
-pub(super) fn match_query(packet: &[u8], ours: &BTreeSet<String>, address: IpAddr) -> Option<MatchedQuery> {
+/// Finds the names in `ours` for which the query requests an address of this family. Returns `None`
+/// if the packet is not a query or matches no name.
+pub(super) fn match_query(
+    packet: &[u8],
+    ours: &BTreeSet<String>,
+    address: IpAddr,
+) -> Option<MatchedQuery> {
     let query = Message::from_slice(packet).ok().filter(|message| !message.header().qr())?;
     let rtype = if address.is_ipv4() { Rtype::A } else { Rtype::AAAA };
     let (mut names, mut is_unicast) = (BTreeSet::new(), true);
@@ -99,9 +106,9 @@ pub(super) fn match_query(packet: &[u8], ours: &BTreeSet<String>, address: IpAdd
     (!names.is_empty()).then_some(MatchedQuery { names, is_unicast })
 }
 
-/// Builds a response that adds an address to these names. The cache-flush bit is not set, because other boards may
-/// share the names. If `query` is given, its ID and questions are echoed for a plain DNS client (RFC 6762, 6.7). A
-/// `ttl_s` of 0 withdraws the records.
+/// Builds a response that adds an address to these names. The cache-flush bit is not set, because
+/// other boards may share the names. If `query` is given, its ID and questions are echoed for a
+/// plain DNS client (RFC 6762, 6.7). A `ttl_s` of 0 withdraws the records.
 pub(super) fn address_response(
     names: &BTreeSet<String>,
     address: IpAddr,
@@ -139,7 +146,8 @@ mod tests {
 
     /// Builds the response that avahi sends for two members on one machine.
     fn answer(instances: [(&str, u16); 2]) -> Vec<u8> {
-        let name = |text: &str| Name::vec_from_str(&text.replace(' ', "\\ ")).expect("it is a name");
+        let name =
+            |text: &str| Name::vec_from_str(&text.replace(' ', "\\ ")).expect("it is a name");
         let mut packet = builder().answer();
         packet.header_mut().set_qr(true);
         for (instance, port) in instances {
@@ -162,7 +170,8 @@ mod tests {
         let own_names = BTreeSet::from(["web.local".to_owned(), "db.local".to_owned()]);
         let query = address_query("Web.Local");
         for address in [IpAddr::from([10, 0, 0, 7]), IpAddr::from([0xfd77, 0, 0, 0, 0, 0, 0, 7])] {
-            let found = match_query(&query, &own_names, address).expect("it asks for a name of this board");
+            let found =
+                match_query(&query, &own_names, address).expect("it asks for a name of this board");
             assert_eq!((found.names.len(), found.is_unicast), (1, true));
             assert_eq!(match_query(&address_query("other.local"), &own_names, address), None);
             let answer = address_response(&found.names, address, 10, Some(&query));
@@ -186,7 +195,10 @@ mod tests {
         let own_names = BTreeSet::from(["web.local".to_owned()]);
         let query = build_query("web.local", &[Rtype::HTTPS, Rtype::from_int(65_000), Rtype::A]);
         let address = Ipv4Addr::new(10, 0, 0, 7).into();
-        assert_eq!(match_query(&query, &own_names, address).map(|matched| matched.names), Some(own_names));
+        assert_eq!(
+            match_query(&query, &own_names, address).map(|matched| matched.names),
+            Some(own_names)
+        );
     }
 
     #[test]

@@ -1,11 +1,14 @@
-//! Publishes names that several boards share, each with its own addresses. Uses avahi if it is running, and otherwise
-//! responds to queries directly.
+//! Publishes names that several boards share, each with its own addresses. Uses avahi if it is
+//! running, and otherwise responds to queries directly.
 //!
-//! Avahi is the mDNS daemon of most Linux systems, and is controlled over D-Bus. It publishes records in *groups*,
-//! which are committed and freed as a whole.
+//! Avahi is the mDNS daemon of most Linux systems, and is controlled over D-Bus. It publishes
+//! records in *groups*, which are committed and freed as a whole.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::{cell::RefCell, collections::BTreeSet, io, time::Duration};
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future::or;
@@ -13,10 +16,13 @@ use log::Level;
 use solder_base::dbus::{Body, Bus, Error};
 use solder_base::signal::{Signal, returning};
 
+use super::announce::DedupLog;
 use super::avahi::{AVAHI, Avahi, UNSPECIFIED, group_method, new_owner, server_method};
-use super::{Network, announce::DedupLog, packets, sockets::MulticastSockets};
+use super::sockets::MulticastSockets;
+use super::{Network, packets};
 
-/// The records' TTL. Caches forget a board after this time if it goes offline without a goodbye packet.
+/// The records' TTL. Caches forget a board after this time if it goes offline without a goodbye
+/// packet.
 const TTL_S: u32 = 10;
 
 /// The retry delay after a failure, which may be persistent.
@@ -73,7 +79,8 @@ impl SharedNames {
 
     /// Returns `None` if there is nothing to publish.
     fn non_empty(&self) -> Option<NameRecords> {
-        Some(self.desired()).filter(|desired| !desired.names.is_empty() && !desired.networks.is_empty())
+        Some(self.desired())
+            .filter(|desired| !desired.names.is_empty() && !desired.networks.is_empty())
     }
 
     /// Logs each name once.
@@ -83,15 +90,18 @@ impl SharedNames {
         let mut logged = self.logged.borrow_mut();
         for name in &desired.names {
             if logged.insert(name.clone()) {
-                log::info!("announcing a service on this network as {name}, at {}", addresses.join(" and "));
+                log::info!(
+                    "announcing a service on this network as {name}, at {}",
+                    addresses.join(" and ")
+                );
             }
         }
     }
 }
 
-/// Publishes the names for as long as the future is polled. It is idle while there are no names.
-/// If avahi is absent, the built-in responder runs until avahi starts. If avahi runs but rejects the records, it is
-/// retried after a delay.
+/// Publishes the names for as long as the future is polled. It is idle while there are no names. If
+/// avahi is absent, the built-in responder runs until avahi starts. If avahi runs but rejects the
+/// records, it is retried after a delay.
 pub async fn publish_names<T>(names: &SharedNames) -> T {
     let (mut avahi, logger) = (Avahi::default(), DedupLog::default());
     loop {
@@ -127,8 +137,9 @@ async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(),
     }
     let mut groups: Vec<String> = Vec::new();
     loop {
-        // Avahi immediately tells other machines that the old records were removed.
-        // Groups are never reused, because avahi delays a group for minutes if it is committed often in a short time.
+        // Avahi immediately tells other machines that the old records were removed. Groups are
+        // never reused, because avahi delays a group for minutes if it is committed often in a
+        // short time.
         for group in groups.drain(..) {
             bus.call(group_method(&group, "Free"), Body::default()).await?;
         }
@@ -138,7 +149,8 @@ async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(),
         }
         let avahi_exited = async {
             while new_owner(&bus.next_signal().await?).is_none() {}
-            // The flag tells the two futures apart: true if avahi exited, false if the names changed.
+            // The flag tells the two futures apart: true if avahi exited, false if the names
+            // changed.
             Ok::<_, Error>(true)
         };
         let changed = returning(names.changed.notified(), Ok(false));
@@ -149,15 +161,25 @@ async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(),
 }
 
 /// Publishes the records in as many new groups as are needed, and appends those to `groups`.
-async fn add_records(bus: &mut Bus, groups: &mut Vec<String>, desired: &NameRecords) -> Result<(), Error> {
+async fn add_records(
+    bus: &mut Bus,
+    groups: &mut Vec<String>,
+    desired: &NameRecords,
+) -> Result<(), Error> {
     let records_of = |name| desired.networks.iter().map(move |network| (name, network));
     let records: Vec<(&String, &Network)> = desired.names.iter().flat_map(records_of).collect();
     for records in records.chunks(RECORDS_MAX) {
-        let group = bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
+        let group =
+            bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
         for (name, network) in records {
             // Interface indexes always fit in an `i32`.
             let interface = i32::try_from(network.interface).unwrap_or(UNSPECIFIED);
-            let record = Body::default().i32(interface).i32(UNSPECIFIED).u32(SHARED).text(name).u16(CLASS_IN);
+            let record = Body::default()
+                .i32(interface)
+                .i32(UNSPECIFIED)
+                .u32(SHARED)
+                .text(name)
+                .u16(CLASS_IN);
             let record = match network.address {
                 IpAddr::V4(address) => record.u16(TYPE_A).u32(TTL_S).bytes(&address.octets()),
                 IpAddr::V6(address) => record.u16(TYPE_AAAA).u32(TTL_S).bytes(&address.octets()),
@@ -176,7 +198,8 @@ async fn run_responder(names: &SharedNames) -> io::Result<()> {
         let sockets = MulticastSockets::open(&desired.networks)?;
         let announce = |ttl_s| {
             for network in &desired.networks {
-                let response = packets::address_response(&desired.names, network.address, ttl_s, None);
+                let response =
+                    packets::address_response(&desired.names, network.address, ttl_s, None);
                 sockets.multicast(network, &response);
             }
         };
@@ -189,20 +212,24 @@ async fn run_responder(names: &SharedNames) -> io::Result<()> {
         });
         let changed = returning(names.changed.notified(), Ok(()));
         let result = or(serving, changed).await;
-        // Withdraw the names. If the network is down this fails, but then its caches no longer matter.
+        // Withdraw the names. If the network is down this fails, but then its caches no longer
+        // matter.
         announce(0);
         result?;
     }
     Ok(())
 }
 
-/// Responds to queries for the published names. A query from a port other than the mDNS port comes from a plain DNS
-/// client, which needs a unicast response that repeats its question (RFC 6762, 6.7).
+/// Responds to queries for the published names. A query from a port other than the mDNS port comes
+/// from a plain DNS client, which needs a unicast response that repeats its question (RFC 6762,
+/// 6.7).
 async fn serve(sockets: &MulticastSockets, desired: &NameRecords) -> io::Result<()> {
     loop {
         let (query, from) = sockets.receive().await?;
         let Some(network) = network_of(&desired.networks, from) else { continue };
-        let Some(matched) = packets::match_query(&query, &desired.names, network.address) else { continue };
+        let Some(matched) = packets::match_query(&query, &desired.names, network.address) else {
+            continue;
+        };
         let is_plain_dns = from.port() != super::PORT;
         let echoed = is_plain_dns.then_some(&query[..]);
         let response = packets::address_response(&matched.names, network.address, TTL_S, echoed);
@@ -214,9 +241,10 @@ async fn serve(sockets: &MulticastSockets, desired: &NameRecords) -> io::Result<
     }
 }
 
-/// Returns the network that a query came from. If the address matches none, as with two subnets on one link, returns
-/// the first network of that address family.
+/// Returns the network that a query came from. If the address matches none, as with two subnets on
+/// one link, returns the first network of that address family.
 fn network_of(networks: &[Network], from: SocketAddr) -> Option<&Network> {
-    let mut same_family = networks.iter().filter(|network| network.address.is_ipv4() == from.is_ipv4());
+    let mut same_family =
+        networks.iter().filter(|network| network.address.is_ipv4() == from.is_ipv4());
     same_family.clone().find(|network| network.contains(from)).or_else(|| same_family.next())
 }

@@ -1,5 +1,5 @@
-//! The sockets for responding to mDNS queries without avahi: one for IPv4 and one for IPv6. Each joins the multicast
-//! group on all networks of its family.
+//! The sockets for responding to mDNS queries without avahi: one for IPv4 and one for IPv6. Each
+//! joins the multicast group on all networks of its family.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -24,7 +24,9 @@ impl MulticastSockets {
         match (join_group(networks, true), join_group(networks, false)) {
             (Err(error), Ok(None) | Err(_)) | (Ok(None), Err(error)) => Err(error),
             // A failure in one address family does not affect the other.
-            (v4, v6) => Ok(MulticastSockets { v4: v4.unwrap_or_default(), v6: v6.unwrap_or_default() }),
+            (v4, v6) => {
+                Ok(MulticastSockets { v4: v4.unwrap_or_default(), v6: v6.unwrap_or_default() })
+            }
         }
     }
 
@@ -33,16 +35,21 @@ impl MulticastSockets {
         or(receive(self.v4.as_ref()), receive(self.v6.as_ref())).await
     }
 
-    /// Multicasts a packet on one network. It never waits, so that no other task can change the interface between
-    /// selecting it and sending. If the socket would block, the packet is dropped, as any packet may be.
+    /// Multicasts a packet on one network. It never waits, so that no other task can change the
+    /// interface between selecting it and sending. If the socket would block, the packet is
+    /// dropped, as any packet may be.
     pub(super) fn multicast(&self, network: &Network, packet: &[u8]) {
         let sent = match (network.address, &self.v4, &self.v6) {
-            (IpAddr::V4(address), Some(socket), _) => sockopt::set_ip_multicast_if(socket, &address)
-                .map_err(io::Error::from)
-                .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V4, PORT))),
-            (IpAddr::V6(_), _, Some(socket)) => sockopt::set_ipv6_multicast_if(socket, network.interface)
-                .map_err(io::Error::from)
-                .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V6, PORT))),
+            (IpAddr::V4(address), Some(socket), _) => {
+                sockopt::set_ip_multicast_if(socket, &address)
+                    .map_err(io::Error::from)
+                    .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V4, PORT)))
+            }
+            (IpAddr::V6(_), _, Some(socket)) => {
+                sockopt::set_ipv6_multicast_if(socket, network.interface)
+                    .map_err(io::Error::from)
+                    .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V6, PORT)))
+            }
             _ => return,
         };
         log_failure(sent);
@@ -57,16 +64,19 @@ impl MulticastSockets {
     }
 }
 
-/// Only logs the error, because one unreachable host or network must not stop responses to the others.
+/// Only logs the error, because one unreachable host or network must not stop responses to the
+/// others.
 fn log_failure(sent: io::Result<usize>) {
     if let Err(error) = sent {
         log::debug!("cannot send an mDNS response: {error}");
     }
 }
 
-/// Opens a socket and joins the group on all networks of one address family. Returns `None` if there are none.
+/// Opens a socket and joins the group on all networks of one address family. Returns `None` if
+/// there are none.
 fn join_group(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>>> {
-    let mut networks = networks.iter().filter(|network| network.address.is_ipv4() == is_v4).peekable();
+    let mut networks =
+        networks.iter().filter(|network| network.address.is_ipv4() == is_v4).peekable();
     if networks.peek().is_none() {
         return Ok(None);
     }

@@ -1,16 +1,21 @@
-//! `Cluster`: the narrow interface to a member that devices, services, DNS, MQTT and pigpio use. It covers keys, leases
-//! and the member list.
+//! `Cluster`: the narrow interface to a member that devices, services, DNS, MQTT and pigpio use. It
+//! covers keys, leases and the member list.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_base::collections::VecMap;
-use solder_base::types::{AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest};
-use solder_client::rpc::{Condition, conditions::Code};
+use solder_base::types::{
+    AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
+};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::Code;
 use solder_control::device::ReservePurpose;
 use solder_core::store::RevRecord;
 
-use super::requests::{hidden_keys::expect_txn, identity::names};
-use super::{Member, OwnLease, WatchId, WatchStream, changes_after, engine::core::Core};
+use super::engine::core::Core;
+use super::requests::hidden_keys::expect_txn;
+use super::requests::identity::names;
+use super::{Member, OwnLease, WatchId, WatchStream, changes_after};
 
 /// The id of the single watch on a stream returned by `Cluster::follow`.
 const WATCH_ID: WatchId = WatchId(0);
@@ -53,7 +58,8 @@ impl Cluster {
     /// The ID, name and incarnation of each member that has started in this cluster.
     pub fn started_members(&self) -> Vec<(NodeId, String, u64)> {
         self.0.engine.with_core(|core| {
-            let rows = core.membership().members().filter_map(|id| Some((id, core.member_table.row(id)?)));
+            let rows =
+                core.membership().members().filter_map(|id| Some((id, core.member_table.row(id)?)));
             let started = rows.filter(|(_, row)| row.has_served());
             started.map(|(id, row)| (id, row.name.clone(), row.incarnation)).collect()
         })
@@ -79,14 +85,15 @@ impl Cluster {
         self.0.name()
     }
 
-    /// The current host name, if it has changed and the board has kept its old name. See `startup::board_name`.
+    /// The current host name, if it has changed and the board has kept its old name. See
+    /// `startup::board_name`.
     pub fn host_alias(&self) -> Option<String> {
         let before = self.0.engine.saved_identity(|identity| identity.host_name.clone())?;
         self.0.engine.options.host_name.clone().filter(|now| *now != before)
     }
 
-    /// The board's previous name, if its device keys may not have been moved to the new name yet. The value survives
-    /// restarts until `forget_former_name` is called.
+    /// The board's previous name, if its device keys may not have been moved to the new name yet.
+    /// The value survives restarts until `forget_former_name` is called.
     pub fn former_name(&self) -> Option<String> {
         self.0.engine.saved_identity(|identity| identity.former_name.clone())
     }
@@ -94,7 +101,8 @@ impl Cluster {
     /// Call this once the board's device keys have been moved to its current name.
     pub fn forget_former_name(&self) {
         if self.former_name().is_some()
-            && let Err(error) = self.0.engine.update_identity(|identity| identity.former_name = None)
+            && let Err(error) =
+                self.0.engine.update_identity(|identity| identity.former_name = None)
         {
             log::warn!(
                 "cannot clear this board's former name: {error}. The board will look for keys under that \
@@ -103,12 +111,12 @@ impl Cluster {
         }
     }
 
-    pub fn named_members(&self) -> VecMap<NodeId, String> {
+    pub fn named_members(&self) -> BTreeMap<NodeId, String> {
         self.0.membership().names_by_id()
     }
 
     /// Waits until the members or their names differ from `known`. Checks once per tick.
-    pub async fn members_changed(&self, known: &VecMap<NodeId, String>) {
+    pub async fn members_changed(&self, known: &BTreeMap<NodeId, String>) {
         let has_changed =
             |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
         self.0.engine.wait_on_ticks(has_changed).await;
@@ -120,7 +128,8 @@ impl Cluster {
         Ok(members.into_iter().map(|member| (member.name, member.peer_urls)).collect())
     }
 
-    /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader (`had_leader` is false).
+    /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader
+    /// (`had_leader` is false).
     pub async fn wait_leader_changed(&self, had_leader: bool) {
         self.0.engine.wait_until(|core| core.leader().is_some() != had_leader).await;
     }
@@ -199,7 +208,8 @@ impl Cluster {
         Ok(stream)
     }
 
-    /// Returns once the transaction is durable and applied. After `Error::Timeout`, it may still take effect.
+    /// Returns once the transaction is durable and applied. After `Error::Timeout`, it may still
+    /// take effect.
     pub async fn txn(&self, request: TxnRequest) -> Result<Committed, Error> {
         let txn = expect_txn(self.0.propose(Command::Txn(request)).await?.outcome);
         Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
@@ -216,7 +226,8 @@ impl Cluster {
             result => return result,
         }
 
-        let txn = expect_txn(self.0.engine.propose_from_reserve(request, purpose, None).await?.outcome);
+        let txn =
+            expect_txn(self.0.engine.propose_from_reserve(request, purpose, None).await?.outcome);
         Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
     }
 
@@ -226,9 +237,15 @@ impl Cluster {
     }
 
     /// Renews a lease, or grants a new one.
-    pub async fn ensure_lease(&self, lease: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
+    pub async fn ensure_lease(
+        &self,
+        lease: Option<LeaseId>,
+        ttl: Duration,
+    ) -> Result<LeaseId, Error> {
         match lease {
-            Some(id) => self.0.leases().keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound),
+            Some(id) => {
+                self.0.leases().keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound)
+            }
             None => Ok(self.0.leases().grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
         }
     }

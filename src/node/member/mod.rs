@@ -1,4 +1,5 @@
-//! A running cluster member: connects the `replica` state machine to the WAL, the store, the clock and watchers.
+//! A running cluster member: connects the `replica` state machine to the WAL, the store, the clock
+//! and watchers.
 //!
 //! ```text
 //!    main thread                                      wal thread      append, sync
@@ -24,7 +25,8 @@
 //!
 //! Invariants:
 //!
-//! - A write is acknowledged only after the WAL has synced it. After a failed sync, nothing is acknowledged.
+//! - A write is acknowledged only after the WAL has synced it. After a failed sync, nothing is
+//!   acknowledged.
 //! - The main thread does not wait for the disk.
 //! - `Options` bounds memory use, regardless of what clients do.
 //!
@@ -41,7 +43,6 @@ mod startup;
 mod threads;
 mod trust;
 
-pub use crate::peer::{CaBackup, PeerMetrics};
 pub use solder_base::types::ClusterRow as ClusterSettings;
 pub use solder_core::snapshot::SnapshotScope;
 
@@ -50,15 +51,15 @@ pub use self::board::addresses::*;
 pub use self::board::data_dir::{
     DataDir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name, tls_dir,
 };
-pub use self::board::file;
 pub use self::board::hardware::Hardware;
 pub use self::board::open_error::OpenError;
 pub use self::board::options::*;
 pub use self::board::secret::random_secret;
-pub use self::board::swap;
+pub use self::board::{file, swap};
 pub use self::cluster::{Cluster, Committed};
 pub use self::engine::client_urls::client_urls;
-pub use self::engine::core::{PING_INTERVAL, trace::Trace};
+pub use self::engine::core::PING_INTERVAL;
+pub use self::engine::core::trace::Trace;
 pub use self::engine::event_loop::FatalError;
 pub use self::engine::handle::{Applied, Header, Member, MemberInfo};
 pub use self::engine::logins::Login;
@@ -68,18 +69,27 @@ pub use self::engine::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpda
 pub use self::join::cluster::invitations::{InvitationInfo, InvitationOptions, NewInvitation};
 pub use self::join::cluster::tokens::JoinRole;
 pub use self::own_lease::{LeaseOutcome, OwnLease};
-pub use self::requests::console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console};
+pub use self::requests::console::{
+    SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console,
+};
+pub use self::requests::health::DiskUsage;
+pub use self::requests::leases::TimeToLive;
 pub use self::requests::local_reads::{changes_after, into_events};
 pub use self::requests::maintenance::{SnapshotReader, Status};
+pub use self::requests::members::is_peer_url;
+pub use self::requests::range::RangeReader;
 pub use self::requests::settings::{ClusterSettingsChange, MemberRole};
 pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
-pub use self::requests::{health::DiskUsage, leases::TimeToLive, members::is_peer_url, range::RangeReader};
 pub use self::startup::bootstrap::{check_founding, find_own_member};
 pub use self::startup::cluster_identity::{BackupRelation, ClusterSummary};
+pub use self::startup::defragment::defragment;
+pub use self::startup::force_new_cluster::recover;
 pub use self::startup::inherited::{InheritedTokens, Predecessor};
+pub use self::startup::open::open;
 #[cfg(feature = "testing")]
 pub use self::startup::open::open_on;
 pub use self::startup::restore::{RestoreConfig, restore};
 pub use self::startup::unused_store::{StoreUse, find_store_use};
-pub use self::startup::{defragment::defragment, force_new_cluster::recover, open::open};
-pub use self::{threads::liveness::Liveness, trust::InviteError};
+pub use self::threads::liveness::Liveness;
+pub use self::trust::InviteError;
+pub use crate::peer::{CaBackup, PeerMetrics};

@@ -1,4 +1,5 @@
-//! A lease that is kept alive while this process runs. Components of this board attach their keys to it.
+//! A lease that is kept alive while this process runs. Components of this board attach their keys
+//! to it.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,8 @@ use crate::member::Cluster;
 /// The delay before a retry after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a renewal is due.
+/// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a
+/// renewal is due.
 pub struct OwnLease {
     cluster: Cluster,
     ttl: Duration,
@@ -38,7 +40,8 @@ impl OwnLease {
         self.id
     }
 
-    /// Starts granting or renewing the lease if that is due. The attempt fails if there is no leader.
+    /// Starts granting or renewing the lease if that is due. The attempt fails if there is no
+    /// leader.
     pub fn start(&mut self) {
         if self.job.is_none() && Instant::now() >= self.due {
             let (cluster, id, ttl) = (self.cluster.clone(), self.id, self.ttl);
@@ -62,7 +65,11 @@ impl OwnLease {
         match result {
             Ok(id) => {
                 self.due = Instant::now() + self.ttl / 3;
-                if self.id.replace(id) == Some(id) { LeaseOutcome::Renewed } else { LeaseOutcome::New }
+                if self.id.replace(id) == Some(id) {
+                    LeaseOutcome::Renewed
+                } else {
+                    LeaseOutcome::New
+                }
             }
             Err(error) => {
                 log::debug!("cannot renew this board's lease, will retry: {error}");

@@ -1,25 +1,30 @@
 //! `Peers`, the public interface of the peer transport.
 //!
-//! The engine gives it the member table, Raft state to report to peers, and messages to send, and takes events from it.
-//! It also runs the listeners and a timer that pings connections and closes idle ones.
+//! The engine gives it the member table, Raft state to report to peers, and messages to send, and
+//! takes events from it. It also runs the listeners and a timer that pings connections and closes
+//! idle ones.
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages such as heartbeats, and
-//! *bulk* for large ones. A *guest* is a caller from this cluster that this board's member table does not list, such as
-//! a new leader that it has not learned of yet.
+//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
+//! such as heartbeats, and *bulk* for large ones. A *guest* is a caller from this cluster that this
+//! board's member table does not list, such as a new leader that it has not learned of yet.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::rc::Rc;
+use std::task::Waker;
 use std::time::{Instant, SystemTime};
-use std::{cell::RefCell, collections::BTreeSet, future::Future, rc::Rc, task::Waker};
 
 use async_io::Timer;
 use smol::{LocalExecutor, Task};
 use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
-use solder_base::{collections::Gather, signal::SpawnBoxed as _};
 use solder_core::replica::PeerMessage;
 
 use super::exchange::{ca_key, certificate};
 use super::link::{
-    AcceptMetrics, JoinHandler, Peer, PeerEvent, PeerListener, PeerMetrics, PeerReachability, Shared, dial,
+    AcceptMetrics, JoinHandler, Peer, PeerEvent, PeerListener, PeerMetrics, PeerReachability,
+    Shared, dial,
 };
 use super::protocol::{
     BYE_TIMEOUT, CloseReason, Frame, HttpsCertRequest, IDLE_TICKS, Limits, Purpose, with_timeout,
@@ -36,8 +41,8 @@ pub struct Options {
     pub incarnation: u64,
     /// If this board was restored from a backup, the incarnations of the old cluster's members.
     pub former_incarnations: BTreeSet<u64>,
-    /// Identifies this run of the process, so that peers can detect that its storage was rolled back. The default value
-    /// disables the detection.
+    /// Identifies this run of the process, so that peers can detect that its storage was rolled
+    /// back. The default value disables the detection.
     pub start: ProcessStart,
     /// Needed for `https` listeners and peers.
     pub tls: Option<Tls>,
@@ -61,7 +66,8 @@ impl Options {
     }
 }
 
-/// A member's connections to all its peers. It stays on its executor's thread, and dropping it stops its tasks.
+/// A member's connections to all its peers. It stays on its executor's thread, and dropping it
+/// stops its tasks.
 pub struct Peers {
     shared: Rc<Shared>,
     accept_tasks: RefCell<Vec<Task<()>>>,
@@ -70,8 +76,8 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Starts accepting connections. `rng` adds jitter to retry delays. The error is one line that names the
-    /// certificate file and the problem.
+    /// Starts accepting connections. `rng` adds jitter to retry delays. The error is one line that
+    /// names the certificate file and the problem.
     pub fn start(
         options: Options,
         listeners: Vec<PeerListener>,
@@ -84,7 +90,7 @@ impl Peers {
         shared.former_incarnations = options.former_incarnations;
         let shared = Rc::new(shared);
 
-        let ticker = executor.spawn_boxed(tick_loop(shared.clone()));
+        let ticker = executor.spawn(tick_loop(shared.clone()));
         let wall_clock = options.wall_clock;
         let peers = Peers { shared, accept_tasks: RefCell::default(), wall_clock, _ticker: ticker };
         peers.spawn_acceptors(listeners);
@@ -92,13 +98,14 @@ impl Peers {
     }
 
     fn spawn_acceptors(&self, listeners: Vec<PeerListener>) {
-        let spawn =
-            |listener| self.shared.executor.spawn_boxed(accept::accept_loop(self.shared.clone(), listener));
+        let spawn = |listener| {
+            self.shared.executor.spawn(accept::accept_loop(self.shared.clone(), listener))
+        };
         *self.accept_tasks.borrow_mut() = listeners.into_iter().map(spawn).collect();
     }
 
-    /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks on file I/O. Fails
-    /// like `start`, and then changes nothing.
+    /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks
+    /// on file I/O. Fails like `start`, and then changes nothing.
     pub fn listen(&self, listeners: Vec<PeerListener>, tls: Option<Tls>) -> Result<(), String> {
         self.shared.set_tls(start_tls(tls, self.wall_clock, &listeners)?);
         self.spawn_acceptors(listeners);
@@ -109,8 +116,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Stops accepting connections until `listen` is called. When the future completes, the ports can be bound again,
-    /// even with overlapping addresses.
+    /// Stops accepting connections until `listen` is called. When the future completes, the ports
+    /// can be bound again, even with overlapping addresses.
     pub fn close_listeners(&self) -> impl Future<Output = ()> + use<> {
         let accept_tasks = self.accept_tasks.take();
         async {
@@ -120,9 +127,9 @@ impl Peers {
         }
     }
 
-    /// Requests the CA key, and the HTTPS CA key if there is one, from each other voter in turn, or just from `only`.
-    /// Pass the result to `TlsIdentity::install_ca_key`, which verifies and stores it. The error lists each voter's
-    /// failure.
+    /// Requests the CA key, and the HTTPS CA key if there is one, from each other voter in turn, or
+    /// just from `only`. Pass the result to `TlsIdentity::install_ca_key`, which verifies and
+    /// stores it. The error lists each voter's failure.
     pub fn request_ca_key(
         &self,
         only: Option<NodeId>,
@@ -130,9 +137,12 @@ impl Peers {
         ca_key::request(self.shared.clone(), only)
     }
 
-    /// Requests a certificate for this public key from each voter in turn, for use with `TlsIdentity::finish_renewal`.
-    /// The error lists each voter's failure.
-    pub fn request_certificate(&self, key: Bytes) -> impl Future<Output = Result<Bytes, String>> + use<> {
+    /// Requests a certificate for this public key from each voter in turn, for use with
+    /// `TlsIdentity::finish_renewal`. The error lists each voter's failure.
+    pub fn request_certificate(
+        &self,
+        key: Bytes,
+    ) -> impl Future<Output = Result<Bytes, String>> + use<> {
         certificate::request_certificate(self.shared.clone(), Frame::Certify(key))
     }
 
@@ -144,8 +154,8 @@ impl Peers {
         certificate::request_certificate(self.shared.clone(), Frame::CertifyListener(request))
     }
 
-    /// Queues a message for its recipient without blocking. Any message may be lost. A message for an unknown member is
-    /// dropped.
+    /// Queues a message for its recipient without blocking. Any message may be lost. A message for
+    /// an unknown member is dropped.
     pub fn send(&self, message: PeerMessage) {
         let (_, to) = message.endpoints();
         if let Some(peer) = self.shared.peer(to) {
@@ -158,13 +168,19 @@ impl Peers {
         self.shared.last_candidacy.set(term);
     }
 
-    /// Sets the state that this board reports to peers: its last log entry, the voters if there are exactly two, and
-    /// `PeerMemory::is_rolled_back`. Peers learn the last entry when they connect. Changes to the other two are sent
-    /// immediately.
-    pub fn set_raft_status(&self, last: EntryId, two_voters: Option<[NodeId; 2]>, is_rolled_back: bool) {
+    /// Sets the state that this board reports to peers: its last log entry, the voters if there are
+    /// exactly two, and `PeerMemory::is_rolled_back`. Peers learn the last entry when they connect.
+    /// Changes to the other two are sent immediately.
+    pub fn set_raft_status(
+        &self,
+        last: EntryId,
+        two_voters: Option<[NodeId; 2]>,
+        is_rolled_back: bool,
+    ) {
         let shared = &self.shared;
         shared.last_entry.set(last);
-        let previous = (shared.two_voters.replace(two_voters), shared.is_rolled_back.replace(is_rolled_back));
+        let previous =
+            (shared.two_voters.replace(two_voters), shared.is_rolled_back.replace(is_rolled_back));
         if previous != (two_voters, is_rolled_back) {
             for peer in shared.peers.borrow().values() {
                 peer.connections().iter().for_each(|connection| connection.wake_writer.notify());
@@ -172,8 +188,8 @@ impl Peers {
         }
     }
 
-    /// Sets the first entry of the term in which this board leads. Call it before sending that entry. See
-    /// `PeerMemory::observe`.
+    /// Sets the first entry of the term in which this board leads. Call it before sending that
+    /// entry. See `PeerMemory::observe`.
     pub fn set_term_start(&self, start: EntryId) {
         self.shared.term_start.set(Some(start));
     }
@@ -183,16 +199,17 @@ impl Peers {
         self.shared.inbox.take(events, waker);
     }
 
-    /// Sets the handler for join requests. Without a handler, joining boards are asked to retry later.
+    /// Sets the handler for join requests. Without a handler, joining boards are asked to retry
+    /// later.
     pub fn set_join_handler(&self, handler: Rc<dyn JoinHandler>) {
         *self.shared.join_handler.borrow_mut() = Some(handler);
     }
 
-    /// Applies the current member table. Connects to new members, and notifies and disconnects removed members. Other
-    /// members keep their connections, even if their address has changed.
+    /// Applies the current member table. Connects to new members, and notifies and disconnects
+    /// removed members. Other members keep their connections, even if their address has changed.
     pub fn set_members(&self, peer_table: PeerTable) {
         let PeerTable { members, removed, member_list, accepts_guests, has_leader } = peer_table;
-        let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).gather();
+        let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
         *self.shared.removed.borrow_mut() = removed;
         *self.shared.member_list.borrow_mut() = member_list;
         self.shared.accepts_guests.set(accepts_guests);
@@ -203,7 +220,8 @@ impl Peers {
         }
     }
 
-    /// Drops the peers that are not in `listed`. A guest stays while guests are accepted, unless it was removed.
+    /// Drops the peers that are not in `listed`. A guest stays while guests are accepted, unless it
+    /// was removed.
     fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>) {
         let shared = &self.shared;
         let is_removed = |id: &NodeId| shared.removed.borrow().contains(id);
@@ -211,14 +229,18 @@ impl Peers {
             let is_guest = peer.is_guest.get() && shared.accepts_guests.get() && !is_removed(id);
             let keep = listed.contains(id) || is_guest;
             if !keep {
-                peer.disconnect(if is_removed(id) { CloseReason::Removed } else { CloseReason::NotMember });
+                peer.disconnect(if is_removed(id) {
+                    CloseReason::Removed
+                } else {
+                    CloseReason::NotMember
+                });
             }
             keep
         });
     }
 
-    /// Creates or updates the peer for a listed member. A peer that is listed for the first time gets a dial task for
-    /// each lane.
+    /// Creates or updates the peer for a listed member. A peer that is listed for the first time
+    /// gets a dial task for each lane.
     fn set_member(&self, member: MemberAddress) {
         let shared = &self.shared;
         let is_new = !shared.peers.borrow().contains_key(&member.id);
@@ -242,7 +264,7 @@ impl Peers {
             }
             if is_new || was_guest {
                 let dial_task = dial::maintain(shared.clone(), peer.clone(), purpose);
-                peer.dial_tasks.borrow_mut().push(shared.executor.spawn_boxed(dial_task));
+                peer.dial_tasks.borrow_mut().push(shared.executor.spawn(dial_task));
             }
         }
     }
@@ -297,9 +319,11 @@ fn start_tls(
     listeners: &[PeerListener],
 ) -> Result<Option<Handshaker>, String> {
     if tls.is_none() && listeners.iter().any(|listener| listener.is_tls) {
-        return Err("--listen-peer-urls with https:// needs --peer-cert-file, --peer-key-file and \
+        return Err(
+            "--listen-peer-urls with https:// needs --peer-cert-file, --peer-key-file and \
                     --peer-trusted-ca-file"
-            .into());
+                .into(),
+        );
     }
     tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()
 }
@@ -322,18 +346,21 @@ async fn tick_loop(shared: Rc<Shared>) {
     }
 }
 
-/// Closes each connection that this board dialled, that has been idle for `IDLE_TICKS`, and that need not be kept
-/// alive. Pings the remaining urgent connections. The ping is skipped if the peer dialled the connection and has pinged
-/// since the last tick, unless this board keeps the connection alive.
+/// Closes each connection that this board dialled, that has been idle for `IDLE_TICKS`, and that
+/// need not be kept alive. Pings the remaining urgent connections. The ping is skipped if the peer
+/// dialled the connection and has pinged since the last tick, unless this board keeps the
+/// connection alive.
 fn tick_peer(peer: &Peer) {
     for purpose in Purpose::LANES {
         let lane = peer.lane(purpose);
         for connection in lane.connections() {
             let idle_ticks = connection.tick();
             let keep_alive = peer.keeps_alive(purpose) && lane.sends_on(connection.id);
-            // A pong tests the link as well as a ping does. Only voters need to measure round trips themselves.
+            // A pong tests the link as well as a ping does. Only voters need to measure round trips
+            // themselves.
             let skip_ping = connection.was_pinged.take() && !keep_alive && !connection.is_outbound;
-            // Only the dialling side closes an idle connection, because only it knows whether it would redial.
+            // Only the dialling side closes an idle connection, because only it knows whether it
+            // would redial.
             if idle_ticks >= IDLE_TICKS && connection.is_outbound && !keep_alive {
                 connection.close(CloseReason::Idle);
             } else if purpose == Purpose::Urgent && !skip_ping {

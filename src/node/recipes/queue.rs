@@ -1,12 +1,13 @@
 //! The queue behind locks and elections: the keys under one name, ordered by create revision.
 //!
-//! Each contender creates the key `NAME/LEASE`, attached to its lease. The oldest key holds the lock or leads. Each
-//! waiter watches only its own key and the key just before it, so a release wakes one waiter.
+//! Each contender creates the key `NAME/LEASE`, attached to its lease. The oldest key holds the
+//! lock or leads. Each waiter watches only its own key and the key just before it, so a release
+//! wakes one waiter.
 
 use solder_base::types::{
-    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-    OpOutcome, Outcome, PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp, TxnOutcome,
-    TxnRequest,
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
+    LeaseId, OpOutcome, Outcome, PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp,
+    TxnOutcome, TxnRequest,
 };
 use solder_core::store::RevRecord;
 
@@ -45,7 +46,8 @@ pub enum AcquireError {
 }
 
 impl Contender {
-    /// Appends the lease's key to the queue. A lease that is already in the queue keeps its position and value.
+    /// Appends the lease's key to the queue. A lease that is already in the queue keeps its
+    /// position and value.
     pub async fn enqueue(
         member: &Member,
         name: &[u8],
@@ -55,7 +57,8 @@ impl Contender {
         let queue = queue_range(name);
         let key = Bytes::from([&queue.key[..], lease_hex(lease).as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-        let range = RangeRequest { range: KeyRange::single(key.clone()), ..RangeRequest::default() };
+        let range =
+            RangeRequest { range: KeyRange::single(key.clone()), ..RangeRequest::default() };
         let txn = TxnRequest {
             compare: vec![created_at(&key, Revision(0))],
             success: vec![TxnOp::Put(put)],
@@ -66,11 +69,19 @@ impl Contender {
         let existing = if succeeded { None } else { Some(read_existing(member, &applied).await?) };
         let created = existing.as_ref().map_or(revision, |record| record.create);
         let existing = existing.map(|record| record.value);
-        Ok(Contender { member: member.clone(), queue, key, created, revision, existing_value: existing })
+        Ok(Contender {
+            member: member.clone(),
+            queue,
+            key,
+            created,
+            revision,
+            existing_value: existing,
+        })
     }
 
-    /// Returns the store's revision at which this key was the oldest, or `None` if there is an older key. It reads the
-    /// local store, which has applied at least the transaction of `enqueue`.
+    /// Returns the store's revision at which this key was the oldest, or `None` if there is an
+    /// older key. It reads the local store, which has applied at least the transaction of
+    /// `enqueue`.
     pub async fn try_acquire(&self) -> Result<Option<Revision>, AcquireError> {
         match self.predecessor().await? {
             (Some(_), _) => Ok(None),
@@ -78,8 +89,8 @@ impl Contender {
         }
     }
 
-    /// Waits until this key is the oldest, and returns a revision at which the key still existed. Dropping the future
-    /// leaves the entry in the queue. Use `cancel` to remove it.
+    /// Waits until this key is the oldest, and returns a revision at which the key still existed.
+    /// Dropping the future leaves the entry in the queue. Use `cancel` to remove it.
     pub async fn acquire(&self) -> Result<Revision, AcquireError> {
         let mut stream = self.member.watch_stream();
         stream.create(OWN_WATCH, watch_deletion(&self.key, self.revision))?;
@@ -95,9 +106,10 @@ impl Contender {
     /// Waits until the preceding key may have been deleted.
     async fn wait_for_deletion(&self, stream: &mut WatchStream) -> Result<(), AcquireError> {
         let message = stream.next().await?;
-        // If history was compacted before the watch started, the deletion of this entry's key is missed here.
-        // It is then detected only when all older keys have been deleted.
-        let is_deleted = matches!(&message.payload, WatchUpdate::Events(events) if !events.is_empty());
+        // If history was compacted before the watch started, the deletion of this entry's key is
+        // missed here. It is then detected only when all older keys have been deleted.
+        let is_deleted =
+            matches!(&message.payload, WatchUpdate::Events(events) if !events.is_empty());
         if message.watch == OWN_WATCH && is_deleted {
             return Err(AcquireError::KeyDeleted);
         }
@@ -105,8 +117,8 @@ impl Contender {
         Ok(())
     }
 
-    /// Returns the newest of the older keys, from the local store. A stale read is safe: no new key can be older than
-    /// this key, so an older key that is deleted locally is deleted for good.
+    /// Returns the newest of the older keys, from the local store. A stale read is safe: no new key
+    /// can be older than this key, so an older key that is deleted locally is deleted for good.
     /// Also returns the revision of the read.
     async fn predecessor(&self) -> Result<(Option<RevRecord>, Revision), Error> {
         let request = RangeRequest {
@@ -118,8 +130,8 @@ impl Contender {
         read_first(&self.member, request, LOCAL_READ).await
     }
 
-    /// Checks that this entry's key still exists, and returns the store's revision. The absence of older keys does not
-    /// prove that.
+    /// Checks that this entry's key still exists, and returns the store's revision. The absence of
+    /// older keys does not prove that.
     async fn check_exists(&self, serializable: bool) -> Result<Revision, AcquireError> {
         let range = KeyRange::single(self.key.clone());
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
@@ -129,12 +141,14 @@ impl Contender {
         }
     }
 
-    /// Leaves the queue if the entry is still waiting. An entry at the front stays until its lease ends, because the
-    /// same client may have retried on another board and acquired the lock there.
+    /// Leaves the queue if the entry is still waiting. An entry at the front stays until its lease
+    /// ends, because the same client may have retried on another board and acquired the lock there.
     pub async fn cancel(&self) -> Result<(), Error> {
         while let (Some(predecessor), _) = self.predecessor().await? {
-            let still_waiting =
-                vec![created_at(&predecessor.key, predecessor.create), created_at(&self.key, self.created)];
+            let still_waiting = vec![
+                created_at(&predecessor.key, predecessor.create),
+                created_at(&self.key, self.created),
+            ];
             let (has_left, _) = txn_if(&self.member, still_waiting, delete_op(&self.key)).await?;
             if has_left || self.check_exists(LINEARIZABLE_READ).await.is_err() {
                 break;
@@ -175,7 +189,8 @@ async fn first_row(mut reader: RangeReader) -> Result<Option<RevRecord>, Error> 
     }
 }
 
-/// Returns a comparison that holds if the key was created at `revision`. Revision 0 means that the key does not exist.
+/// Returns a comparison that holds if the key was created at `revision`. Revision 0 means that the
+/// key does not exist.
 pub(super) fn created_at(key: &Bytes, revision: Revision) -> Compare {
     let value = CompareValue::Create(revision);
     Compare { range: KeyRange::single(key.clone()), result: CompareResult::Equal, value }
@@ -185,14 +200,16 @@ pub(super) fn delete_op(key: &Bytes) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false })
 }
 
-/// Runs `op` if all comparisons hold. Returns whether they held, and the revision of the store afterwards.
+/// Runs `op` if all comparisons hold. Returns whether they held, and the revision of the store
+/// afterwards.
 pub(super) async fn txn_if(
     member: &Member,
     compare: Vec<Compare>,
     op: TxnOp,
 ) -> Result<(bool, Revision), Error> {
     let txn = TxnRequest { compare, success: vec![op], failure: Vec::new() };
-    let TxnOutcome { succeeded, revision, .. } = *txn_outcome(&member.propose(Command::Txn(txn)).await?);
+    let TxnOutcome { succeeded, revision, .. } =
+        *txn_outcome(&member.propose(Command::Txn(txn)).await?);
     Ok((succeeded, revision))
 }
 

@@ -1,17 +1,19 @@
-//! The extension point for keys with a special meaning. The KV handlers and the authorization code treat all keys
-//! alike, and call this module to add permissions to a request or to rewrite it.
+//! The extension point for keys with a special meaning. The KV handlers and the authorization code
+//! treat all keys alike, and call this module to add permissions to a request or to rewrite it.
 //!
-//! Only the keys under `devices/` have such rules. The rules also apply in builds without the `gpio` feature, because
-//! other boards of the cluster may have devices.
+//! Only the keys under `devices/` have such rules. The rules also apply in builds without the
+//! `gpio` feature, because other boards of the cluster may have devices.
 //!
 //! Clients control a device through these keys, which `KeyPart` names:
 //!
 //! - `set` holds a command for an output, and `press` the position of a simulated button.
-//! - A wire makes an input or a sensor switch an output, and a schedule switches an output by time. Both are
-//!   automations. An automation's `while` clause (its `gate`) makes it depend on the state of another device.
+//! - A wire makes an input or a sensor switch an output, and a schedule switches an output by time.
+//!   Both are automations. An automation's `while` clause (its `gate`) makes it depend on the state
+//!   of another device.
 //!
-//! A limited client is an access token that is read-only or restricted to a prefix, or a user without the root role.
-//! The quota reserve is the last tenth of the store's quota, which limited access tokens may not fill.
+//! A limited client is an access token that is read-only or restricted to a prefix, or a user
+//! without the root role. The quota reserve is the last tenth of the store's quota, which limited
+//! access tokens may not fill.
 
 use solder_base::types::{AuthError, Bytes, KeyRange, PutRequest, TxnOp};
 use solder_client::rpc::WireEnds;
@@ -38,7 +40,8 @@ pub(super) fn extra_need(key: &[u8]) -> Option<Need> {
     }
 }
 
-/// Returns the needs of a put that depend on its value. Only device commands may use the quota reserve.
+/// Returns the needs of a put that depend on its value. Only device commands may use the quota
+/// reserve.
 pub(super) fn value_needs(key: &[u8], value: &[u8]) -> Needs {
     let part = DeviceName::from_key(key).map(|(_, part)| part);
     let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
@@ -58,7 +61,8 @@ fn read_state(device: &DeviceName) -> Need {
     Need::Read(KeyRange::single(device.key(&KeyPart::State)))
 }
 
-/// Explains to the access token `name` why its value is too long. Boards keep these values in memory.
+/// Explains to the access token `name` why its value is too long. Boards keep these values in
+/// memory.
 pub(super) fn explain_oversized(name: &str) -> String {
     format!(
         "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
@@ -66,16 +70,19 @@ pub(super) fn explain_oversized(name: &str) -> String {
     )
 }
 
-/// Rejects writes to the keys in which boards report on their devices. A limited client may never write those keys,
-/// whatever its other permissions are.
+/// Rejects writes to the keys in which boards report on their devices. A limited client may never
+/// write those keys, whatever its other permissions are.
 pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
     for need in needs {
         let reserved = match need {
             Need::Write(range) => protected_from_write(range),
             // A range delete is rejected only if the range contains such keys.
             Need::Delete(range) => match protected_from_delete(range) {
-                // `part` is the reserved part of the range. If it is itself a range and holds no key, allow the delete.
-                Some(part) if !part.is_single() && !api.member.has_key_in(part.clone()).await? => None,
+                // `part` is the reserved part of the range. If it is itself a range and holds no
+                // key, allow the delete.
+                Some(part) if !part.is_single() && !api.member.has_key_in(part.clone()).await? => {
+                    None
+                }
                 part => part,
             },
             _ => None,
@@ -92,8 +99,9 @@ pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> A
     Ok(())
 }
 
-/// Returns an operation to run in the same transaction as `put`. For a device command from an authenticated client,
-/// it records the client's name, for messages such as "off since 07:30, by access phone".
+/// Returns an operation to run in the same transaction as `put`. For a device command from an
+/// authenticated client, it records the client's name, for messages such as "off since 07:30, by
+/// access phone".
 pub(super) fn companion_op(api: &Api, caller: &Caller, put: &PutRequest) -> Option<TxnOp> {
     if matches!(caller, Caller::Trusted | Caller::Unauthenticated(_)) {
         return None;
@@ -106,15 +114,21 @@ pub(super) fn companion_op(api: &Api, caller: &Caller, put: &PutRequest) -> Opti
 /// Returns the client's display name. `anonymous` is the name for a client without a credential.
 pub(super) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String {
     match caller {
-        Caller::Trusted | Caller::Unauthenticated(_) => format!("{anonymous} on {}", api.member.name()),
+        Caller::Trusted | Caller::Unauthenticated(_) => {
+            format!("{anonymous} on {}", api.member.name())
+        }
         Caller::Access(grant) => format!("access {}", grant.credential.token_name()),
         Caller::User(user) => format!("user {}", user.login.user),
     }
 }
 
 /// Returns the wires and schedules whose keys start with `prefix`, each with its key.
-pub(super) async fn automations_under(api: &Api, prefix: &[u8]) -> ApiResult<Vec<(Bytes, WireEnds)>> {
-    let Some(range) = KeyRange::prefix(prefix).intersection(&KeyRange::prefix(DEVICES.as_bytes())) else {
+pub(super) async fn automations_under(
+    api: &Api,
+    prefix: &[u8],
+) -> ApiResult<Vec<(Bytes, WireEnds)>> {
+    let Some(range) = KeyRange::prefix(prefix).intersection(&KeyRange::prefix(DEVICES.as_bytes()))
+    else {
         return Ok(Vec::new());
     };
     let (rows, _) = api.member.read_local(range).await?;

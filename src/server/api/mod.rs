@@ -1,4 +1,5 @@
-//! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery, monitoring and the web UI.
+//! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery, monitoring
+//! and the web UI.
 //!
 //! ```text
 //!   http --Exchange--> routes --> auth: authenticates the client and authorizes the request
@@ -18,14 +19,18 @@
 //!   key_rules: the permissions and rewriting for keys with a special meaning
 //! ```
 //!
-//! - Only `codec/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths, which are in `rpc`.
-//! - A request that cannot succeed is rejected before it is proposed. The checks run in the same order as in etcd.
-//! - A response that can be as large as the store is never built in memory. If a response has started and cannot be
-//!   finished, the connection is closed, so that the client does not mistake it for complete.
+//! - Only `codec/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths,
+//!   which are in `rpc`.
+//! - A request that cannot succeed is rejected before it is proposed. The checks run in the same
+//!   order as in etcd.
+//! - A response that can be as large as the store is never built in memory. If a response has
+//!   started and cannot be finished, the connection is closed, so that the client does not mistake
+//!   it for complete.
 //!
 //! Sockets, JSON parsing, files and the storage logic are in other modules.
 
-// Builds without some features leave shared helpers unused. The full build still reports unused code.
+// Builds without some features leave shared helpers unused. The full build still reports unused
+// code.
 #![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
 
 mod auth;
@@ -51,31 +56,36 @@ mod rest;
 mod routes;
 mod trace;
 
-use std::{cell::RefCell, net::IpAddr, rc::Rc, time::Duration};
-
-pub use self::calls::{CallInfo, calls};
-pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSample, watch_wear};
-pub use self::overview::{send_alerts, summarize};
-pub use self::{discovery::Options as DiscoveryOptions, routes::paths};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::future;
-
-use self::auth::{Caller, PasswordChecker, send_unauthorized};
-use self::calls::{CallCounters, HashCache, WaiterLimit};
-use self::codec::{ApiError, ApiResult, Code, send_error, text};
-#[cfg(not(feature = "gpio"))]
-use self::no_devices as devices;
-#[cfg(not(feature = "page"))]
-use self::no_page as page;
-use self::{discovery::TokenRateLimiter, routes::Route};
-use crate::http::{Closed, Exchange, Handler};
 use solder_base::logging::RateLimit;
 use solder_base::types::{
-    Command, Error, KeyRange, LeaseId, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits,
+    Command, Error, KeyRange, LeaseId, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest,
+    limits,
 };
 use solder_client::rpc;
 use solder_core::store;
 use solder_node::member::{self, Applied, Member};
+
+use self::auth::{Caller, PasswordChecker, send_unauthorized};
+use self::calls::{CallCounters, HashCache, WaiterLimit};
+pub use self::calls::{CallInfo, calls};
+use self::codec::{ApiError, ApiResult, Code, send_error, text};
+pub use self::discovery::Options as DiscoveryOptions;
+use self::discovery::TokenRateLimiter;
+pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSample, watch_wear};
+#[cfg(not(feature = "gpio"))]
+use self::no_devices as devices;
+#[cfg(not(feature = "page"))]
+use self::no_page as page;
+pub use self::overview::{send_alerts, summarize};
+use self::routes::Route;
+pub use self::routes::paths;
+use crate::http::{Closed, Exchange, Handler};
 
 /// The etcd version whose API Solder implements.
 const SERVER_VERSION: &str = "3.5.30";
@@ -89,7 +99,8 @@ const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// Values of this size or larger are written in chunks.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 
-/// The allowance for the field names, numbers and whitespace of a JSON request, on top of its base64 data.
+/// The allowance for the field names, numbers and whitespace of a JSON request, on top of its
+/// base64 data.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// The interval of progress notifications in a watch without events, etcd's
@@ -133,12 +144,12 @@ impl Options {
     }
 }
 
-/// The handler for client requests. One instance serves all requests, unless authentication is enabled. Then each
-/// request gets its own instance, see `for_client`.
+/// The handler for client requests. One instance serves all requests, unless authentication is
+/// enabled. Then each request gets its own instance, see `for_client`.
 #[derive(derive_more::Deref)]
 pub struct Api {
-    /// The handle to the local cluster member. Writes through it are rejected if the client has lost its permission by
-    /// the time they are applied.
+    /// The handle to the local cluster member. Writes through it are rejected if the client has
+    /// lost its permission by the time they are applied.
     member: Member,
     /// The client's address.
     client_ip: IpAddr,
@@ -169,7 +180,8 @@ impl Handler for Api {
         let route = self.route(exchange);
         if self.member.auth().users().is_enabled {
             let api = self.for_client(exchange.peer());
-            return Box::pin(async move { api.authenticate_and_serve(route, exchange).await }).await;
+            return Box::pin(async move { api.authenticate_and_serve(route, exchange).await })
+                .await;
         }
         match self.identify_caller(&route, &exchange.requester()) {
             Ok(Caller::Trusted) => self.serve(route, &Caller::Trusted, exchange).await,
@@ -190,8 +202,14 @@ impl Handler for Api {
 }
 
 impl Api {
-    /// The futures are boxed, so that an idle connection does not reserve memory for the largest handler.
-    async fn serve(&self, route: Route, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    /// The futures are boxed, so that an idle connection does not reserve memory for the largest
+    /// handler.
+    async fn serve(
+        &self,
+        route: Route,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
         match route {
             Route::Call(endpoint) if trace::is_requested(endpoint, exchange) => {
                 Box::pin(trace::serve(self, endpoint, caller, exchange)).await
@@ -199,11 +217,19 @@ impl Api {
             Route::Call(endpoint) => self.serve_call(endpoint, caller, exchange).await,
             Route::UnknownCall => send_error(exchange, &ApiError::not_found()).await,
             Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,
-            Route::Probe(probe) => Box::pin(monitoring::health::handle(self, probe, exchange)).await,
-            Route::Discovery(path) => Box::pin(discovery::handle(self, caller, path, exchange)).await,
-            Route::Services(path) => Box::pin(rest::services::handle(self, caller, &path, exchange)).await,
+            Route::Probe(probe) => {
+                Box::pin(monitoring::health::handle(self, probe, exchange)).await
+            }
+            Route::Discovery(path) => {
+                Box::pin(discovery::handle(self, caller, path, exchange)).await
+            }
+            Route::Services(path) => {
+                Box::pin(rest::services::handle(self, caller, &path, exchange)).await
+            }
             Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
-            Route::SelfInfo(path) => Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await,
+            Route::SelfInfo(path) => {
+                Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await
+            }
             Route::WebUi(path) | Route::PublicWebUi(path) => {
                 Box::pin(page::handle(self, caller, &path, exchange)).await
             }
@@ -220,18 +246,23 @@ impl Api {
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
         let (requested, is_authorized_once) = (route.clone(), route.is_authorized_once());
-        match self.until_revoked(caller, is_authorized_once, self.serve(route, caller, exchange)).await {
+        match self
+            .until_revoked(caller, is_authorized_once, self.serve(route, caller, exchange))
+            .await
+        {
             Some(done) => done,
             // Close the connection, so that a partial response does not look complete.
             None if exchange.has_responded() => Err(Closed),
             None => {
                 let is_presented = true;
-                send_unauthorized(&requested, exchange, &ApiError::no_credential(is_presented)).await
+                send_unauthorized(&requested, exchange, &ApiError::no_credential(is_presented))
+                    .await
             }
         }
     }
 
-    /// Runs `serving` while the client's credential is valid. Returns `None` if the client loses its permission first.
+    /// Runs `serving` while the client's credential is valid. Returns `None` if the client loses
+    /// its permission first.
     async fn until_revoked<T>(
         &self,
         caller: &Caller,
@@ -239,18 +270,21 @@ impl Api {
         serving: impl Future<Output = T>,
     ) -> Option<T> {
         if is_authorized_once {
-            // Always finish, so that a client that revokes its own access token still gets the response.
+            // Always finish, so that a client that revokes its own access token still gets the
+            // response.
             return Some(serving.await);
         }
         let revoked = async {
             self.wait_for_revocation(caller).await;
             None
         };
-        // `revoked` is polled first, so nothing is sent that happened together with the revocation or after it.
+        // `revoked` is polled first, so nothing is sent that happened together with the revocation
+        // or after it.
         future::or(revoked, async { Some(serving.await) }).await
     }
 
-    /// Returns an instance for one client, whose permissions are checked again when its writes are applied.
+    /// Returns an instance for one client, whose permissions are checked again when its writes are
+    /// applied.
     fn for_client(&self, client_ip: IpAddr) -> Api {
         Api { member: self.member.for_client(), client_ip, shared: self.shared.clone() }
     }
@@ -273,7 +307,11 @@ impl Api {
             #[cfg(feature = "page")]
             page: page::WebUiState::new(),
         };
-        Api { member: member.for_client(), client_ip: IpAddr::from([127, 0, 0, 1]), shared: Rc::new(shared) }
+        Api {
+            member: member.for_client(),
+            client_ip: IpAddr::from([127, 0, 0, 1]),
+            shared: Rc::new(shared),
+        }
     }
 
     /// Lets clients add services to this board.
@@ -286,14 +324,19 @@ impl Api {
         self
     }
 
-    /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for it. A standalone
-    /// discovery server has no web UI, and serves only discovery, health and metrics.
+    /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for
+    /// it. A standalone discovery server has no web UI, and serves only discovery, health and
+    /// metrics.
     fn route(&self, exchange: &Exchange<'_>) -> Route {
         match routes::find(exchange.path()) {
-            Route::NotFound if page::is_requested(exchange) && !self.options.discovery.standalone => {
+            Route::NotFound
+                if page::is_requested(exchange) && !self.options.discovery.standalone =>
+            {
                 Route::PublicWebUi("/".to_owned())
             }
-            route if self.options.discovery.standalone && !route.is_discovery_route() => Route::NotFound,
+            route if self.options.discovery.standalone && !route.is_discovery_route() => {
+                Route::NotFound
+            }
             route => route,
         }
     }
@@ -306,16 +349,17 @@ impl Api {
         calls::header(member::Header { revision, ..self.member.header() })
     }
 
-    /// Adds an explanation to an error if the cause is known: this member has no leader, the cluster is not founded
-    /// yet, voters are missing, or a disk is full.
+    /// Adds an explanation to an error if the cause is known: this member has no leader, the
+    /// cluster is not founded yet, voters are missing, or a disk is full.
     fn explain(&self, error: ApiError) -> ApiError {
         let health = self.member.health();
-        let no_leader =
-            || if error.may_lack_leader() { Some(health.explain_blocked()?.to_string()) } else { None };
+        let no_leader = || {
+            if error.may_lack_leader() { Some(health.explain_blocked()?.to_string()) } else { None }
+        };
         let other_cause = || match error.cause {
-            Some(Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout) => {
-                Some(health.missing_voters()?.to_string())
-            }
+            Some(
+                Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout,
+            ) => Some(health.missing_voters()?.to_string()),
             Some(Error::NoSpace) => health.explain_no_space(),
             _ if error.code == Code::DeadlineExceeded => Some(health.explain_stale()?.to_string()),
             _ => None,

@@ -1,4 +1,5 @@
-//! Replaces the `devices` module in builds without the `gpio` feature. It has no devices, and its paths do not exist.
+//! Replaces the `devices` module in builds without the `gpio` feature. It has no devices, and its
+//! paths do not exist.
 
 use serde_json::Value;
 use solder_base::types::{Command, Error};
@@ -11,7 +12,12 @@ use super::{Api, ApiResult, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}
 
-pub(super) async fn handle(_: &Api, _: &Caller, _: &str, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub(super) async fn handle(
+    _: &Api,
+    _: &Caller,
+    _: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
     text::not_found(exchange).await
 }
 
@@ -24,7 +30,11 @@ pub(super) async fn handle_page_post(
     Ok(text::not_found(exchange).await?)
 }
 
-pub(super) async fn handle_history(_: &Api, _: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+pub(super) async fn handle_history(
+    _: &Api,
+    _: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     Ok(text::not_found(exchange).await?)
 }
 
@@ -52,7 +62,11 @@ pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut MetricsWriter) {}
 pub(super) struct DeviceFeed {}
 
 impl DeviceFeed {
-    pub(super) async fn start(&self, _: &Api, _: &Caller) -> ApiResult<Vec<(&'static str, String)>> {
+    pub(super) async fn start(
+        &self,
+        _: &Api,
+        _: &Caller,
+    ) -> ApiResult<Vec<(&'static str, String)>> {
         Ok(Vec::new())
     }
 

@@ -1,7 +1,9 @@
-//! Replaces the `page` module in builds without the `page` feature. It has no web UI, and serves only the endpoints
-//! that `solder status` and other boards read.
+//! Replaces the `page` module in builds without the `page` feature. It has no web UI, and serves
+//! only the endpoints that `solder status` and other boards read.
 
-use super::{Api, auth::Caller, codec::text, overview};
+use super::auth::Caller;
+use super::codec::text;
+use super::{Api, overview};
 use crate::http::{Closed, Exchange};
 
 pub(super) fn is_requested(_: &Exchange<'_>) -> bool {

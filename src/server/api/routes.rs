@@ -26,7 +26,8 @@ pub(crate) enum Route {
     Discovery(DiscoveryPath),
     /// A web UI path that needs a credential: what follows `/page`.
     WebUi(String),
-    /// A web UI path that needs no credential: the static files, which browsers also get at `/`, and the login.
+    /// A web UI path that needs no credential: the static files, which browsers also get at `/`,
+    /// and the login.
     PublicWebUi(String),
     Redirect(String),
     NotFound,
@@ -38,7 +39,8 @@ impl Route {
         matches!(self, Route::Call(endpoint) if endpoint.is_authorized_once())
     }
 
-    /// Returns whether a discovery-only server serves this route. Such routes cannot read or write arbitrary keys.
+    /// Returns whether a discovery-only server serves this route. Such routes cannot read or write
+    /// arbitrary keys.
     pub(super) fn is_discovery_route(&self) -> bool {
         matches!(self, Route::Probe(_) | Route::Metrics | Route::Discovery(_))
     }
@@ -101,12 +103,16 @@ pub(super) fn find(path: &str) -> Route {
     }
     // Matches `/services` and `/services/web`, for example, and returns the rest of the path.
     let under = |page: &str| {
-        path.strip_prefix(page).filter(|rest| rest.is_empty() || rest.starts_with('/')).map(str::to_owned)
+        path.strip_prefix(page)
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+            .map(str::to_owned)
     };
-    let found = under("/devices").map(Route::Devices).or_else(|| under("/services").map(Route::Services));
+    let found =
+        under("/devices").map(Route::Devices).or_else(|| under("/services").map(Route::Services));
     let found = found.or_else(|| under("/self").map(Route::SelfInfo));
-    let page =
-        |path: String| if page::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) };
+    let page = |path: String| {
+        if page::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) }
+    };
     if let Some(route) = found.or_else(|| under("/page").map(page)) {
         return route;
     }
@@ -126,7 +132,8 @@ pub(super) fn find(path: &str) -> Route {
 }
 
 fn single_check(path: &str) -> Option<Probe> {
-    let check = |checks: &[ProbeCheck], name| checks.iter().copied().find(|check| check.name() == name);
+    let check =
+        |checks: &[ProbeCheck], name| checks.iter().copied().find(|check| check.name() == name);
     if let Some(name) = path.strip_prefix("/livez/") {
         return check(ProbeCheck::LIVEZ, name).map(|check| Probe::Livez(Some(check)));
     }
@@ -134,7 +141,8 @@ fn single_check(path: &str) -> Option<Probe> {
     check(ProbeCheck::READYZ, name).map(|check| Probe::Readyz(Some(check)))
 }
 
-/// Removes empty, `.` and `..` segments from a path, like Go's ServeMux. Returns `None` if the path is already clean.
+/// Removes empty, `.` and `..` segments from a path, like Go's ServeMux. Returns `None` if the path
+/// is already clean.
 fn clean_path(path: &str) -> Option<String> {
     let is_clean = path.starts_with('/')
         && path[1..].split('/').rev().skip(1).all(|segment| !matches!(segment, "" | "." | ".."))
@@ -202,7 +210,10 @@ mod tests {
             ("/kv", Route::NotFound),
             ("/health/", Route::NotFound),
             ("/livez/linearizable_read", Route::NotFound),
-            ("/livez/serializable_read", Route::Probe(Probe::Livez(Some(ProbeCheck::SerializableRead)))),
+            (
+                "/livez/serializable_read",
+                Route::Probe(Probe::Livez(Some(ProbeCheck::SerializableRead))),
+            ),
             ("/readyz/non_learner", Route::Probe(Probe::Readyz(Some(ProbeCheck::NonLearner)))),
             ("/kv//boards/../a", Route::Key("/boards/../a".to_owned())),
             ("/kv/", Route::Key(String::new())),

@@ -1,9 +1,9 @@
 //! Command-line flags for settings. Generates clap's arguments from the table in `keys.rs`.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_node::member::join::JoinUrl;
 
@@ -13,13 +13,14 @@ use super::keys::{Handling, KEYS, Key};
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
     /// The values, keyed by the name or alias that the user typed.
-    pub(super) values: VecMap<&'static str, String>,
+    pub(super) values: BTreeMap<&'static str, String>,
     /// The process is a standalone discovery service instead of a member.
     pub(super) discovery_only: bool,
 }
 
 impl Flags {
-    /// Builds the flags for a command other than `serve` from names and values. Skips values that are `None`.
+    /// Builds the flags for a command other than `serve` from names and values. Skips values that
+    /// are `None`.
     pub fn from_pairs(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
         let pairs = pairs.into_iter().filter_map(|(name, text)| {
             assert!(Key::find(name).is_some(), "there is no key {name}");
@@ -48,8 +49,9 @@ impl FromArgMatches for Flags {
 
 impl Args for Flags {
     fn augment_args(command: Command) -> Command {
-        let command =
-            KEYS.iter().fold(command, |command, key| command.args(key.names().map(|name| arg(key, name))));
+        let command = KEYS
+            .iter()
+            .fold(command, |command, key| command.args(key.names().map(|name| arg(key, name))));
         command.after_help(
             "Each flag is also an environment variable (SOLDER_DATA_DIR for --data-dir) and a config file key (data-dir).\n\
              Flags override variables, variables override the file, and the file overrides the board profile.",
@@ -62,8 +64,13 @@ impl Args for Flags {
 }
 
 fn arg(key: &'static Key, name: &'static str) -> Arg {
-    // As in Go: the last repeat of a flag wins, a boolean needs `=` before its value, and a value may start with `-`.
-    let arg = Arg::new(name).long(name).action(ArgAction::Set).overrides_with(name).allow_hyphen_values(true);
+    // As in Go: the last repeat of a flag wins, a boolean needs `=` before its value, and a value
+    // may start with `-`.
+    let arg = Arg::new(name)
+        .long(name)
+        .action(ArgAction::Set)
+        .overrides_with(name)
+        .allow_hyphen_values(true);
     let arg = if key.switch {
         arg.num_args(0..=1).require_equals(true).default_missing_value("true")
     } else {
@@ -83,8 +90,8 @@ fn arg(key: &'static Key, name: &'static str) -> Arg {
 
 /// Normalizes the command line before clap parses it.
 ///
-/// - As in Go, a flag may start with one dash: `-data-dir x` becomes `--data-dir x`. This applies only to known flags
-///   of commands that take settings. Flag values are not changed.
+/// - As in Go, a flag may start with one dash: `-data-dir x` becomes `--data-dir x`. This applies
+///   only to known flags of commands that take settings. Flag values are not changed.
 /// - `solder serve URL` becomes `solder serve --discovery URL`.
 /// - Settings without a command imply `serve`.
 pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
@@ -95,7 +102,8 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
     let mut arguments = arguments.into_iter().peekable();
     // The program's name and the command.
     let mut result: Vec<OsString> = arguments.by_ref().take(2).collect();
-    let takes_settings = result.get(1).is_some_and(|command| command == "serve" || command == "check-config");
+    let takes_settings =
+        result.get(1).is_some_and(|command| command == "serve" || command == "check-config");
     if !takes_settings {
         result.extend(arguments);
         return result;
@@ -113,19 +121,21 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
         // Accept `--strict-reconfig-check false`, because `false` cannot belong to anything else.
         let is_boolean =
             |word: &OsString| word.to_str().is_some_and(|word| input::parse_bool(word).is_some());
-        if let Some(value) = arguments.next_if(|word| key.switch && lacks_value && is_boolean(word)) {
+        if let Some(value) = arguments.next_if(|word| key.switch && lacks_value && is_boolean(word))
+        {
             result.push(format!("{flag}={}", value.display()).into());
             continue;
         }
         result.push(flag.into());
-        // If the next argument is this flag's value, copy it unchanged, even if it looks like a flag or a URL.
+        // If the next argument is this flag's value, copy it unchanged, even if it looks like a
+        // flag or a URL.
         result.extend(arguments.by_ref().take(usize::from(!key.switch && lacks_value)));
     }
     result
 }
 
-/// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no command follows.
-/// (etcdctl's flags may come before its commands.)
+/// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no
+/// command follows. (etcdctl's flags may come before its commands.)
 fn implies_serve(arguments: &[OsString]) -> bool {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
     let mut is_setting = false;
@@ -137,7 +147,8 @@ fn implies_serve(arguments: &[OsString]) -> bool {
                     words.next();
                 }
             }
-            // After a setting, another flag or a join URL still implies `serve`. Any other word is a command.
+            // After a setting, another flag or a join URL still implies `serve`. Any other word is
+            // a command.
             _ => return is_setting && (word.starts_with('-') || JoinUrl::looks_like_url(word)),
         }
     }

@@ -12,33 +12,43 @@
 //! active-low = true
 //! ```
 
-use std::{net::IpAddr, time::Duration};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
-use solder_base::{input, types::scaled_timeout};
-use solder_control::device::{Failsafe, Interlock, Level, Location, OutputRules, controller::CounterSpec};
+use solder_base::input;
+use solder_base::types::scaled_timeout;
+use solder_control::device::controller::CounterSpec;
+use solder_control::device::{Failsafe, Interlock, Level, Location, OutputRules};
 use solder_edge::devices::{
-    Bias, DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, SensorConfig, SensorSource,
-    level, parse_line_name, unit_of_sensor, validate_name,
+    Bias, DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, SensorConfig,
+    SensorSource, level, parse_line_name, unit_of_sensor, validate_name,
 };
 use solder_edge::mqtt::{Broker, Tls, classes, units_of};
-use solder_edge::{pigpio, programs::Program};
+use solder_edge::pigpio;
+use solder_edge::programs::Program;
 
 use super::file::{FileEntry, Section, TableKind, unknown_key_hint};
 use super::reader::{SettingsReader, invalid_choice, parse_bool};
 use super::services::{command_socket, parse_listen_address};
 
 /// The key that selects a kind of device, the groups of other keys that it allows, and its parser.
-type KindParser =
-    (&'static str, &'static [&'static [&'static str]], fn(&Section) -> Result<DeviceConfig, String>);
+type KindParser = (
+    &'static str,
+    &'static [&'static [&'static str]],
+    fn(&Section) -> Result<DeviceConfig, String>,
+);
 
-/// The kinds of device. The first of these keys that a table has determines its kind. Every kind also allows `class`.
+/// The kinds of device. The first of these keys that a table has determines its kind. Every kind
+/// also allows `class`.
 const KINDS: [KindParser; 7] = [
     ("led", &[&RULE_KEYS], |table| table.led()),
     ("pwm", &[&PWM_KEYS, &RULE_KEYS], |table| table.pwm_output()),
     ("command", &[&["time-limit", "run-at-startup"], &RULE_KEYS], |table| table.program_output()),
     ("sensor", &[&VALUE_KEYS, &SENSOR_KEYS], |table| table.file_sensor()),
-    ("sensor-command", &[&["time-limit"], &VALUE_KEYS, &SENSOR_KEYS], |table| table.program_sensor()),
+    ("sensor-command", &[&["time-limit"], &VALUE_KEYS, &SENSOR_KEYS], |table| {
+        table.program_sensor()
+    }),
     ("counter", &[&["line"], &LINE_KEYS, &VALUE_KEYS], |table| table.counter()),
     ("line", &[&LINE_KEYS, &OUTPUT_KEYS, &RULE_KEYS], |table| table.line()),
 ];
@@ -73,15 +83,17 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns `None` if GPIO is off, or if no setting needs it.
 ///
-/// `gpio` selects the kernel's chips or simulated ones. If it is unset, GPIO is on only if there are devices,
-/// `gpio-all` or pigpio listeners. A *free line* is a line that no device uses. Clients may drive free lines with
-/// `gpio-all`, and always on simulated chips.
+/// `gpio` selects the kernel's chips or simulated ones. If it is unset, GPIO is on only if there
+/// are devices, `gpio-all` or pigpio listeners. A *free line* is a line that no device uses.
+/// Clients may drive free lines with `gpio-all`, and always on simulated chips.
 pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<Option<DeviceSettings>, String> {
     let text = reader.text("gpio");
     let allows_free_lines = reader.parse_bool("gpio-all")?;
     let report_bytes_per_day = reader.bytes("device-report-bytes", 4096..=i64::MAX)? as u64;
     let mut devices = devices(reader)?;
-    devices.iter_mut().for_each(|(name, device)| reader.warnings.extend(round_up_levels(name, device)));
+    devices
+        .iter_mut()
+        .for_each(|(name, device)| reader.warnings.extend(round_up_levels(name, device)));
     reader.warnings.extend(shared_line_warnings(&devices));
     reader.warnings.extend(unify_interlock_pauses(&mut devices));
     warn_without_unit(reader);
@@ -114,8 +126,12 @@ pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSe
     for item in reader.list("pigpio") {
         let (address, board) =
             item.split_once('=').map_or((&*item, None), |(address, board)| (address, Some(board)));
-        let invalid =
-            || reader.error("pigpio", format!("{item:?} is not a valid address. Example: 127.0.0.1:8888"));
+        let invalid = || {
+            reader.error(
+                "pigpio",
+                format!("{item:?} is not a valid address. Example: 127.0.0.1:8888"),
+            )
+        };
         let address = parse_listen_address(address, PIGPIO_PORT).ok_or_else(invalid)?;
         let board = board.map(|board| input::unquote(board).to_owned());
         listen.push((address, board));
@@ -125,13 +141,15 @@ pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSe
         let message = format!("{item:?} is not a valid IP address. Example: 192.168.1.20");
         allow.push(item.parse().map_err(|_| reader.error("pigpio-allow", message))?);
     }
-    let exposed = listen.iter().map(|(address, _)| address).find(|address| !address.ip().is_loopback());
+    let exposed =
+        listen.iter().map(|(address, _)| address).find(|address| !address.ip().is_loopback());
     if let Some(address) = exposed.filter(|_| allow.is_empty()) {
         let fix = "List the allowed machines in --pigpio-allow";
         return Err(reader.error("pigpio", format!("{address} is open to other machines. {fix}")));
     }
     // With `keep`, a connection's first write to a line cannot switch it off.
-    let ignores_first_off = reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
+    let ignores_first_off =
+        reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
     Ok(pigpio::PigpioSettings { listen, allow, ignores_first_off })
 }
 
@@ -147,13 +165,16 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, St
     let tls = match (&*scheme.to_ascii_lowercase(), ca) {
         ("mqtt", None) => Tls::Off,
         ("mqtt", Some(_)) => {
-            return Err(reader.error("mqtt-ca", "this setting requires TLS. Use an mqtts:// URL in `mqtt`"));
+            return Err(
+                reader.error("mqtt-ca", "this setting requires TLS. Use an mqtts:// URL in `mqtt`")
+            );
         }
         ("mqtts", None) => Tls::SystemCas,
         ("mqtts", Some(file)) => Tls::Ca(file),
         _ => return Err(invalid("the URL does not begin with mqtt:// or mqtts://")),
     };
-    let (user, address) = rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
+    let (user, address) =
+        rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
     let user = user.map(|user| user.split_once(':').unwrap_or((user, "")));
     let address = address.trim_end_matches('/');
     let (host, port) = match address.rsplit_once(':') {
@@ -174,10 +195,14 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, St
     Ok(Some(broker))
 }
 
-/// Parses the simulated lines that are connected to each other: `simulated:GPIO22=GPIO27,GPIO5=GPIO6`.
+/// Parses the simulated lines that are connected to each other:
+/// `simulated:GPIO22=GPIO27,GPIO5=GPIO6`.
 fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
-    let invalid =
-        || format!("unknown value {text:?}. Use auto, off or a simulation such as simulated:GPIO22=GPIO27");
+    let invalid = || {
+        format!(
+            "unknown value {text:?}. Use auto, off or a simulation such as simulated:GPIO22=GPIO27"
+        )
+    };
     let (kind, pairs) = text.split_once(':').ok_or_else(invalid)?;
     if !kind.trim().eq_ignore_ascii_case("simulated") {
         return Err(invalid());
@@ -189,34 +214,38 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     input::split_commas(pairs).map(pair).collect()
 }
 
-fn devices(reader: &SettingsReader<'_>) -> Result<VecMap<String, DeviceConfig>, String> {
+fn devices(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>, String> {
     let device = |section: Section<'_>| {
         let name = validate_name(section.name).map_err(|error| section.error(error))?;
         let device = section.device()?;
         let is_sensor = device.counter.is_some() || matches!(device.kind, HardwareKind::Sensor(_));
-        let classes = Vec::from_iter(classes(device.is_output(), is_sensor).map(|class| (class, class)));
+        let classes =
+            Vec::from_iter(classes(device.is_output(), is_sensor).map(|class| (class, class)));
         let class = section.keyword("class", &classes)?.unwrap_or_default();
         if is_sensor && !class.is_empty() && !units_of(class).contains(&device.unit()) {
             let units = units_of(class).join(", ");
-            return Err(section.error(format_args!("the class {class} needs one of these units: {units}")));
+            return Err(
+                section.error(format_args!("the class {class} needs one of these units: {units}"))
+            );
         }
         Ok((name, DeviceConfig { class: class.to_owned(), ..device }))
     };
     reader.raw.sections(TableKind::Device).into_iter().map(device).collect()
 }
 
-/// Gives every output of an interlock group the group's longest pause, so that the pause applies in both directions.
-/// Returns a warning for each group with only one output.
+/// Gives every output of an interlock group the group's longest pause, so that the pause applies in
+/// both directions. Returns a warning for each group with only one output.
 ///
-/// At most one output of an interlock group may be on. The pause is the time between one going off and another going
-/// on.
-fn unify_interlock_pauses(devices: &mut VecMap<String, DeviceConfig>) -> Vec<String> {
+/// At most one output of an interlock group may be on. The pause is the time between one going off
+/// and another going on.
+fn unify_interlock_pauses(devices: &mut BTreeMap<String, DeviceConfig>) -> Vec<String> {
     let all = Vec::from_iter(devices.values().filter_map(|device| device.rules.interlock.clone()));
     let mut warnings = Vec::new();
     for (name, device) in devices {
         let Some(Interlock { group, pause }) = &mut device.rules.interlock else { continue };
-        let pauses =
-            Vec::from_iter(all.iter().filter(|other| other.group == *group).map(|other| other.pause));
+        let pauses = Vec::from_iter(
+            all.iter().filter(|other| other.group == *group).map(|other| other.pause),
+        );
         if pauses.len() == 1 {
             warnings.push(format!(
                 "device {name}: no other output has interlock = {group:?}, so the interlock has no effect"
@@ -227,7 +256,8 @@ fn unify_interlock_pauses(devices: &mut VecMap<String, DeviceConfig>) -> Vec<Str
     warnings
 }
 
-/// A GPIO line is either on or off. Rounds partial `initial` and `failsafe` levels up to on, and returns warnings.
+/// A GPIO line is either on or off. Rounds partial `initial` and `failsafe` levels up to on, and
+/// returns warnings.
 fn round_up_levels(name: &str, device: &mut DeviceConfig) -> Vec<String> {
     let HardwareKind::Output(_) = device.kind else { return Vec::new() };
     let rules = &mut device.rules;
@@ -241,11 +271,13 @@ fn round_up_levels(name: &str, device: &mut DeviceConfig) -> Vec<String> {
     partial.map(switched).collect()
 }
 
-/// Warns if `debounce` or `pulse` is 1 or more without a unit. Solder reads seconds, but other programs use
-/// milliseconds.
+/// Warns if `debounce` or `pulse` is 1 or more without a unit. Solder reads seconds, but other
+/// programs use milliseconds.
 fn warn_without_unit(reader: &mut SettingsReader<'_>) {
     let sections = reader.raw.sections(TableKind::Device);
-    for (section, key) in sections.iter().flat_map(|section| [(section, "debounce"), (section, "pulse")]) {
+    for (section, key) in
+        sections.iter().flat_map(|section| [(section, "debounce"), (section, "pulse")])
+    {
         if let Some(FileEntry { text, line, .. }) = section.entry(key)
             && input::unquote(text).parse().is_ok_and(|seconds: f64| seconds >= 1.0)
         {
@@ -258,10 +290,10 @@ fn warn_without_unit(reader: &mut SettingsReader<'_>) {
     }
 }
 
-/// Warns about devices that share a line, because only one of them can work. This is not an error, so that the
-/// store and the other devices still run.
-fn shared_line_warnings(devices: &VecMap<String, DeviceConfig>) -> Vec<String> {
-    let mut first: VecMap<&str, &str> = VecMap::new();
+/// Warns about devices that share a line, because only one of them can work. This is not an error,
+/// so that the store and the other devices still run.
+fn shared_line_warnings(devices: &BTreeMap<String, DeviceConfig>) -> Vec<String> {
+    let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut warnings = Vec::new();
     for (name, device) in devices {
         if matches!(device.kind, HardwareKind::Program(_) | HardwareKind::Sensor(_)) {
@@ -279,7 +311,11 @@ fn shared_line_warnings(devices: &VecMap<String, DeviceConfig>) -> Vec<String> {
 
 impl Section<'_> {
     /// Parses the value of `key` with `read`. Returns `None` if the key is absent.
-    fn get<T>(&self, key: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
+    fn get<T>(
+        &self,
+        key: &str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, String> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
         let invalid = |error| self.error_at(Some(entry), format_args!("{key}: {error}"));
         read(&entry.text).map(Some).map_err(invalid)
@@ -298,7 +334,8 @@ impl Section<'_> {
         self.get(key, |text| input::parse_duration(text, input::SECOND))
     }
 
-    /// Determines the kind of device, rejects keys that this kind does not allow, and parses the table.
+    /// Determines the kind of device, rejects keys that this kind does not allow, and parses the
+    /// table.
     fn device(&self) -> Result<DeviceConfig, String> {
         let mut kinds = KINDS.iter().filter(|(kind, ..)| self.entry(kind).is_some());
         let Some(&(kind, groups, parse)) = kinds.next() else {
@@ -306,11 +343,13 @@ impl Section<'_> {
                 let message = format_args!("unknown key `{}`: did you mean `line`?", entry.key);
                 return Err(self.error_at(Some(entry), message));
             }
-            let all = KINDS.iter().flat_map(|(kind, groups, _)| [vec![*kind, "class"], groups.concat()]);
+            let all =
+                KINDS.iter().flat_map(|(kind, groups, _)| [vec![*kind, "class"], groups.concat()]);
             self.reject_unknown_keys(&Vec::from_iter(all.flatten()))?;
             return Err(self.error("`line` is missing. Example: line = \"GPIO17\""));
         };
-        // The key of a second kind is an error, unless the first kind allows it, as `pwm` and `counter` allow `line`.
+        // The key of a second kind is an error, unless the first kind allows it, as `pwm` and
+        // `counter` allow `line`.
         let allowed = [&[kind][..], &groups.concat(), &["class"]].concat();
         if let Some((other, ..)) = kinds.find(|(other, ..)| !allowed.contains(other)) {
             return Err(self.error(format_args!("`{kind}` and `{other}` cannot be used together")));
@@ -323,7 +362,9 @@ impl Section<'_> {
         for entry in &self.entries {
             if !allowed.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
                 let hint = unknown_key_hint(&entry.key, allowed.iter().copied());
-                return Err(self.error_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key)));
+                return Err(
+                    self.error_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key))
+                );
             }
         }
         Ok(())
@@ -336,7 +377,8 @@ impl Section<'_> {
 
     fn pwm_output(&self) -> Result<DeviceConfig, String> {
         let pwm = self.pwm()?;
-        let line = self.get("line", parse_line_name)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
+        let line =
+            self.get("line", parse_line_name)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
         let is_active_low = self.get("active-low", parse_bool)?.unwrap_or_default();
         Ok(DeviceConfig { is_active_low, ..self.output(&line, HardwareKind::Pwm(pwm))? })
     }
@@ -365,7 +407,10 @@ impl Section<'_> {
         let line = self.get("line", parse_line_name)?.unwrap_or_default();
         let debounce = self.duration("debounce")?.unwrap_or_default();
         let device = if is_output {
-            self.output(&line, HardwareKind::Output(self.keyword("drive", &DRIVES)?.unwrap_or_default()))?
+            self.output(
+                &line,
+                HardwareKind::Output(self.keyword("drive", &DRIVES)?.unwrap_or_default()),
+            )?
         } else {
             DeviceConfig::new(&line, HardwareKind::Input(debounce))
         };
@@ -378,12 +423,14 @@ impl Section<'_> {
 
     fn pwm(&self) -> Result<Pwm, String> {
         let channel = |text: &str| {
-            let invalid = || format!("{text:?} is not a valid channel. Use CHIP:CHANNEL, such as pwmchip0:0");
+            let invalid =
+                || format!("{text:?} is not a valid channel. Use CHIP:CHANNEL, such as pwmchip0:0");
             let (chip, number) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
             Ok((chip.to_owned(), number.parse().map_err(|_| invalid())?))
         };
         let (chip, channel) = self.get("pwm", channel)?.unwrap_or_default();
-        let servo_range = match (self.duration("shortest-pulse")?, self.duration("longest-pulse")?) {
+        let servo_range = match (self.duration("shortest-pulse")?, self.duration("longest-pulse")?)
+        {
             (None, None) => None,
             (Some(shortest), Some(longest)) if shortest < longest => Some((shortest, longest)),
             _ => {
@@ -416,8 +463,11 @@ impl Section<'_> {
 
     fn number(&self, key: &str) -> Result<Option<f64>, String> {
         self.get(key, |text| {
-            let number =
-                input::unquote(text).replace('−', "-").parse().ok().filter(|number: &f64| number.is_finite());
+            let number = input::unquote(text)
+                .replace('−', "-")
+                .parse()
+                .ok()
+                .filter(|number: &f64| number.is_finite());
             number.ok_or_else(|| format!("{text:?} is not a number like 0.001"))
         })
     }
@@ -426,8 +476,8 @@ impl Section<'_> {
         let unit = self.get("unit", |text| Ok(text.to_owned()))?;
         // The kernel's unit no longer applies if the user sets a scale.
         // A sensor that is given by its absolute path has no such unit either.
-        let kernel_unit =
-            unit_of_sensor(line).filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
+        let kernel_unit = unit_of_sensor(line)
+            .filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
         let parse_retries = |text: &str| input::parse_integer(text, 0..=100);
         let sensor = SensorConfig {
             source,
@@ -437,7 +487,10 @@ impl Section<'_> {
                 ..=self.number("max")?.unwrap_or(f64::INFINITY),
             retries: self.get("retries", parse_retries)?.unwrap_or(DEFAULT_RETRIES) as u32,
             unit: unit.or(kernel_unit.map(str::to_owned)).unwrap_or_default(),
-            interval: self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL).max(Duration::from_secs(1)),
+            interval: self
+                .duration("interval")?
+                .unwrap_or(DEFAULT_INTERVAL)
+                .max(Duration::from_secs(1)),
             min_change: self.number("change")?.unwrap_or_default(),
         };
         if sensor.plausible.is_empty() {
@@ -446,19 +499,21 @@ impl Section<'_> {
         Ok(DeviceConfig::new(line, HardwareKind::Sensor(sensor)))
     }
 
-    /// Parses an input that counts pulses. With `counter = false`, the table describes an ordinary line.
+    /// Parses an input that counts pulses. With `counter = false`, the table describes an ordinary
+    /// line.
     fn counter(&self) -> Result<DeviceConfig, String> {
         if self.get("counter", parse_bool)? != Some(true) {
             return self.line();
         }
-        let (device, interval) = (self.line()?, self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL));
+        let (device, interval) =
+            (self.line()?, self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL));
         if device.line.is_empty() || device.is_output() {
             return Err(self.error("a counter needs an input line. Example: line = \"GPIO17\""));
         }
         if interval < DEFAULT_INTERVAL {
-            return Err(
-                self.error("a counter's `interval` must be at least a minute, to protect the SD card")
-            );
+            return Err(self.error(
+                "a counter's `interval` must be at least a minute, to protect the SD card",
+            ));
         }
         let counter = CounterSpec {
             unit: self.get("unit", |text| Ok(text.to_owned()))?.unwrap_or_default(),
@@ -471,11 +526,16 @@ impl Section<'_> {
 
     /// A line is an input unless `direction` or an output-only key makes it an output.
     fn is_output(&self) -> Result<bool, String> {
-        let has = |keys: &[&'static str]| keys.iter().copied().find(|key| self.entry(key).is_some());
+        let has =
+            |keys: &[&'static str]| keys.iter().copied().find(|key| self.entry(key).is_some());
         let given = self.keyword("direction", &[("input", false), ("output", true)])?;
         match (given, has(&INPUT_KEYS), has(&OUTPUT_KEYS).or_else(|| has(&RULE_KEYS))) {
-            (Some(false), _, Some(key)) => Err(self.error(format_args!("an input cannot have `{key}`"))),
-            (Some(true), Some(key), _) => Err(self.error(format_args!("an output cannot have `{key}`"))),
+            (Some(false), _, Some(key)) => {
+                Err(self.error(format_args!("an input cannot have `{key}`")))
+            }
+            (Some(true), Some(key), _) => {
+                Err(self.error(format_args!("an output cannot have `{key}`")))
+            }
             (None, Some(input), Some(output)) => Err(self.error(format_args!(
                 "`{input}` is for inputs, but `{output}` is for outputs. Remove one of them"
             ))),
@@ -483,11 +543,16 @@ impl Section<'_> {
         }
     }
 
-    /// Parses the keys in `RULE_KEYS`, which all kinds of output share. `failsafe = "hold"` means no failsafe level.
+    /// Parses the keys in `RULE_KEYS`, which all kinds of output share. `failsafe = "hold"` means
+    /// no failsafe level.
     fn rules(&self) -> Result<OutputRules, String> {
         let after = self.duration("failsafe-after")?;
         let failsafe = self.get("failsafe", |text| {
-            if input::unquote(text).eq_ignore_ascii_case("hold") { Ok(None) } else { level(text).map(Some) }
+            if input::unquote(text).eq_ignore_ascii_case("hold") {
+                Ok(None)
+            } else {
+                level(text).map(Some)
+            }
         })?;
         let failsafe = failsafe.flatten();
         if after.is_some() && failsafe.is_none() {
@@ -497,13 +562,18 @@ impl Section<'_> {
         let pause = self.duration("interlock-pause")?;
         let group = self.get("interlock", |text| Ok(input::unquote(text).to_lowercase()))?;
         if pause.is_some() && group.is_none() {
-            return Err(self.error("`interlock-pause` requires `interlock`, the name of a group of outputs"));
+            return Err(self
+                .error("`interlock-pause` requires `interlock`, the name of a group of outputs"));
         }
         let rules = OutputRules {
             initial: self.get("initial", level)?.unwrap_or(Level::OFF),
-            // After a restart, the output returns to the last requested level (`wanted`) or to `initial`.
-            is_restored: self.keyword("restore", &[("wanted", true), ("initial", false)])?.unwrap_or(true),
-            failsafe: failsafe.map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
+            // After a restart, the output returns to the last requested level (`wanted`) or to
+            // `initial`.
+            is_restored: self
+                .keyword("restore", &[("wanted", true), ("initial", false)])?
+                .unwrap_or(true),
+            failsafe: failsafe
+                .map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
             longest_on: self.duration("longest-on")?,
             interlock: group.map(|group| Interlock { group, pause: pause.unwrap_or_default() }),
             wires_only_when_cut_off: self.keyword("when-cut-off", &CUT_OFF_MODES)? == Some(true),
@@ -515,9 +585,17 @@ impl Section<'_> {
     }
 }
 
-/// With `wires-only`, an output rejects commands from other machines while its board is cut off from the cluster.
+/// With `wires-only`, an output rejects commands from other machines while its board is cut off
+/// from the cluster.
 const CUT_OFF_MODES: [(&str, bool); 2] = [("obey", false), ("wires-only", true)];
-const DRIVES: [(&str, Drive); 3] =
-    [("push-pull", Drive::PushPull), ("open-drain", Drive::OpenDrain), ("open-source", Drive::OpenSource)];
-const BIASES: [(&str, Bias); 4] =
-    [("as-is", Bias::AsIs), ("none", Bias::None), ("pull-up", Bias::PullUp), ("pull-down", Bias::PullDown)];
+const DRIVES: [(&str, Drive); 3] = [
+    ("push-pull", Drive::PushPull),
+    ("open-drain", Drive::OpenDrain),
+    ("open-source", Drive::OpenSource),
+];
+const BIASES: [(&str, Bias); 4] = [
+    ("as-is", Bias::AsIs),
+    ("none", Bias::None),
+    ("pull-up", Bias::PullUp),
+    ("pull-down", Bias::PullDown),
+];

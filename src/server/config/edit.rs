@@ -1,12 +1,13 @@
-//! Changes one setting in the text of a config file. Everything else is preserved, including comments.
+//! Changes one setting in the text of a config file. Everything else is preserved, including
+//! comments.
 
 use solder_base::input;
 
 use super::file::{self, FileEntry};
 
-/// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If there is none, the
-/// setting goes below a commented-out example of the key, or else at the end of the top-level settings. An error names
-/// the line number.
+/// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If
+/// there is none, the setting goes below a commented-out example of the key, or else at the end of
+/// the top-level settings. An error names the line number.
 pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, String> {
     let is_key = |entry: &&FileEntry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
     let entries = file::parse_entries(file)?;
@@ -18,19 +19,24 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
         Some(index) => lines[index] = &setting,
         None => {
             // Everything after the first table header belongs to a table, so insert before it.
-            let end = lines.iter().position(|line| line.trim_start().starts_with('[')).unwrap_or(lines.len());
+            let end = lines
+                .iter()
+                .position(|line| line.trim_start().starts_with('['))
+                .unwrap_or(lines.len());
             let example = lines[..end].iter().rposition(|line| is_example_of(line, key));
             lines.insert(example.map_or(end, |example| example + 1), &setting);
         }
     }
     let changed = lines.join("\n") + "\n";
-    // Only the first line of a multi-line value was replaced. Parse the result to check that nothing else changed.
+    // Only the first line of a multi-line value was replaced. Parse the result to check that
+    // nothing else changed.
     let others = |entries: Vec<FileEntry>| -> Vec<_> {
         let others = entries.into_iter().filter(|entry| !is_key(&entry));
         others.map(|entry| (entry.table, entry.key, entry.text)).collect()
     };
     let is_intact = file::parse_entries(changed.as_bytes()).is_ok_and(|new| {
-        new.iter().find(is_key).is_some_and(|entry| entry.text == value) && others(new) == others(entries)
+        new.iter().find(is_key).is_some_and(|entry| entry.text == value)
+            && others(new) == others(entries)
     });
     if is_intact {
         return Ok(changed);
@@ -44,7 +50,9 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
 /// Returns true if `line` is a commented-out example of `key`, such as `#discovery = ..`.
 fn is_example_of(line: &str, key: &str) -> bool {
     let setting = line.trim_start().strip_prefix('#').map(str::trim_start);
-    setting.and_then(|line| line.strip_prefix(key)).is_some_and(|rest| rest.trim_start().starts_with('='))
+    setting
+        .and_then(|line| line.strip_prefix(key))
+        .is_some_and(|rest| rest.trim_start().starts_with('='))
 }
 
 #[cfg(test)]
@@ -56,26 +64,37 @@ mod tests {
         for (file, expected) in [
             ("", "discovery = \"u\"\n"),
             ("name = 'x'", "name = 'x'\ndiscovery = \"u\"\n"),
-            ("a = 1 # one\ndiscovery = 'old'\n\n# end\n", "a = 1 # one\ndiscovery = \"u\"\n\n# end\n"),
+            (
+                "a = 1 # one\ndiscovery = 'old'\n\n# end\n",
+                "a = 1 # one\ndiscovery = \"u\"\n\n# end\n",
+            ),
             ("DISCOVERY = old\r\nname = x\r\n", "discovery = \"u\"\nname = x\n"),
             (
                 "# discovery: how\n#discovery = \"..\"\n\na = 1\n",
                 "# discovery: how\n#discovery = \"..\"\ndiscovery = \"u\"\n\na = 1\n",
             ),
-            ("a = 1\n[devices.lamp]\nline = 'x'\n", "a = 1\ndiscovery = \"u\"\n[devices.lamp]\nline = 'x'\n"),
+            (
+                "a = 1\n[devices.lamp]\nline = 'x'\n",
+                "a = 1\ndiscovery = \"u\"\n[devices.lamp]\nline = 'x'\n",
+            ),
             ("#discovery-public = true\n", "#discovery-public = true\ndiscovery = \"u\"\n"),
         ] {
-            assert_eq!(with_setting(file.as_bytes(), "discovery", "u").as_deref(), Ok(expected), "{file:?}");
+            assert_eq!(
+                with_setting(file.as_bytes(), "discovery", "u").as_deref(),
+                Ok(expected),
+                "{file:?}"
+            );
         }
     }
 
     #[test]
     fn a_file_that_would_mean_something_else_is_refused() {
-        let error =
-            with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u").expect_err("two lines");
+        let error = with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u")
+            .expect_err("two lines");
         assert!(error.starts_with("line 2: cannot change `discovery`"), "{error}");
         assert!(
-            with_setting(b"a = 1\na = 2", "discovery", "u").is_err_and(|error| error.starts_with("line 2: "))
+            with_setting(b"a = 1\na = 2", "discovery", "u")
+                .is_err_and(|error| error.starts_with("line 2: "))
         );
     }
 }

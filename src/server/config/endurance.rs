@@ -1,5 +1,5 @@
-//! Parses `card-endurance`: how much can be written to the SD card before it wears out. Accepts `30TB`, or `30 TBW` as
-//! in data sheets.
+//! Parses `card-endurance`: how much can be written to the SD card before it wears out. Accepts
+//! `30TB`, or `30 TBW` as in data sheets.
 
 use solder_base::input;
 
@@ -22,9 +22,9 @@ fn parse_size(text: &str) -> Result<i64, String> {
     let size = if has_tbw_suffix { &text[..text.len() - 1] } else { text };
     match input::parse_size(size)? {
         bytes @ (0 | BYTES_MIN..) => Ok(bytes),
-        _ => {
-            Err(format!("{text:?} is too small for an SD card. Use the manufacturer's rating, such as 30TB"))
-        }
+        _ => Err(format!(
+            "{text:?} is too small for an SD card. Use the manufacturer's rating, such as 30TB"
+        )),
     }
 }
 

@@ -13,16 +13,21 @@
 //!
 //! The parser is lenient about missing or typographic quotation marks, so `name = door` works too.
 //!
-//! A file that is not valid TOML is rewritten line by line and parsed again. This also accepts etcd's YAML format.
+//! A file that is not valid TOML is rewritten line by line and parsed again. This also accepts
+//! etcd's YAML format.
 
-use std::{borrow::Cow, fmt, path::Path};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
 
-use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::input;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::{keys::Key, suggest::suggestion, yaml};
+use super::keys::Key;
+use super::suggest::suggestion;
+use super::yaml;
 
 /// A table with a name: `[devices.lamp]`, `[service.web]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,15 +90,16 @@ impl Section<'_> {
         self.error_at(None, problem)
     }
 
-    /// Formats an error with the line number of `entry`, or of the table's first entry if it is `None`.
+    /// Formats an error with the line number of `entry`, or of the table's first entry if it is
+    /// `None`.
     pub(super) fn error_at(&self, entry: Option<&FileEntry>, problem: impl fmt::Display) -> String {
         let line = entry.or(self.entries.first().copied()).map_or(0, |entry| entry.line);
         format!("{}: line {line}: {} {}: {problem}", self.path.display(), self.kind, self.name)
     }
 }
 
-/// Returns the hint to append to an "unknown key" error: a similar key, or advice to move a top-level setting out of
-/// the table. Empty if neither applies.
+/// Returns the hint to append to an "unknown key" error: a similar key, or advice to move a
+/// top-level setting out of the table. Empty if neither applies.
 pub(super) fn unknown_key_hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
     match (suggestion(key, known), Key::find(key)) {
         (similar, Some(key)) if similar.is_empty() => format!(
@@ -112,7 +118,7 @@ pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
         parse_toml(&lines.iter().map(|line| repair_line(line)).collect::<Vec<_>>().join("\n"))
     })?;
     // TOML refuses a key that is given twice, but not in different letter cases.
-    let mut lines = VecMap::new();
+    let mut lines = BTreeMap::new();
     for FileEntry { table, key, line, .. } in &entries {
         if let Some(first) = lines.insert((table, key.to_ascii_lowercase()), line) {
             return Err(format!("line {line}: `{key}` is already set on line {first}"));
@@ -121,7 +127,8 @@ pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
     Ok(entries)
 }
 
-/// Converts `key = text`, `key: text` and `key = "text";` to valid TOML. Drops Markdown fences around pasted text.
+/// Converts `key = text`, `key: text` and `key = "text";` to valid TOML. Drops Markdown fences
+/// around pasted text.
 fn repair_line(line: &str) -> Cow<'_, str> {
     if line.starts_with("```") {
         return Cow::Borrowed("");
@@ -135,7 +142,8 @@ fn repair_line(line: &str) -> Cow<'_, str> {
     let (name, rest) = text.split_at(text.find(|char| !is_key_char(char)).unwrap_or(text.len()));
     let value = rest.trim_start().strip_prefix('=').or_else(|| rest.strip_prefix(": "));
     let value = without_comment(value.unwrap_or_default());
-    // Keep the line if it has no value or is valid already. Otherwise use the repaired line, but only if that parses.
+    // Keep the line if it has no value or is valid already. Otherwise use the repaired line, but
+    // only if that parses.
     if value.is_empty() || DeTable::parse(&line).is_ok() {
         return line;
     }
@@ -145,24 +153,27 @@ fn repair_line(line: &str) -> Cow<'_, str> {
     if DeTable::parse(&plain).is_ok() { Cow::Owned(plain) } else { line }
 }
 
-/// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in unquoted keys.
+/// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in
+/// unquoted keys.
 fn quote_table_header(text: &str) -> Option<String> {
     let (word, rest) = text.strip_prefix('[')?.split_once('.')?;
     let (name, _) = rest.split_once(']')?;
     let is_plain = !name.contains(['"', '\'', '[', '.']) && !name.trim().is_empty();
-    let needs_quotes = is_plain && TableKind::parse(word.trim()).is_some() && DeTable::parse(text).is_err();
+    let needs_quotes =
+        is_plain && TableKind::parse(word.trim()).is_some() && DeTable::parse(text).is_err();
     needs_quotes.then(|| format!("[{}.{}]", word.trim(), toml::Value::from(name.trim())))
 }
 
-/// Removes a trailing comment and a trailing `;` or `,`. A comment starts with `#`, `;` or `//` after whitespace, so
-/// the `#` in a URL is kept.
+/// Removes a trailing comment and a trailing `;` or `,`. A comment starts with `#`, `;` or `//`
+/// after whitespace, so the `#` in a URL is kept.
 fn without_comment(value: &str) -> &str {
     let is_comment = |offset: &usize| {
         let (before, rest) = value.split_at(*offset);
         before.chars().next_back().is_none_or(char::is_whitespace)
             && ["#", ";", "//"].iter().any(|mark| rest.starts_with(mark))
     };
-    let end = value.char_indices().map(|(offset, _)| offset).find(is_comment).unwrap_or(value.len());
+    let end =
+        value.char_indices().map(|(offset, _)| offset).find(is_comment).unwrap_or(value.len());
     value[..end].trim().trim_end_matches([',', ';'])
 }
 
@@ -174,8 +185,10 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
         let problem = match error.message() {
             "duplicate key" => "this key is already set above".to_owned(),
             message => {
-                let is_table =
-                    file.lines().nth(line(offset) - 1).is_some_and(|line| line.trim().starts_with('['));
+                let is_table = file
+                    .lines()
+                    .nth(line(offset) - 1)
+                    .is_some_and(|line| line.trim().starts_with('['));
                 let example = if is_table { "[service.web]" } else { "name = \"kitchen\"" };
                 format!("{}. Example: {example}", message.replace('\n', ", "))
             }
@@ -188,7 +201,8 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
             (DeValue::Table(tables), Some(kind)) => {
                 for (name, value) in tables {
                     let DeValue::Table(table) = value.get_ref() else {
-                        let (line, name, word) = (line(name.span().start), name.get_ref(), kind.prefix());
+                        let (line, name, word) =
+                            (line(name.span().start), name.get_ref(), kind.prefix());
                         return Err(format!(
                             "line {line}: {name} must be a table. Write [{word}.{name}], with its settings \
                              below"
@@ -197,7 +211,12 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
                     let table_name = || Some(TableName { kind, name: name.get_ref().to_string() });
                     if table.is_empty() {
                         let (table, line) = (table_name(), line(name.span().start));
-                        entries.push(FileEntry { table, key: String::new(), text: String::new(), line });
+                        entries.push(FileEntry {
+                            table,
+                            key: String::new(),
+                            text: String::new(),
+                            line,
+                        });
                     }
                     for entry in table {
                         entries.push(parse_entry(table_name(), entry, &line)?);
@@ -207,7 +226,7 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
             _ => entries.push(parse_entry(None, (key, value), &line)?),
         }
     }
-    entries.compact_sort_by_key(|entry| entry.line);
+    entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 
@@ -218,7 +237,9 @@ fn parse_entry(
 ) -> Result<FileEntry, String> {
     let line = line(key.span().start);
     let text = match (value.get_ref(), &table) {
-        (DeValue::Table(pairs), Some(TableName { kind: TableKind::Service, .. })) => pairs_text(pairs),
+        (DeValue::Table(pairs), Some(TableName { kind: TableKind::Service, .. })) => {
+            pairs_text(pairs)
+        }
         (value, _) => text(value),
     };
     let text = text.map_err(|error| format!("line {line}: {}: {error}", key.get_ref()))?;
@@ -234,9 +255,11 @@ fn text(value: &DeValue<'_>) -> Result<String, String> {
             .map(|number| number.to_string())
             .map_err(|_| format!("{number} is too large")),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
-        DeValue::Array(items) => {
-            Ok(items.iter().map(|item| item_text(item.get_ref())).collect::<Result<Vec<_>, _>>()?.join(","))
-        }
+        DeValue::Array(items) => Ok(items
+            .iter()
+            .map(|item| item_text(item.get_ref()))
+            .collect::<Result<Vec<_>, _>>()?
+            .join(",")),
         DeValue::Table(_) => {
             Err("settings cannot be inside a table. Remove the table header or the braces".into())
         }
@@ -271,8 +294,11 @@ mod tests {
         match parse_entries(file.as_bytes()) {
             Ok(entries) => {
                 let lines = entries.iter().map(|entry| {
-                    let table =
-                        entry.table.as_ref().map(|table| format!("{}.", table.name)).unwrap_or_default();
+                    let table = entry
+                        .table
+                        .as_ref()
+                        .map(|table| format!("{}.", table.name))
+                        .unwrap_or_default();
                     format!("{}:{table}{}={}", entry.line, entry.key, entry.text)
                 });
                 lines.collect::<Vec<_>>().join(" ")
@@ -317,7 +343,10 @@ mod tests {
                 "[devices.x]\na = {b = 1}",
                 "line 2: a: settings cannot be inside a table. Remove the table header or the braces",
             ),
-            ("[service web]\nport = 1", "line 1: unclosed table, expected `]`. Example: [service.web]"),
+            (
+                "[service web]\nport = 1",
+                "line 1: unclosed table, expected `]`. Example: [service.web]",
+            ),
             ("[devices.küche] # links\nline = 'x'", "2:küche.line=x"),
             ("[devices.hot water]\nline = 'x'", "2:hot water.line=x"),
             (
@@ -330,8 +359,14 @@ mod tests {
             ("a = door # x\nb = http://h/x#y\n", "1:a=door 2:b=http://h/x#y"),
             ("a = ~/x\nb = [“x”, 'y']\nc = “it's # ”", "1:a=~/x 2:b=x,y 3:c=it's # "),
             ("```toml\na = 10min\n```", "2:a=10min"),
-            ("a = x\nb = 'y", "line 2: invalid literal string, expected `'`. Example: name = \"kitchen\""),
-            ("a = /x\t# y\nb = x; // y\nc = 'x',\nd: x\n e = x ; y", "1:a=/x 2:b=x 3:c=x 4:d=x 5:e=x"),
+            (
+                "a = x\nb = 'y",
+                "line 2: invalid literal string, expected `'`. Example: name = \"kitchen\"",
+            ),
+            (
+                "a = /x\t# y\nb = x; // y\nc = 'x',\nd: x\n e = x ; y",
+                "1:a=/x 2:b=x 3:c=x 4:d=x 5:e=x",
+            ),
             ("a = x\nb = 'x ; y'\nc = [\n  “x”,\n  'y',\n]\n", "1:a=x 2:b=x ; y 3:c=x,y"),
         ] {
             assert_eq!(parsed(file), expected, "{file:?}");

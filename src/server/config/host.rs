@@ -1,11 +1,13 @@
-//! The facts about the machine that settings depend on: environment variables, host name, hardware and free disk space.
-//! They are read once, so tests can substitute their own.
+//! The facts about the machine that settings depend on: environment variables, host name, hardware
+//! and free disk space. They are read once, so tests can substitute their own.
 
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::{env, fs, os::unix::fs::MetadataExt as _};
+use std::{env, fs};
 
-use rustix::{fs::statvfs, system::uname};
-use solder_base::collections::VecMap;
+use rustix::fs::statvfs;
+use rustix::system::uname;
 use solder_base::input;
 
 use super::quota::DiskSpace;
@@ -13,7 +15,7 @@ use super::quota::DiskSpace;
 #[derive(Clone, Debug)]
 pub struct HostInfo {
     /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `HOME`.
-    pub environment: VecMap<String, String>,
+    pub environment: BTreeMap<String, String>,
     /// The base of relative paths.
     pub current_dir: PathBuf,
     pub hostname: String,
@@ -27,8 +29,8 @@ pub struct HostInfo {
 
 impl HostInfo {
     pub fn detect() -> Result<HostInfo, String> {
-        let current_dir =
-            env::current_dir().map_err(|error| format!("cannot determine the current directory: {error}"))?;
+        let current_dir = env::current_dir()
+            .map_err(|error| format!("cannot determine the current directory: {error}"))?;
         Ok(HostInfo {
             environment: environment()?,
             current_dir,
@@ -41,15 +43,16 @@ impl HostInfo {
         })
     }
 
-    /// Resolves a path from a setting. `~/` is the home directory, and relative paths start at the current directory.
+    /// Resolves a path from a setting. `~/` is the home directory, and relative paths start at the
+    /// current directory.
     pub(super) fn resolve_path(&self, text: &str) -> Result<PathBuf, String> {
         let home = self.environment.get("HOME").map(Path::new);
         Ok(self.current_dir.join(input::expand_home(text, home)?))
     }
 }
 
-fn environment() -> Result<VecMap<String, String>, String> {
-    let mut found = VecMap::new();
+fn environment() -> Result<BTreeMap<String, String>, String> {
+    let mut found = BTreeMap::new();
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
         // `ETCD_` variables only cause a warning, so their values are not needed.
@@ -98,7 +101,10 @@ mod tests {
 
     #[test]
     fn memory_as_the_kernel_tells_it() {
-        assert_eq!(memory_bytes("MemTotal:         437052 kB\nMemFree: 1 kB\n"), Some(437_052 * 1024));
+        assert_eq!(
+            memory_bytes("MemTotal:         437052 kB\nMemFree: 1 kB\n"),
+            Some(437_052 * 1024)
+        );
         assert_eq!(memory_bytes(""), None);
         assert_eq!(memory_bytes("MemTotal: x kB\n"), None);
     }

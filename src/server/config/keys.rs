@@ -1,7 +1,7 @@
 //! The table of all known keys, and how each is handled.
 //!
-//! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the configuration file
-//! (`data-dir`). Defaults are etcd's unless a comment says why not.
+//! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the
+//! configuration file (`data-dir`). Defaults are etcd's unless a comment says why not.
 
 use Handling::Ignored;
 
@@ -21,9 +21,11 @@ pub struct Key {
 pub enum Handling {
     /// Solder uses it.
     Supported(KeySpec),
-    /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this reason.
+    /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this
+    /// reason.
     Ignored(&'static str),
-    /// Rejected with the reason `because`, unless the value is one of the harmless values in `unless`.
+    /// Rejected with the reason `because`, unless the value is one of the harmless values in
+    /// `unless`.
     Rejected { unless: &'static [&'static str], because: &'static str },
 }
 
@@ -39,7 +41,8 @@ pub struct KeySpec {
     pub in_profiles: bool,
 }
 
-const NO_TLS: &str = "Solder does not support this TLS setting. Remove it only if you do not rely on it";
+const NO_TLS: &str =
+    "Solder does not support this TLS setting. Remove it only if you do not rely on it";
 const NO_TUNING: &str = "Solder does not use bbolt";
 const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "Solder has no v2 store";
@@ -95,11 +98,11 @@ impl Key {
 
 /// Builds the table of settings.
 ///
-/// The settings that Solder uses come first, in blocks that each have a `cfg` attribute. A row has the group, name,
-/// value placeholder, default, optional modifiers and help text.
+/// The settings that Solder uses come first, in blocks that each have a `cfg` attribute. A row has
+/// the group, name, value placeholder, default, optional modifiers and help text.
 ///
-/// The last block has the ignored and rejected settings. A row has a `Handling` and the names that it applies to. The
-/// word `switch` marks a boolean flag.
+/// The last block has the ignored and rejected settings. A row has a `Handling` and the names that
+/// it applies to. The word `switch` marks a boolean flag.
 macro_rules! table {
     (
         $(#[$when:meta] { $($group:ident $name:literal $value:literal = $default:literal $(, $($also:ident($($of:literal)?))+)?: $help:literal;)* })*
@@ -177,9 +180,11 @@ pub const KEYS: &[Key] = table! {
         Clients "bcrypt-cost" "COST" = "10", in_profiles(): "Cost of hashing a password. Each step doubles the time";
         Clients "max-request-bytes" "BYTES" = "1572864", in_profiles(): "Maximum size of a request";
         Clients "max-txn-ops" "N" = "128", in_profiles(): "Maximum number of operations in a transaction";
-        // etcd defaults to '*', which would let any web page write to a board on its visitor's network.
+        // etcd defaults to '*', which would let any web page write to a board on its visitor's
+        // network.
         Clients "cors" "ORIGINS" = "": "Other web origins that may send requests to this member. '*' allows all";
-        // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests from 127.0.0.1.
+        // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests
+        // from 127.0.0.1.
         Clients "host-whitelist" "HOSTS" = "":
             "Host names that clients may use in addition to this board's own. '*' allows all. If this is \
              set, Solder checks the Host header of all clients, not only of browsers and loopback clients";

@@ -9,14 +9,16 @@
 //!            Settings: typed, absolute, checked                    settings.rs
 //! ```
 //!
-//! One table in `keys.rs` lists all keys, their meaning, and how Solder handles them. The flags, environment variables,
-//! config file keys and the output of `solder check-config` are generated from it. Names and meanings follow etcd.
+//! One table in `keys.rs` lists all keys, their meaning, and how Solder handles them. The flags,
+//! environment variables, config file keys and the output of `solder check-config` are generated
+//! from it. Names and meanings follow etcd.
 //!
 //! - An etcd setting that Solder does not need is accepted with a warning.
 //! - A setting that Solder does not support is rejected, unless its value has no effect.
 //! - An unknown setting is rejected, and the error suggests the closest known name.
 //!
-//! Unlike in etcd, `--config-file` does not disable flags and environment variables. Each key is looked up separately.
+//! Unlike in etcd, `--config-file` does not disable flags and environment variables. Each key is
+//! looked up separately.
 //!
 //! Reading settings has no side effects. This module opens no sockets and does not read the store.
 
@@ -51,7 +53,8 @@ pub use quota::{DiskSpace, default_quota_bytes};
 pub use settings::{ClientTls, ResourceLimits, Settings};
 pub use sources::{ProgramSettings, Sources};
 
-/// Loads the settings of `solder serve` on this machine. An error is one line with the setting's source and the fix.
+/// Loads the settings of `solder serve` on this machine. An error is one line with the setting's
+/// source and the fix.
 pub fn load(flags: &Flags) -> Result<Settings, String> {
     resolve(flags, &HostInfo::detect()?)
 }
@@ -68,7 +71,8 @@ pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
         || host.environment.contains_key("CONFIGURATION_DIRECTORY")
 }
 
-/// The output of `solder check-config`: a configuration file with all settings, each with its source.
+/// The output of `solder check-config`: a configuration file with all settings, each with its
+/// source.
 pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, String> {
     let raw = raw::RawSettings::load(flags, host)?;
     let (settings, report) = resolve::settings(&raw, host)?;

@@ -1,13 +1,15 @@
 //! Board profiles: defaults for a kind of board.
 //!
-//! A profile is a TOML file of settings with two extra keys: `description` and `models`. `models` lists prefixes of
-//! the device tree model names that the profile matches. The profiles in `boards/` are compiled into the binary.
+//! A profile is a TOML file of settings with two extra keys: `description` and `models`. `models`
+//! lists prefixes of the device tree model names that the profile matches. The profiles in
+//! `boards/` are compiled into the binary.
 
 use std::path::PathBuf;
 
+use super::HostInfo;
 use super::file::{self, FileEntry};
 use super::keys::{KEYS, Key};
-use super::{HostInfo, suggest::suggestion};
+use super::suggest::suggestion;
 
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
@@ -41,7 +43,10 @@ impl Profile {
     pub fn built_in(name: &str) -> Option<Profile> {
         let (name, file) = BUILT_IN.iter().find(|(built_in, _)| *built_in == name)?;
         let profile = Profile::parse(name, file.as_bytes());
-        Some(profile.unwrap_or_else(|error| panic!("the built-in profile {name} is invalid: {error}")))
+        Some(
+            profile
+                .unwrap_or_else(|error| panic!("the built-in profile {name} is invalid: {error}")),
+        )
     }
 
     /// The profile for the value of `--board`; `None` for `none`.
@@ -66,7 +71,8 @@ impl Profile {
     /// Reads a custom profile from a file.
     fn read(path: &PathBuf) -> Result<Profile, String> {
         let name = path.display().to_string();
-        let file = std::fs::read(path).map_err(|error| format!("cannot read the profile {name}: {error}"))?;
+        let file = std::fs::read(path)
+            .map_err(|error| format!("cannot read the profile {name}: {error}"))?;
         Profile::parse(&name, &file).map_err(|error| format!("{name}: {error}"))
     }
 
@@ -75,7 +81,10 @@ impl Profile {
         for entry in file::parse_entries(file)? {
             match entry.key.as_str() {
                 _ if entry.table.is_some() => {
-                    return Err(format!("line {}: a profile cannot define devices or services", entry.line));
+                    return Err(format!(
+                        "line {}: a profile cannot define devices or services",
+                        entry.line
+                    ));
                 }
                 "description" => profile.description = entry.text,
                 "models" => profile.models = entry.text.split(',').map(str::to_string).collect(),
@@ -100,7 +109,8 @@ impl Profile {
     }
 }
 
-/// Returns the profile with the longest matching prefix, so `Raspberry Pi Zero 2 W` wins over `Raspberry Pi Zero`.
+/// Returns the profile with the longest matching prefix, so `Raspberry Pi Zero 2 W` wins over
+/// `Raspberry Pi Zero`.
 fn by_model(model: &str) -> Option<Profile> {
     let match_length = |profile: &Profile| {
         let prefixes = profile.models.iter().filter(|prefix| !prefix.is_empty());
@@ -174,7 +184,10 @@ mod tests {
         for (file, expected) in [
             ("name = 'x'", "line 1: `name` is not allowed in a board profile"),
             ("snapshot-count = 1", "line 1: `snapshot-count` is not allowed in a board profile"),
-            ("\nflush-page-max = 1", "line 2: unknown key `flush-page-max`: did you mean `flush-pages-max`?"),
+            (
+                "\nflush-page-max = 1",
+                "line 2: unknown key `flush-page-max`: did you mean `flush-pages-max`?",
+            ),
         ] {
             assert_eq!(Profile::parse("x", file.as_bytes()).expect_err(file), expected);
         }

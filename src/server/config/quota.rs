@@ -3,10 +3,12 @@
 /// etcd's default.
 pub(super) const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
 
-/// The smallest useful quota. If the disk is too small even for this, writes fail with a disk error instead.
+/// The smallest useful quota. If the disk is too small even for this, writes fail with a disk error
+/// instead.
 const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
-/// The size limit of the database's memory map. A 32-bit process has 2 or 3 GiB of fragmented address space.
+/// The size limit of the database's memory map. A 32-bit process has 2 or 3 GiB of fragmented
+/// address space.
 pub(super) fn map_bytes_max(word_bits: u32) -> u64 {
     if word_bits == 32 { 1 << 30 } else { 1 << 46 }
 }
@@ -23,12 +25,17 @@ pub struct DiskSpace {
 /// Returns the default quota, which is the smallest of:
 ///
 /// - The profile's value, or etcd's 2 GiB.
-/// - Half of the memory map. The other half is for pending changes, tombstones, and pages that a long read keeps.
-/// - With a profile, half of the free disk space plus half of the database's size, because defragmentation makes a
-///   second copy. Without a profile the disk is ignored, as in etcd.
+/// - Half of the memory map. The other half is for pending changes, tombstones, and pages that a
+///   long read keeps.
+/// - With a profile, half of the free disk space plus half of the database's size, because
+///   defragmentation makes a second copy. Without a profile the disk is ignored, as in etcd.
 ///
 /// A small disk does not lower the quota below 16 MiB.
-pub fn default_quota_bytes(profile_bytes: Option<u64>, map_bytes: u64, disk: Option<DiskSpace>) -> u64 {
+pub fn default_quota_bytes(
+    profile_bytes: Option<u64>,
+    map_bytes: u64,
+    disk: Option<DiskSpace>,
+) -> u64 {
     let by_map = profile_bytes.unwrap_or(QUOTA_DEFAULT_BYTES).min(map_bytes / 2);
     match (profile_bytes, disk) {
         (Some(_), Some(disk)) => {
@@ -60,7 +67,11 @@ mod tests {
             (Some(256 * MIB), 1 << 30, disk(0, 0), 16 * MIB),
             (Some(256 * MIB), 1 << 30, disk(u64::MAX, 5), 256 * MIB),
         ] {
-            assert_eq!(default_quota_bytes(profile, map, disk), expected, "{profile:?} {map} {disk:?}");
+            assert_eq!(
+                default_quota_bytes(profile, map, disk),
+                expected,
+                "{profile:?} {map} {disk:?}"
+            );
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Merges flags, environment variables, the config file and the board profile. The result is one unparsed value per
-//! key, with its source.
+//! Merges flags, environment variables, the config file and the board profile. The result is one
+//! unparsed value per key, with its source.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use solder_base::collections::VecMap;
 use solder_base::input;
 
 use super::file::{self, FileEntry, Section, TableKind};
@@ -12,8 +12,8 @@ use super::sources::{self, ConfigFile};
 use super::suggest::{nearest, suggestion};
 use super::{Flags, HostInfo, Profile};
 
-/// The defaults that differ for a standalone discovery service. It serves other boards, has no peers, and needs no
-/// history.
+/// The defaults that differ for a standalone discovery service. It serves other boards, has no
+/// peers, and needs no history.
 const DISCOVERY_DEFAULTS: [(&str, &str); 4] = [
     ("listen-client-urls", "http://[::]:2379"),
     ("listen-peer-urls", ""),
@@ -66,7 +66,7 @@ impl RawValue {
 #[derive(Debug, Default)]
 pub(super) struct RawSettings {
     /// Only keys that were set.
-    values: VecMap<&'static str, RawValue>,
+    values: BTreeMap<&'static str, RawValue>,
     pub(super) discovery_only: bool,
     pub(super) profile: Option<Profile>,
     /// Empty if there is no config file.
@@ -85,11 +85,18 @@ impl RawSettings {
     }
 
     /// Merges all sources except the board profile. Reads no file.
-    pub(super) fn merge(flags: &Flags, host: &HostInfo, files: &[ConfigFile]) -> Result<RawSettings, String> {
+    pub(super) fn merge(
+        flags: &Flags,
+        host: &HostInfo,
+        files: &[ConfigFile],
+    ) -> Result<RawSettings, String> {
         let overrides = RawSettings::from_flags_and_env(flags, host);
         let warnings = variable_warnings(host);
-        let mut raw =
-            RawSettings { discovery_only: flags.discovery_only, warnings, ..RawSettings::default() };
+        let mut raw = RawSettings {
+            discovery_only: flags.discovery_only,
+            warnings,
+            ..RawSettings::default()
+        };
         for file in files {
             raw.add_file(file)?;
         }
@@ -98,15 +105,21 @@ impl RawSettings {
     }
 
     /// Returns the values from environment variables and flags. Flags take precedence.
-    pub(super) fn from_flags_and_env(flags: &Flags, host: &HostInfo) -> VecMap<&'static str, RawValue> {
-        let mut overrides = VecMap::new();
+    pub(super) fn from_flags_and_env(
+        flags: &Flags,
+        host: &HostInfo,
+    ) -> BTreeMap<&'static str, RawValue> {
+        let mut overrides = BTreeMap::new();
         for key in KEYS {
             for name in key.names() {
                 let variable = Key::env_name(name);
                 // As in etcd, an empty variable is ignored.
                 let text = host.environment.get(&variable);
                 if let Some(text) = text.filter(|text| !input::unquote(text).is_empty()) {
-                    overrides.insert(key.name, RawValue::new(text, ValueSource::Variable { name: variable }));
+                    overrides.insert(
+                        key.name,
+                        RawValue::new(text, ValueSource::Variable { name: variable }),
+                    );
                 }
             }
             for name in key.names() {
@@ -120,14 +133,19 @@ impl RawSettings {
 
     fn add_file(&mut self, ConfigFile { path, content }: &ConfigFile) -> Result<(), String> {
         let error = |message: String| format!("{}: {message}", path.display());
-        let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
-            file::parse_entries(content).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
+        let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) = file::parse_entries(content)
+            .map_err(error)?
+            .into_iter()
+            .partition(|entry| entry.table.is_some());
         for FileEntry { key: name, text, line, .. } in settings {
             let known = || KEYS.iter().flat_map(Key::names);
-            let unknown = || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
+            let unknown =
+                || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
             let key = Key::find(&name).ok_or_else(|| error(unknown()))?;
             if key.name == "config-file" {
-                return Err(error(format!("line {line}: `config-file` cannot be set in a config file")));
+                return Err(error(format!(
+                    "line {line}: `config-file` cannot be set in a config file"
+                )));
             }
             let source = ValueSource::File { path: path.clone(), line };
             self.values.insert(key.name, RawValue::new(&text, source));
@@ -141,10 +159,12 @@ impl RawSettings {
     pub(super) fn add_profile(&mut self, host: &HostInfo) -> Result<(), String> {
         let Some(board) = self.values.get("board") else { return Ok(()) };
         let found = Profile::find(&board.text, host);
-        self.profile = found.map_err(|error| format!("{}: {error}", board.source.error_prefix("board")))?;
+        self.profile =
+            found.map_err(|error| format!("{}: {error}", board.source.error_prefix("board")))?;
         let Some(profile) = &self.profile else { return Ok(()) };
         for (key, entry) in &profile.entries {
-            let value = RawValue::new(&entry.text, ValueSource::Profile { name: profile.name.clone() });
+            let value =
+                RawValue::new(&entry.text, ValueSource::Profile { name: profile.name.clone() });
             self.values.entry(key.name).or_insert(value);
         }
         Ok(())
@@ -153,7 +173,8 @@ impl RawSettings {
     /// The value of this key, or its default.
     pub(super) fn value(&self, name: &str) -> RawValue {
         let key = Key::find(name).unwrap_or_else(|| panic!("unknown key {name}"));
-        let special = DISCOVERY_DEFAULTS.iter().find(|(name, _)| self.discovery_only && *name == key.name);
+        let special =
+            DISCOVERY_DEFAULTS.iter().find(|(name, _)| self.discovery_only && *name == key.name);
         let default = special.map(|(_, text)| *text).or(key.spec().map(|spec| spec.default));
         let explicit = self.values.get(key.name).cloned();
         explicit.unwrap_or_else(|| RawValue::new(default.unwrap_or_default(), ValueSource::Default))
@@ -166,7 +187,7 @@ impl RawSettings {
     /// The devices or services that the file describes, by their names.
     pub(super) fn sections(&self, kind: TableKind) -> Vec<Section<'_>> {
         let path = &self.config_file;
-        let mut sections: VecMap<&str, Vec<&FileEntry>> = VecMap::new();
+        let mut sections: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
         for entry in &self.tables {
             if let Some(table) = entry.table.as_ref().filter(|table| table.kind == kind) {
                 sections.entry(&table.name).or_default().push(entry);
@@ -181,20 +202,25 @@ impl RawSettings {
     }
 }
 
-/// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, which may not exist.
+/// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, which may
+/// not exist.
 pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathBuf>, String> {
     let overrides = RawSettings::from_flags_and_env(flags, host);
     if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
         let path = if text.is_empty() { Err("empty".to_owned()) } else { host.resolve_path(text) };
-        return path.map(Some).map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));
+        return path
+            .map(Some)
+            .map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));
     }
     let directory = host.environment.get("CONFIGURATION_DIRECTORY");
-    let directory = directory.and_then(|list| list.split(':').next()).filter(|first| !first.is_empty());
+    let directory =
+        directory.and_then(|list| list.split(':').next()).filter(|first| !first.is_empty());
     Ok(directory.map(|first| PathBuf::from(first).join("solder.toml")))
 }
 
-/// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other programs may use them.
-/// Also warns about `ETCD_` variables, which Solder ignores, and names the `SOLDER_` equivalent of each.
+/// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other
+/// programs may use them. Also warns about `ETCD_` variables, which Solder ignores, and names the
+/// `SOLDER_` equivalent of each.
 fn variable_warnings(host: &HostInfo) -> Vec<String> {
     let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::env_name).collect();
     let suffixes = || known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));

@@ -1,8 +1,12 @@
-//! Parses the text of settings into typed values. Records each value and its source for `solder check-config`.
+//! Parses the text of settings into typed values. Records each value and its source for
+//! `solder check-config`.
 
-use std::{fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::input::{self, Url, write_duration};
 use toml::Value;
 
@@ -10,7 +14,7 @@ use super::HostInfo;
 use super::raw::{RawSettings, ValueSource};
 
 /// For each key, the value as TOML and its source.
-pub(super) type SettingsReport = VecMap<&'static str, (Value, String)>;
+pub(super) type SettingsReport = BTreeMap<&'static str, (Value, String)>;
 
 /// Reads typed values from the raw settings, and collects the report and warnings.
 pub(super) struct SettingsReader<'a> {
@@ -76,7 +80,11 @@ impl SettingsReader<'_> {
     }
 
     /// Parses a value that must be one of `choices`.
-    pub(super) fn choice<T: Copy>(&mut self, key: &'static str, choices: &[(&str, T)]) -> Result<T, String> {
+    pub(super) fn choice<T: Copy>(
+        &mut self,
+        key: &'static str,
+        choices: &[(&str, T)],
+    ) -> Result<T, String> {
         let (word, value) = self.parse(key, |text| {
             let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
             found.copied().ok_or_else(|| invalid_choice(text, choices))
@@ -89,7 +97,11 @@ impl SettingsReader<'_> {
         self.read(key, parse_bool)
     }
 
-    pub(super) fn number(&mut self, key: &'static str, range: RangeInclusive<i64>) -> Result<i64, String> {
+    pub(super) fn number(
+        &mut self,
+        key: &'static str,
+        range: RangeInclusive<i64>,
+    ) -> Result<i64, String> {
         self.read(key, |text| input::parse_integer(text, range))
     }
 
@@ -104,12 +116,20 @@ impl SettingsReader<'_> {
         })
     }
 
-    pub(super) fn bytes(&mut self, key: &'static str, range: RangeInclusive<i64>) -> Result<i64, String> {
+    pub(super) fn bytes(
+        &mut self,
+        key: &'static str,
+        range: RangeInclusive<i64>,
+    ) -> Result<i64, String> {
         self.read(key, |text| check_range(input::parse_size(text)?, range))
     }
 
     /// A number without a unit is in seconds.
-    pub(super) fn duration(&mut self, key: &'static str, min: Duration) -> Result<Duration, String> {
+    pub(super) fn duration(
+        &mut self,
+        key: &'static str,
+        min: Duration,
+    ) -> Result<Duration, String> {
         let duration = self.parse(key, |text| input::parse_duration(text, input::SECOND))?;
         if duration < min {
             let (duration, min) = (write_duration(duration), write_duration(min));
@@ -140,7 +160,8 @@ impl SettingsReader<'_> {
 
     /// Splits a list of URLs or hosts. Empty items are ignored.
     pub(super) fn list(&mut self, key: &'static str) -> Vec<String> {
-        let items: Vec<String> = input::split_words(&self.raw.value(key).text).map(str::to_string).collect();
+        let items: Vec<String> =
+            input::split_words(&self.raw.value(key).text).map(str::to_string).collect();
         self.record(key, items.clone());
         items
     }

@@ -1,10 +1,14 @@
-//! Formats the output of `solder check-config`. It is a config file that reproduces the effective settings.
+//! Formats the output of `solder check-config`. It is a config file that reproduces the effective
+//! settings.
 
 use std::fmt::Write as _;
 
 use solder_base::logging::hide_secrets;
 
-use super::{Settings, keys::KEYS, raw::RawSettings, reader::SettingsReport};
+use super::Settings;
+use super::keys::KEYS;
+use super::raw::RawSettings;
+use super::reader::SettingsReport;
 
 pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettings) -> String {
     let mut text = String::new();
@@ -24,7 +28,8 @@ pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettin
     for entry in &raw.tables {
         if let Some(table) = entry.table.as_ref().filter(|table| current_table != Some(*table)) {
             current_table = Some(table);
-            let _ = writeln!(text, "\n[{}.{}]", table.kind.prefix(), toml::Value::from(&*table.name));
+            let _ =
+                writeln!(text, "\n[{}.{}]", table.kind.prefix(), toml::Value::from(&*table.name));
         }
         if entry.key.is_empty() {
             continue;

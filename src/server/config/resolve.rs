@@ -1,29 +1,34 @@
-//! Validates the raw settings and derives the effective ones, following etcd's rules and Solder's for small boards.
+//! Validates the raw settings and derives the effective ones, following etcd's rules and Solder's
+//! for small boards.
 //!
-//! A value is *explicit* if the user set it by flag, environment variable or config file. Otherwise it comes from the
-//! default or from the *profile*, a set of defaults for a kind of board. In general, an explicit value that does not
-//! fit is an error, while other values are adjusted.
+//! A value is *explicit* if the user set it by flag, environment variable or config file. Otherwise
+//! it comes from the default or from the *profile*, a set of defaults for a kind of board. In
+//! general, an explicit value that does not fit is an error, while other values are adjusted.
 //!
-//! Reading a key through `SettingsReader` also records its value and source in the report. `record_derived` replaces
-//! that entry with a computed value.
+//! Reading a key through `SettingsReader` also records its value and source in the report.
+//! `record_derived` replaces that entry with a computed value.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::input::{self, Url, write_duration};
+use solder_base::logging;
+use solder_base::tls::ClientPolicy;
 use solder_base::types::{Error, limits};
-use solder_base::{logging, tls::ClientPolicy};
 use solder_core::wal;
 use solder_edge::programs::{Program, alert};
+use solder_node::member::join::JoinUrl;
 use solder_node::member::{AutoCompaction, AutopilotOptions, PeerNetwork};
-use solder_node::{member::join::JoinUrl, peer::TlsFiles};
+use solder_node::peer::TlsFiles;
 
+use super::file::TableKind;
+use super::keys::Handling;
 use super::quota::{QUOTA_DEFAULT_BYTES, default_quota_bytes, map_bytes_max};
 use super::raw::{RawSettings, ValueSource};
 use super::reader::{SettingsReader, SettingsReport, parse_bool, url_strings};
 use super::{ClientTls, HostInfo, ProgramSettings, ResourceLimits, Settings, compat};
-use super::{file::TableKind, keys::Handling};
 
 /// etcd's default.
 pub(super) const DEFAULT_NAME: &str = "default";
@@ -32,12 +37,18 @@ pub(super) const DEFAULT_NAME: &str = "default";
 const DEFAULT_LISTEN_PEER: &str = "http://127.0.0.1:2380";
 const DEFAULT_ADVERTISED_PEER: &str = "http://localhost:2380";
 
-/// Returns the effective settings, and their sources for `solder check-config`. Stops at the first invalid setting.
-pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, SettingsReport), String> {
+/// Returns the effective settings, and their sources for `solder check-config`. Stops at the first
+/// invalid setting.
+pub(super) fn settings(
+    raw: &RawSettings,
+    host: &HostInfo,
+) -> Result<(Settings, SettingsReport), String> {
     let warnings = raw.warnings.clone();
     let reader = &mut SettingsReader { raw, host, report: SettingsReport::new(), warnings };
     reject_unsupported(reader)?;
-    if let Some(device) = raw.sections(TableKind::Device).first().filter(|_| !cfg!(feature = "gpio")) {
+    if let Some(device) =
+        raw.sections(TableKind::Device).first().filter(|_| !cfg!(feature = "gpio"))
+    {
         let path = device.path.display();
         return Err(format!(
             "{path}: this build of Solder does not support devices. Remove them from the file"
@@ -58,7 +69,9 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
     let listen_client = addresses(reader, "listen-client-urls", &client_urls)?;
     let (client_tls, tls_policy) = client_tls(reader)?;
     if listen_client.is_empty() {
-        return Err(reader.error("listen-client-urls", "at least one URL is required to serve clients"));
+        return Err(
+            reader.error("listen-client-urls", "at least one URL is required to serve clients")
+        );
     }
     let https_only = client_urls.iter().zip(&listen_client).filter(|(url, _)| url.is_tls);
     let https_only = https_only.map(|(_, address)| *address).collect();
@@ -74,8 +87,9 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
     }
     // With a join URL the board generates its own keys, so it needs no certificate files.
     if discovery.is_none() && peer_tls.is_none() {
-        let mut all =
-            url_strings(&listen_peer).into_iter().chain(initial_cluster.values().flatten().cloned());
+        let mut all = url_strings(&listen_peer)
+            .into_iter()
+            .chain(initial_cluster.values().flatten().cloned());
         if let Some(url) = all.find(|url| url.starts_with("https:")) {
             return Err(format!(
                 "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, because TLS \
@@ -83,14 +97,16 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
             ));
         }
     }
-    let network = peer_tls.is_none().then(|| network(&listen_peer, &advertise_peer_urls, discovery.as_ref()));
+    let network =
+        peer_tls.is_none().then(|| network(&listen_peer, &advertise_peer_urls, discovery.as_ref()));
     warn_about_patterns(reader);
     let (heartbeat_interval, election_timeout) = intervals(reader)?;
     let resources = resources(reader)?;
     let services = super::services::settings(reader, discovery.is_some())?;
     let listen_metrics = listen_metrics(reader)?;
     let advertise_client_urls = advertise_client_urls(reader, client_urls)?;
-    let joins_existing = reader.choice("initial-cluster-state", &[("new", false), ("existing", true)])?;
+    let joins_existing =
+        reader.choice("initial-cluster-state", &[("new", false), ("existing", true)])?;
     let replaces = reader.optional("replace", validate_name)?;
     let (autopilot, learners_max, starts_with_autopilot) = autopilot(reader)?;
     let force_new_cluster = reader.parse_bool("force-new-cluster")?;
@@ -128,7 +144,9 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         quota_bytes: quota(reader, resources.db_map_bytes_max, &data_dir)?,
         auto_compaction: auto_compaction(reader)?,
         is_retention_explicit: reader.is_explicit("auto-compaction-retention"),
-        request_bytes_max: reader.bytes("max-request-bytes", 1..=limits::COMMAND_BYTES_MAX as i64)? as usize,
+        request_bytes_max: reader
+            .bytes("max-request-bytes", 1..=limits::COMMAND_BYTES_MAX as i64)?
+            as usize,
         txn_ops_max: reader.number("max-txn-ops", 1..=limits::TXN_OPS_MAX as i64)? as usize,
         auth: super::authentication::settings(reader)?,
         cors: cors_origins(reader)?,
@@ -158,8 +176,12 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
 }
 
 /// Like `settings`, but resolves only the settings for programs and outputs.
-pub(super) fn program_settings(raw: &RawSettings, host: &HostInfo) -> Result<ProgramSettings, String> {
-    let reader = &mut SettingsReader { raw, host, report: SettingsReport::new(), warnings: Vec::new() };
+pub(super) fn program_settings(
+    raw: &RawSettings,
+    host: &HostInfo,
+) -> Result<ProgramSettings, String> {
+    let reader =
+        &mut SettingsReader { raw, host, report: SettingsReport::new(), warnings: Vec::new() };
     let (name, _) = name(reader)?;
     let data_dir = data_dir(reader, &name)?;
     let joins_by_url = reader.is_explicit("discovery");
@@ -184,10 +206,14 @@ fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), String> {
         let location = value.source.error_prefix(key.name);
         match &key.handling {
             Handling::Supported(_) => {}
-            Handling::Ignored(reason) => reader.warnings.push(format!("{location} is ignored: {reason}")),
+            Handling::Ignored(reason) => {
+                reader.warnings.push(format!("{location} is ignored: {reason}"))
+            }
             Handling::Rejected { unless, because } => {
                 let text = if key.switch {
-                    parse_bool(&value.text).map_err(|error| format!("{location}: {error}"))?.to_string()
+                    parse_bool(&value.text)
+                        .map_err(|error| format!("{location}: {error}"))?
+                        .to_string()
                 } else {
                     value.text.clone()
                 };
@@ -200,8 +226,8 @@ fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the member's name, and whether it is a default. The default is the host name, or etcd's `default` if
-/// --initial-cluster is set.
+/// Returns the member's name, and whether it is a default. The default is the host name, or etcd's
+/// `default` if --initial-cluster is set.
 fn name(reader: &mut SettingsReader<'_>) -> Result<(String, bool), String> {
     let name = reader.text("name");
     if !reader.is_explicit("name") {
@@ -221,7 +247,8 @@ fn name(reader: &mut SettingsReader<'_>) -> Result<(String, bool), String> {
     Ok((reader.parse("name", validate_name)?, false))
 }
 
-/// Rejects characters that would break --initial-cluster or the data directory's name, which both contain the name.
+/// Rejects characters that would break --initial-cluster or the data directory's name, which both
+/// contain the name.
 fn validate_name(name: &str) -> Result<String, String> {
     match name.chars().find(|c| ",=/".contains(*c) || c.is_control()) {
         Some(c) => Err(format!("{name:?} must not contain {c:?}")),
@@ -234,14 +261,16 @@ fn discovery(reader: &mut SettingsReader<'_>) -> Result<Option<JoinUrl>, String>
     if text.is_empty() {
         return Ok(None);
     }
-    let from_file = if JoinUrl::looks_like_url(&text) { None } else { discovery_file(reader, &text)? };
+    let from_file =
+        if JoinUrl::looks_like_url(&text) { None } else { discovery_file(reader, &text)? };
     let text = input::clean_url(&from_file.unwrap_or(text));
     // Reports must not show the secret.
     reader.record("discovery", text.split('#').next().unwrap_or_default());
     JoinUrl::parse(&text).map(Some).map_err(|error| reader.error("discovery", error))
 }
 
-/// Reads the URL from the file `name`, if it exists. Using a file keeps the secret out of the process list.
+/// Reads the URL from the file `name`, if it exists. Using a file keeps the secret out of the
+/// process list.
 fn discovery_file(reader: &SettingsReader<'_>, name: &str) -> Result<Option<String>, String> {
     let error = |error| reader.error("discovery", error);
     let path = reader.path("discovery", name)?;
@@ -250,14 +279,16 @@ fn discovery_file(reader: &SettingsReader<'_>, name: &str) -> Result<Option<Stri
         let message = format!("{shown:?} is neither a URL nor an existing file");
         return if name.contains("://") { Ok(None) } else { Err(error(message)) };
     }
-    let text =
-        std::fs::read(&path).map_err(|cause| error(format!("cannot read {}: {cause}", path.display())))?;
-    input::decode_text(&text).map(Some).map_err(|message| error(format!("{}: {message}", path.display())))
+    let text = std::fs::read(&path)
+        .map_err(|cause| error(format!("cannot read {}: {cause}", path.display())))?;
+    input::decode_text(&text)
+        .map(Some)
+        .map_err(|message| error(format!("{}: {message}", path.display())))
 }
 
-/// Computes how peers reach this board once it has invited others. It then always uses TLS, and listens on all
-/// addresses unless the user set specific ones. A value equal to the default counts as unset, so that a config file
-/// that lists every default behaves the same as an empty one.
+/// Computes how peers reach this board once it has invited others. It then always uses TLS, and
+/// listens on all addresses unless the user set specific ones. A value equal to the default counts
+/// as unset, so that a config file that lists every default behaves the same as an empty one.
 fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUrl>) -> PeerNetwork {
     let to_https = |url: &Url| Url { is_tls: true, ..url.clone() };
     let listen = if url_strings(listen_peer) == [DEFAULT_LISTEN_PEER] {
@@ -275,17 +306,18 @@ fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUr
     }
 }
 
-/// Returns the autopilot settings for a cluster that boards join by URL, the learner limit for any other cluster, and
-/// whether autopilot is on from the start.
+/// Returns the autopilot settings for a cluster that boards join by URL, the learner limit for any
+/// other cluster, and whether autopilot is on from the start.
 ///
-/// Autopilot lets the cluster choose its own voters. It is on from the start if --voters is above 0. The learner limit
-/// is --max-learners if that is explicit or --voters is 0, and otherwise autopilot's default.
+/// Autopilot lets the cluster choose its own voters. It is on from the start if --voters is
+/// above 0. The learner limit is --max-learners if that is explicit or --voters is 0, and otherwise
+/// autopilot's default.
 fn autopilot(reader: &mut SettingsReader<'_>) -> Result<(AutopilotOptions, usize, bool), String> {
     const LEARNERS: &str = "max-learners";
     let voters = reader.number("voters", 0..=limits::VOTERS_MAX.into())? as u32;
     let learners = reader.number(LEARNERS, 1..=limits::LEARNERS_MAX.into())? as u32;
-    let replace_after =
-        reader.duration("replace-after", Duration::from_secs(limits::REPLACE_AFTER_S_MIN.into()))?;
+    let replace_after = reader
+        .duration("replace-after", Duration::from_secs(limits::REPLACE_AFTER_S_MIN.into()))?;
     if replace_after > Duration::from_secs(limits::REPLACE_AFTER_S_MAX.into()) {
         return Err(reader.error("replace-after", "the maximum is 30 days"));
     }
@@ -296,8 +328,8 @@ fn autopilot(reader: &mut SettingsReader<'_>) -> Result<(AutopilotOptions, usize
         replace_after_s: replace_after.as_secs() as u32,
         learners_max: if is_explicit { learners } else { default.learners_max },
     };
-    // etcd's default of one learner suits manual promotion. Autopilot needs two learners at first, and all learners
-    // may stay in the cluster.
+    // etcd's default of one learner suits manual promotion. Autopilot needs two learners at first,
+    // and all learners may stay in the cluster.
     if is_explicit || voters == 0 {
         return Ok((autopilot, learners as usize, voters > 0));
     }
@@ -305,7 +337,8 @@ fn autopilot(reader: &mut SettingsReader<'_>) -> Result<(AutopilotOptions, usize
     Ok((autopilot, autopilot.learners_max as usize, true))
 }
 
-/// Returns --data-dir, or else systemd's `STATE_DIRECTORY`, or else a default in the current directory.
+/// Returns --data-dir, or else systemd's `STATE_DIRECTORY`, or else a default in the current
+/// directory.
 fn data_dir(reader: &mut SettingsReader<'_>, name: &str) -> Result<PathBuf, String> {
     let host = reader.host;
     let text = reader.text("data-dir");
@@ -327,7 +360,8 @@ fn data_dir(reader: &mut SettingsReader<'_>, name: &str) -> Result<PathBuf, Stri
     let (path, origin) = match state.filter(|state| !state.is_empty()) {
         Some(state) => (PathBuf::from(state), "STATE_DIRECTORY"),
         None => {
-            // Do not use the host name here: version 0.1 named the default directory after etcd's default name.
+            // Do not use the host name here: version 0.1 named the default directory after etcd's
+            // default name.
             let name = if reader.is_explicit("name") { name } else { DEFAULT_NAME };
             (host.current_dir.join(reader.raw.default_data_dir(name)), "default")
         }
@@ -336,7 +370,11 @@ fn data_dir(reader: &mut SettingsReader<'_>, name: &str) -> Result<PathBuf, Stri
     Ok(path)
 }
 
-fn addresses(reader: &SettingsReader<'_>, key: &str, urls: &[Url]) -> Result<Vec<SocketAddr>, String> {
+fn addresses(
+    reader: &SettingsReader<'_>,
+    key: &str,
+    urls: &[Url],
+) -> Result<Vec<SocketAddr>, String> {
     urls.iter().map(|url| url.bind_address().map_err(|error| reader.error(key, error))).collect()
 }
 
@@ -344,15 +382,21 @@ fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, St
     const KEY: &str = "listen-metrics-urls";
     let urls = reader.urls(KEY)?;
     if let Some(url) = urls.iter().find(|url| url.is_tls) {
-        return Err(reader
-            .error(KEY, format!("{url} uses TLS, but metrics URLs only support plain HTTP. Use http://")));
+        return Err(reader.error(
+            KEY,
+            format!("{url} uses TLS, but metrics URLs only support plain HTTP. Use http://"),
+        ));
     }
     addresses(reader, KEY, &urls)
 }
 
-/// Defaults to the listen addresses, whereas etcd requires --advertise-client-urls for non-default listen addresses.
-/// `http://0.0.0.0:2379` is kept as is. The member replaces it with its current address, which may change.
-fn advertise_client_urls(reader: &mut SettingsReader<'_>, listen: Vec<Url>) -> Result<Vec<String>, String> {
+/// Defaults to the listen addresses, whereas etcd requires --advertise-client-urls for non-default
+/// listen addresses. `http://0.0.0.0:2379` is kept as is. The member replaces it with its current
+/// address, which may change.
+fn advertise_client_urls(
+    reader: &mut SettingsReader<'_>,
+    listen: Vec<Url>,
+) -> Result<Vec<String>, String> {
     const KEY: &str = "advertise-client-urls";
     let urls = reader.urls(KEY)?;
     if !urls.is_empty() {
@@ -372,9 +416,14 @@ fn advertise_client_urls(reader: &mut SettingsReader<'_>, listen: Vec<Url>) -> R
     Ok(urls)
 }
 
-/// Formats a URL, and rewrites `http://:2379` as `http://0.0.0.0:2379`. Both mean all IPv4 addresses.
+/// Formats a URL, and rewrites `http://:2379` as `http://0.0.0.0:2379`. Both mean all IPv4
+/// addresses.
 fn format_wildcard_url(url: Url) -> String {
-    if url.host.is_empty() { Url { host: "0.0.0.0".into(), ..url }.to_string() } else { url.to_string() }
+    if url.host.is_empty() {
+        Url { host: "0.0.0.0".into(), ..url }.to_string()
+    } else {
+        url.to_string()
+    }
 }
 
 /// Validates the peer listen URLs. They are bound later.
@@ -386,11 +435,15 @@ fn listen_peer(reader: &mut SettingsReader<'_>) -> Result<Vec<Url>, String> {
     Ok(pairs.map(|(url, address)| Url { host: address.ip().to_string(), ..url }).collect())
 }
 
-type PeerUrlsByName = VecMap<String, Vec<String>>;
+type PeerUrlsByName = BTreeMap<String, Vec<String>>;
 
-/// Returns this member's peer URLs and the cluster's initial members. --initial-advertise-peer-urls must match this
-/// member's URLs in --initial-cluster. If only one of the two flags is set, the other is derived from it.
-fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, PeerUrlsByName), String> {
+/// Returns this member's peer URLs and the cluster's initial members. --initial-advertise-peer-urls
+/// must match this member's URLs in --initial-cluster. If only one of the two flags is set, the
+/// other is derived from it.
+fn members(
+    reader: &mut SettingsReader<'_>,
+    name: &str,
+) -> Result<(Vec<String>, PeerUrlsByName), String> {
     const KEY: &str = "initial-advertise-peer-urls";
     let urls = reader.urls(KEY)?;
     if urls.is_empty() {
@@ -403,8 +456,15 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
     let cluster = initial_cluster(reader)?;
     if cluster.is_empty() {
         let text: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
-        reader.record_derived("initial-cluster", text.join(","), "name, initial-advertise-peer-urls");
-        return Ok((url_strings(&urls), PeerUrlsByName::from([(name.to_owned(), url_strings(&urls))])));
+        reader.record_derived(
+            "initial-cluster",
+            text.join(","),
+            "name, initial-advertise-peer-urls",
+        );
+        return Ok((
+            url_strings(&urls),
+            PeerUrlsByName::from([(name.to_owned(), url_strings(&urls))]),
+        ));
     }
     let Some(listed) = cluster.get(name) else {
         let names = Vec::from_iter(cluster.keys().map(String::as_str)).join(", ");
@@ -414,7 +474,8 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
         );
         return Err(reader.error("initial-cluster", message));
     };
-    let is_same = urls.iter().all(|url| listed.contains(url)) && listed.iter().all(|url| urls.contains(url));
+    let is_same =
+        urls.iter().all(|url| listed.contains(url)) && listed.iter().all(|url| urls.contains(url));
     if !is_same && reader.is_explicit(KEY) {
         let message = "this member's URLs do not match --initial-advertise-peer-urls";
         return Err(reader.error("initial-cluster", message));
@@ -427,10 +488,10 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
 }
 
 /// Parses `a=http://x:1,a=http://y:1,b=http://z:1`.
-fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<VecMap<String, Vec<Url>>, String> {
+fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<BTreeMap<String, Vec<Url>>, String> {
     const KEY: &str = "initial-cluster";
     let text = reader.text(KEY);
-    let mut cluster: VecMap<String, Vec<Url>> = VecMap::new();
+    let mut cluster: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for item in input::split_commas(&text) {
         let malformed = || reader.error(KEY, format!("{item:?} does not have the form NAME=URL"));
         let (name, url) = item.split_once('=').ok_or_else(malformed)?;
@@ -447,8 +508,8 @@ fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<VecMap<String, Vec
     Ok(cluster)
 }
 
-/// Requires all three files or none. Peers must always present a certificate, so `--peer-client-cert-auth=false` has
-/// no effect.
+/// Requires all three files or none. Peers must always present a certificate, so
+/// `--peer-client-cert-auth=false` has no effect.
 fn peer_tls(reader: &mut SettingsReader<'_>) -> Result<Option<TlsFiles>, String> {
     const KEYS: [&str; 3] = ["peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
     let requested = reader.parse_bool("peer-client-cert-auth")?;
@@ -464,23 +525,31 @@ fn peer_tls(reader: &mut SettingsReader<'_>) -> Result<Option<TlsFiles>, String>
     Ok(Some(TlsFiles { cert: path(0)?, key: path(1)?, trusted_ca: path(2)? }))
 }
 
-/// Requires both the certificate and its key, or neither. Without them, a board that joined by URL generates its own.
-fn client_tls(reader: &mut SettingsReader<'_>) -> Result<(Option<ClientTls>, ClientPolicy), String> {
+/// Requires both the certificate and its key, or neither. Without them, a board that joined by URL
+/// generates its own.
+fn client_tls(
+    reader: &mut SettingsReader<'_>,
+) -> Result<(Option<ClientTls>, ClientPolicy), String> {
     let requested = reader.parse_bool("client-cert-auth")?;
     let (cert, key) = (reader.optional_path("cert-file")?, reader.optional_path("key-file")?);
     let trusted_ca = reader.optional_path("trusted-ca-file")?;
     let missing = |message: &str| Err(format!("--{message}"));
-    let requires_tls13 = reader.parse("tls-min-version", |text| match &*text.to_ascii_uppercase() {
-        "" | "TLS1.2" | "1.2" => Ok(false),
-        "TLS1.3" | "1.3" => Ok(true),
-        _ => Err(format!("{text:?} is not supported. Use TLS1.2 or TLS1.3")),
-    })?;
+    let requires_tls13 =
+        reader.parse("tls-min-version", |text| match &*text.to_ascii_uppercase() {
+            "" | "TLS1.2" | "1.2" => Ok(false),
+            "TLS1.3" | "1.3" => Ok(true),
+            _ => Err(format!("{text:?} is not supported. Use TLS1.2 or TLS1.3")),
+        })?;
     reader.record("tls-min-version", if requires_tls13 { "TLS1.3" } else { "TLS1.2" });
     if cert.is_none() && trusted_ca.is_some() {
-        reader.warnings.push("--trusted-ca-file is ignored without --cert-file and --key-file".to_owned());
+        reader
+            .warnings
+            .push("--trusted-ca-file is ignored without --cert-file and --key-file".to_owned());
     }
     let files = match (cert, key) {
-        (None, None) if requested => missing("cert-file is missing. --client-cert-auth requires it"),
+        (None, None) if requested => {
+            missing("cert-file is missing. --client-cert-auth requires it")
+        }
         (None, None) => Ok(None),
         (None, Some(_)) => missing("cert-file is missing. --key-file requires it"),
         (Some(_), None) => missing("key-file is missing. --cert-file requires it"),
@@ -497,7 +566,8 @@ fn intervals(reader: &mut SettingsReader<'_>) -> Result<(Duration, Duration), St
     let heartbeat = reader.milliseconds("heartbeat-interval", limits::ELECTION_MS_MAX.into())?;
     let election = reader.milliseconds("election-timeout", limits::ELECTION_MS_MAX.into())?;
     if election < i64::from(limits::ELECTION_HEARTBEATS_MIN) * heartbeat {
-        return Err(Error::BadTimeouts { heartbeat: heartbeat as u32, election: election as u32 }.to_string());
+        return Err(Error::BadTimeouts { heartbeat: heartbeat as u32, election: election as u32 }
+            .to_string());
     }
     let duration = |ms: i64| Duration::from_millis(ms as u64);
     Ok((duration(heartbeat), duration(election)))
@@ -506,10 +576,14 @@ fn intervals(reader: &mut SettingsReader<'_>) -> Result<(Duration, Duration), St
 fn resources(reader: &mut SettingsReader<'_>) -> Result<ResourceLimits, String> {
     const PENDING_BYTES_MAX: i64 = 1 << 30;
     let pending = reader.bytes("pending-bytes-max", 256 << 10..=PENDING_BYTES_MAX)?;
-    let segment = reader
-        .bytes("wal-segment-bytes", i64::from(wal::Options::SEGMENT_BYTES_MIN)..=i64::from(64_u32 << 20))?;
+    let segment = reader.bytes(
+        "wal-segment-bytes",
+        i64::from(wal::Options::SEGMENT_BYTES_MIN)..=i64::from(64_u32 << 20),
+    )?;
     if segment % 4096 != 0 {
-        return Err(reader.error("wal-segment-bytes", format!("{segment} is not a multiple of 4096")));
+        return Err(
+            reader.error("wal-segment-bytes", format!("{segment} is not a multiple of 4096"))
+        );
     }
     Ok(ResourceLimits {
         pending_bytes_max: pending as u64,
@@ -521,16 +595,18 @@ fn resources(reader: &mut SettingsReader<'_>) -> Result<ResourceLimits, String> 
     })
 }
 
-/// Returns the size of the database's memory map, which the word size limits. A default or profile value is raised to
-/// twice an explicit quota, and capped at that limit. A value that the user set is rejected if it is too large.
+/// Returns the size of the database's memory map, which the word size limits. A default or profile
+/// value is raised to twice an explicit quota, and capped at that limit. A value that the user set
+/// is rejected if it is too large.
 fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, String> {
     const KEY: &str = "db-map-bytes";
     let word_bits = reader.host.word_bits;
     let max = map_bytes_max(word_bits);
     let requested = reader.bytes(KEY, 32 << 20..=i64::MAX)? as u64;
     if reader.is_explicit(KEY) {
-        let too_large =
-            || format!("{requested} is too large for this board's address space. The maximum is {max}");
+        let too_large = || {
+            format!("{requested} is too large for this board's address space. The maximum is {max}")
+        };
         return if requested <= max { Ok(requested) } else { Err(reader.error(KEY, too_large())) };
     }
     let mut bytes = requested;
@@ -549,16 +625,25 @@ fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, String> {
 
 /// Returns the database size at which writes are rejected. A negative setting means no quota.
 ///
-/// An explicit positive value may be at most half of the memory map. Otherwise the quota is the profile's value or
-/// etcd's default, lowered to fit the map and, with a profile, the disk.
-fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Result<Option<u64>, String> {
+/// An explicit positive value may be at most half of the memory map. Otherwise the quota is the
+/// profile's value or etcd's default, lowered to fit the map and, with a profile, the disk.
+fn quota(
+    reader: &mut SettingsReader<'_>,
+    map_bytes: u64,
+    data_dir: &Path,
+) -> Result<Option<u64>, String> {
     const KEY: &str = "quota-backend-bytes";
     let requested = reader.bytes(KEY, i64::MIN..=i64::MAX)?;
     let half = map_bytes / 2;
     let Ok(requested) = u64::try_from(requested) else { return Ok(None) };
     if requested > 0 && reader.is_explicit(KEY) {
-        let too_large = || format!("{requested} is more than half of db-map-bytes. The maximum is {half}");
-        return if requested <= half { Ok(Some(requested)) } else { Err(reader.error(KEY, too_large())) };
+        let too_large =
+            || format!("{requested} is more than half of db-map-bytes. The maximum is {half}");
+        return if requested <= half {
+            Ok(Some(requested))
+        } else {
+            Err(reader.error(KEY, too_large()))
+        };
     }
     // An explicit 0 selects etcd's default and overrides the profile.
     let profile = matches!(reader.source(KEY), ValueSource::Profile { .. }).then_some(requested);
@@ -576,7 +661,8 @@ fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Re
 
 fn auto_compaction(reader: &mut SettingsReader<'_>) -> Result<Option<AutoCompaction>, String> {
     const KEY: &str = "auto-compaction-retention";
-    let is_periodic = reader.choice("auto-compaction-mode", &[("periodic", true), ("revision", false)])?;
+    let is_periodic =
+        reader.choice("auto-compaction-mode", &[("periodic", true), ("revision", false)])?;
     if reader.text(KEY).is_empty() {
         return Ok(None);
     }
@@ -598,21 +684,24 @@ fn cors_origins(reader: &mut SettingsReader<'_>) -> Result<Vec<String>, String> 
     let cors_origins = reader.list("cors");
     for origin in &cors_origins {
         let normalized = origin.trim_end_matches('/').to_ascii_lowercase();
-        let host = normalized.strip_prefix("http://").or_else(|| normalized.strip_prefix("https://"));
+        let host =
+            normalized.strip_prefix("http://").or_else(|| normalized.strip_prefix("https://"));
         if origin != "*" && host.is_none_or(|host| host.is_empty() || host.contains('/')) {
-            let message = format!("{origin:?} is not a valid origin. Use the form http://host:port, or *");
+            let message =
+                format!("{origin:?} is not a valid origin. Use the form http://host:port, or *");
             return Err(reader.error("cors", message));
         }
     }
     Ok(cors_origins)
 }
 
-/// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not errors, because
-/// version 0.1 accepted them.
+/// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not
+/// errors, because version 0.1 accepted them.
 fn warn_about_patterns(reader: &mut SettingsReader<'_>) {
     for key in ["cors", "host-whitelist"] {
         let is_pattern = |entry: &String| {
-            let host = entry.split_once("://").map_or(&**entry, |(_, host)| host).trim_end_matches('/');
+            let host =
+                entry.split_once("://").map_or(&**entry, |(_, host)| host).trim_end_matches('/');
             entry != "*" && host.contains(['*', '/'])
         };
         let location = reader.source(key).error_prefix(key);
@@ -643,7 +732,8 @@ fn log_options(reader: &mut SettingsReader<'_>) -> Result<logging::Options, Stri
     Ok(logging::Options { level, format })
 }
 
-/// Returns the name of the board profile, and records in the report which profile `auto` has selected.
+/// Returns the name of the board profile, and records in the report which profile `auto` has
+/// selected.
 fn profile_name(reader: &mut SettingsReader<'_>) -> Option<String> {
     let requested = reader.text("board");
     let found = reader.raw.profile.as_ref().map(|profile| profile.name.clone());

@@ -1,18 +1,22 @@
 //! The effective settings: validated, typed, and with absolute paths.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::logging;
 use solder_edge::services;
+use solder_node::auth;
+use solder_node::member::join::JoinUrl;
 use solder_node::member::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_node::peer::{PeerUrl, TlsFiles};
-use solder_node::{auth, member::join::JoinUrl};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub name: String,
-    /// True if the name is a default. The cluster may then choose another name if this one is taken.
+    /// True if the name is a default. The cluster may then choose another name if this one is
+    /// taken.
     pub is_default_name: bool,
     pub data_dir: PathBuf,
     pub listen_client: Vec<SocketAddr>,
@@ -27,8 +31,9 @@ pub struct Settings {
     pub listen_peer: Vec<PeerUrl>,
     pub advertise_client_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
-    /// The names and peer URLs of the founding members, including this one. When joining, the existing members.
-    pub initial_cluster: VecMap<String, Vec<String>>,
+    /// The names and peer URLs of the founding members, including this one. When joining, the
+    /// existing members.
+    pub initial_cluster: BTreeMap<String, Vec<String>>,
     /// A board without data joins an existing cluster, rather than found a new one.
     pub joins_existing: bool,
     /// The URL by which a board without data joins.
@@ -43,14 +48,16 @@ pub struct Settings {
     pub starts_with_autopilot: bool,
     /// Make a cluster of this member alone from the surviving data.
     pub force_new_cluster: bool,
-    /// The config file line or environment variable that sets `force_new_cluster`. `None` if a flag or nothing does.
+    /// The config file line or environment variable that sets `force_new_cluster`. `None` if a flag
+    /// or nothing does.
     pub force_new_cluster_source: Option<String>,
     /// For https peer URLs.
     pub peer_tls: Option<TlsFiles>,
     pub cluster_token: String,
     pub heartbeat_interval: Duration,
     pub election_timeout: Duration,
-    /// The operator has set the heartbeat interval or the election timeout, so they do not come from a profile.
+    /// The operator has set the heartbeat interval or the election timeout, so they do not come
+    /// from a profile.
     pub has_explicit_timeouts: bool,
     pub strict_reconfig_check: bool,
     pub learners_max: usize,
@@ -117,7 +124,8 @@ pub struct ClientTls {
 pub struct ResourceLimits {
     /// `store::Options::pending_bytes_max`.
     pub pending_bytes_max: u64,
-    /// Changes are flushed when half of `pending_bytes_max` is reached, and at the latest after this time.
+    /// Changes are flushed when half of `pending_bytes_max` is reached, and at the latest after
+    /// this time.
     pub flush_interval: Duration,
     /// `store::Options::flush_pages_max`.
     pub flush_pages_max: u32,

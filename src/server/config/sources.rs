@@ -4,13 +4,15 @@
 //! its [`Sources`], because the config file may have changed since the server started.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::{fs, io::ErrorKind};
 
 use serde::{Deserialize, Serialize};
 #[cfg(feature = "gpio")]
 use solder_edge::devices::DeviceSettings;
-use solder_edge::{programs::Program, services::ServiceSettings};
+use solder_edge::programs::Program;
+use solder_edge::services::ServiceSettings;
 
 use super::raw::{self, RawSettings};
 use super::{Flags, HostInfo, KEYS, Key, Settings, resolve};
@@ -44,7 +46,11 @@ pub struct ProgramSettings {
 
 impl Sources {
     /// Reads the config file. If `earlier` has the same config path, uses its content instead.
-    pub fn read(flags: &Flags, host: &HostInfo, earlier: Option<&Sources>) -> Result<Sources, String> {
+    pub fn read(
+        flags: &Flags,
+        host: &HostInfo,
+        earlier: Option<&Sources>,
+    ) -> Result<Sources, String> {
         let config_path = raw::config_path(flags, host)?;
         let files = match earlier {
             Some(earlier) if earlier.config_path == config_path => earlier.files.clone(),
@@ -52,7 +58,11 @@ impl Sources {
         };
 
         Ok(Sources {
-            flags: flags.values.iter().map(|(name, text)| (name.to_string(), text.clone())).collect(),
+            flags: flags
+                .values
+                .iter()
+                .map(|(name, text)| (name.to_string(), text.clone()))
+                .collect(),
             environment: host.environment.clone().into_iter().collect(),
             current_dir: host.current_dir.clone(),
             config_path,
@@ -68,8 +78,8 @@ impl Sources {
         resolve::settings(&raw, &host).map(|(settings, _)| settings)
     }
 
-    /// Unlike `settings`, this reads no file that a setting names, such as a key or a board profile.
-    /// So it still succeeds after such a file has been damaged or deleted.
+    /// Unlike `settings`, this reads no file that a setting names, such as a key or a board
+    /// profile. So it still succeeds after such a file has been damaged or deleted.
     pub fn program_settings(&self) -> Result<ProgramSettings, String> {
         let host = self.host()?;
         let raw = RawSettings::merge(&self.flags(), &host, &self.files)?;
@@ -104,13 +114,17 @@ impl Sources {
 
 pub(super) fn read_files(flags: &Flags, host: &HostInfo) -> Result<Vec<ConfigFile>, String> {
     let is_explicit = RawSettings::from_flags_and_env(flags, host).contains_key("config-file");
-    let Some(path) = raw::config_path(flags, host)?.filter(|path| is_explicit || path.exists()) else {
+    let Some(path) = raw::config_path(flags, host)?.filter(|path| is_explicit || path.exists())
+    else {
         return Ok(Vec::new());
     };
 
     let content = fs::read(&path).map_err(|error| {
-        let advice =
-            if error.kind() == ErrorKind::PermissionDenied { ". Run this command with sudo" } else { "" };
+        let advice = if error.kind() == ErrorKind::PermissionDenied {
+            ". Run this command with sudo"
+        } else {
+            ""
+        };
         format!("{}: cannot read the config file: {error}{advice}", path.display())
     })?;
     Ok(vec![ConfigFile { path, content }])

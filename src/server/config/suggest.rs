@@ -2,10 +2,14 @@
 
 use strsim::osa_distance;
 
-/// Returns the candidate with the smallest edit distance, if that distance is small enough. Swapping two
-/// adjacent letters counts as one edit.
-pub(super) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let (distance, best) = candidates.map(|candidate| (osa_distance(name, candidate), candidate)).min()?;
+/// Returns the candidate with the smallest edit distance, if that distance is small enough.
+/// Swapping two adjacent letters counts as one edit.
+pub(super) fn nearest<'a>(
+    name: &str,
+    candidates: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let (distance, best) =
+        candidates.map(|candidate| (osa_distance(name, candidate), candidate)).min()?;
     (distance <= (name.len() / 3).max(1)).then_some(best)
 }
 

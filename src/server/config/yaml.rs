@@ -13,9 +13,11 @@ use std::borrow::Cow;
 use solder_base::input;
 
 /// The nested sections of etcd's file, each with the prefix that turns its keys into flag names.
-const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
+const SECTIONS: [(&str, &str); 2] =
+    [("client-transport-security", ""), ("peer-transport-security", "peer-")];
 
-/// Returns the file's lines with nested keys moved to the top level. Keys without a value become empty lines.
+/// Returns the file's lines with nested keys moved to the top level. Keys without a value become
+/// empty lines.
 pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
     let mut section = None;
     let mut lines = file.lines();
@@ -38,7 +40,8 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
         if let Some((key, first)) = line.split_once(": [") {
             let last = plain.len() - 1;
             let mut items = first.to_owned();
-            // Replace the list's continuation lines with empty lines, to keep line numbers in errors correct.
+            // Replace the list's continuation lines with empty lines, to keep line numbers in
+            // errors correct.
             while !items.contains(']')
                 && let Some(more) = lines.next()
             {
@@ -46,7 +49,8 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
                 plain.push(Cow::Borrowed(""));
             }
             let items = items.split(']').next().unwrap_or_default();
-            let items: Vec<toml::Value> = input::split_commas(items).map(toml::Value::from).collect();
+            let items: Vec<toml::Value> =
+                input::split_commas(items).map(toml::Value::from).collect();
             plain[last] = Cow::Owned(format!("{key} = {}", toml::Value::Array(items)));
         }
     }

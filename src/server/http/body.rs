@@ -4,14 +4,17 @@ use std::io;
 
 use solder_base::input::chunked::ChunkedDecoder;
 
+use super::BodyError;
+use super::connection::Connection;
 use super::limits::{BODY_BYTES_EXEMPT, BUFFER_BYTES};
-use super::{BodyError, connection::Connection, socket::Phase};
+use super::socket::Phase;
 
 /// Memory for a body is allocated as its bytes arrive: a large Content-Length alone costs nothing.
 const GROWTH_BYTES_MIN: usize = 4 * BUFFER_BYTES;
 
 impl Connection {
-    /// Reads a body of known length. The caller has checked the length against its limit, so it fits in a `usize`.
+    /// Reads a body of known length. The caller has checked the length against its limit, so it
+    /// fits in a `usize`.
     pub(super) async fn read_sized(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
         let mut body = Vec::new();
         let buffered = self.unread().len().min(length);
@@ -47,7 +50,11 @@ impl Connection {
     }
 
     /// Reads the rest of a large chunk directly into the body, and anything else into the input.
-    async fn read_more(&mut self, body: &mut Vec<u8>, chunked: &mut ChunkedDecoder) -> Result<(), BodyError> {
+    async fn read_more(
+        &mut self,
+        body: &mut Vec<u8>,
+        chunked: &mut ChunkedDecoder,
+    ) -> Result<(), BodyError> {
         match usize::try_from(chunked.pending_data()) {
             Ok(remaining) if remaining >= BUFFER_BYTES => {
                 self.read_into(body, remaining).await?;
@@ -79,7 +86,8 @@ impl Connection {
                 Err(_) => return Err(BodyError::Closed),
             }
         }
-        // The vector's capacity may exceed the body's length, so the read may include bytes of the next request.
+        // The vector's capacity may exceed the body's length, so the read may include bytes of the
+        // next request.
         self.put_back(&body[length..]);
         body.truncate(length);
         Ok(())

@@ -1,31 +1,35 @@
-//! The server side of an HTTP/1.1 connection. It buffers input, and serves the requests one after another.
+//! The server side of an HTTP/1.1 connection. It buffers input, and serves the requests one after
+//! another.
 //!
 //! ```text
 //!   input:   processed | head | processed part of the body | unread: rest of the body, next requests
 //!                      ^head  ^                   cursor: --^
 //! ```
 //!
-//! A connection holds no buffer between requests. During a request the head (request line and headers) stays in the
-//! input buffer, so that the handler can borrow from it.
+//! A connection holds no buffer between requests. During a request the head (request line and
+//! headers) stays in the input buffer, so that the handler can borrow from it.
 //!
-//! `run` first performs the TLS handshake if the client starts one, and hands an HTTP/2 client back to its caller. Each
-//! request passes the `Host` and `Origin` checks before it reaches the handler.
+//! `run` first performs the TLS handshake if the client starts one, and hands an HTTP/2 client back
+//! to its caller. Each request passes the `Host` and `Origin` checks before it reaches the handler.
 //!
-//! This module sets no timers. `set_phase` records what the connection is waiting for, and the sweeper task closes a
-//! connection that exceeds the timeout of that phase.
+//! This module sets no timers. `set_phase` records what the connection is waiting for, and the
+//! sweeper task closes a connection that exceeds the timeout of that phase.
 
 use std::io::{self, IoSlice};
-use std::{net::IpAddr, ops::Range, rc::Rc};
+use std::net::IpAddr;
+use std::ops::Range;
+use std::rc::Rc;
 
 use solder_base::system::{host_name, is_own_address};
 
+use super::exchange::Exchange;
 use super::guard::{BoardIdentity, GuardError, RequestSource};
 use super::head::{HeadError, RequestHead, parse_head};
 use super::limits::{BUFFER_BYTES, LINGER_BYTES_MAX, PIPELINED_BYTES_MAX};
 use super::shared::{Backpressure, ServerState};
 use super::socket::{ClientSocket, Phase};
 use super::tls::{HANDSHAKE_BYTE, SEND_BUFFER_BYTES};
-use super::{BodyError, Closed, Handler, ResponseHead, exchange::Exchange, response};
+use super::{BodyError, Closed, Handler, ResponseHead, response};
 
 /// One client connection and its input buffer.
 pub(super) struct Connection {
@@ -60,7 +64,8 @@ impl Drop for Connection {
     }
 }
 
-/// Looks up the board's addresses and host name on every use, because they can appear or change after startup.
+/// Looks up the board's addresses and host name on every use, because they can appear or change
+/// after startup.
 struct SystemIdentity<'h, H>(&'h H);
 
 impl<H: Handler> BoardIdentity for SystemIdentity<'_, H> {
@@ -77,11 +82,13 @@ impl<H: Handler> BoardIdentity for SystemIdentity<'_, H> {
 
 const EMPTY: ResponseHead<'static> = ResponseHead { status: 200, content_type: "", headers: &[] };
 
-/// Extra request headers that web pages may send to `/kv/`. Browsers merge this line with the one in every response.
+/// Extra request headers that web pages may send to `/kv/`. Browsers merge this line with the one
+/// in every response.
 const PRECONDITIONS: (&str, &str) =
     ("Access-Control-Allow-Headers", "if-match, if-none-match, last-event-id");
 
-/// Builds the response to a CORS preflight request. Without `Access-Control-Request-Headers` it is identical to etcd's.
+/// Builds the response to a CORS preflight request. Without `Access-Control-Request-Headers` it is
+/// identical to etcd's.
 fn preflight(exchange: &Exchange<'_>) -> ResponseHead<'static> {
     match exchange.header("Access-Control-Request-Headers") {
         Some(_) => ResponseHead { headers: &[PRECONDITIONS], ..EMPTY },
@@ -89,8 +96,12 @@ fn preflight(exchange: &Exchange<'_>) -> ResponseHead<'static> {
     }
 }
 
-/// Serves a connection until it ends. If the client speaks HTTP/2, returns the connection to the caller instead.
-pub(super) async fn run<H: Handler>(mut connection: Connection, handler: Rc<H>) -> Option<Connection> {
+/// Serves a connection until it ends. If the client speaks HTTP/2, returns the connection to the
+/// caller instead.
+pub(super) async fn run<H: Handler>(
+    mut connection: Connection,
+    handler: Rc<H>,
+) -> Option<Connection> {
     // The handshake future is boxed, so that its memory is freed once it completes.
     if connection.may_use_tls() {
         Box::pin(connection.negotiate_tls()).await?;
@@ -118,7 +129,8 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
     Backpressure(connection.shared.clone()).wait_if_exhausted().await;
     let mut exchange = Exchange::new(connection, head);
     let outcome = match exchange.method() {
-        // These futures are boxed, so that an idle connection does not reserve memory for the largest response.
+        // These futures are boxed, so that an idle connection does not reserve memory for the
+        // largest response.
         "OPTIONS" => Box::pin(exchange.reply(preflight(&exchange), b"")).await,
         _ => Box::pin(handler.handle(&mut exchange)).await,
     };
@@ -152,21 +164,27 @@ impl Connection {
         }
     }
 
-    /// Returns true if the first byte must be inspected for TLS: there is a certificate, or this address requires TLS.
+    /// Returns true if the first byte must be inspected for TLS: there is a certificate, or this
+    /// address requires TLS.
     fn may_use_tls(&self) -> bool {
         let handshakes = self.shared.handshakes.as_ref();
         handshakes.is_some_and(|handshakes| self.needs_tls || handshakes.config().is_some())
     }
 
-    /// Performs the TLS handshake if the client starts one. Returns `None` if the connection must be closed.
+    /// Performs the TLS handshake if the client starts one. Returns `None` if the connection must
+    /// be closed.
     async fn negotiate_tls(&mut self) -> Option<()> {
         let handshakes = self.shared.handshakes.as_ref()?;
         match self.socket.peek_byte().await.ok()?? {
-            HANDSHAKE_BYTE if handshakes.config().is_some() => {
-                self.socket.accept_tls(handshakes).await.inspect_err(|error| self.log_tls_failure(error)).ok()
-            }
+            HANDSHAKE_BYTE if handshakes.config().is_some() => self
+                .socket
+                .accept_tls(handshakes)
+                .await
+                .inspect_err(|error| self.log_tls_failure(error))
+                .ok(),
             _ if self.needs_tls => {
-                self.reject(400, "this address requires HTTPS. Use https:// instead of http://").await;
+                self.reject(400, "this address requires HTTPS. Use https:// instead of http://")
+                    .await;
                 None
             }
             _ => Some(()),
@@ -176,7 +194,9 @@ impl Connection {
     fn log_tls_failure(&self, error: &io::Error) {
         let from = self.addresses.peer;
         match super::tls::describe_failure(error) {
-            Some(why) => self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}")),
+            Some(why) => {
+                self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}"))
+            }
             None => log::debug!("TLS handshake with the client at {from} failed: {error}"),
         }
     }
@@ -197,7 +217,12 @@ impl Connection {
 
     pub(super) fn consume(&mut self, bytes: usize) {
         self.cursor += bytes;
-        assert!(self.cursor <= self.input.len(), "consumed {} bytes of {}", self.cursor, self.input.len());
+        assert!(
+            self.cursor <= self.input.len(),
+            "consumed {} bytes of {}",
+            self.cursor,
+            self.input.len()
+        );
     }
 
     /// Puts bytes that were read past the end of a body back into the input buffer.
@@ -241,7 +266,8 @@ impl Connection {
         }
     }
 
-    /// Returns true if the input starts with the HTTP/2 connection preface, which resembles a request line.
+    /// Returns true if the input starts with the HTTP/2 connection preface, which resembles a
+    /// request line.
     fn has_http2_preface(&self) -> bool {
         cfg!(feature = "grpc") && self.unread().starts_with(b"PRI * HTTP/2.0\r\n\r\n")
     }
@@ -253,12 +279,14 @@ impl Connection {
         head
     }
 
-    /// Returns true after an empty line, or when the input has doubled since the last parse. This keeps parsing cheap
-    /// when a head arrives byte by byte, and still rejects a malformed head early.
+    /// Returns true after an empty line, or when the input has doubled since the last parse. This
+    /// keeps parsing cheap when a head arrives byte by byte, and still rejects a malformed head
+    /// early.
     fn is_worth_parsing(&self, parsed_at: usize) -> bool {
         let unread = self.unread();
         let new = &unread[parsed_at.saturating_sub(2)..];
-        unread.len() >= 2 * parsed_at || new.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r")
+        unread.len() >= 2 * parsed_at
+            || new.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r")
     }
 
     /// Releases the input buffer, and waits until the socket is readable.
@@ -275,11 +303,14 @@ impl Connection {
         self.socket.readable().await.ok()
     }
 
-    /// Reads more input, waiting under the current phase's timeout if needed. Returns 0 at the end of input.
+    /// Reads more input, waiting under the current phase's timeout if needed. Returns 0 at the end
+    /// of input.
     pub(super) async fn fill(&mut self) -> io::Result<usize> {
         loop {
             match self.try_fill() {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.socket.readable().await?,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.socket.readable().await?
+                }
                 other => return other,
             }
         }
@@ -312,7 +343,8 @@ impl Connection {
         self.cursor = self.head.end;
     }
 
-    /// Before a long wait, copies the head and unread input to a small allocation and returns the buffer to the pool.
+    /// Before a long wait, copies the head and unread input to a small allocation and returns the
+    /// buffer to the pool.
     fn shrink_input(&mut self) {
         if self.input.capacity() >= BUFFER_BYTES {
             self.compact();
@@ -321,8 +353,8 @@ impl Connection {
         }
     }
 
-    /// Returns when the client disconnects, closes its side or pipelines more than `PIPELINED_BYTES_MAX`, or when the
-    /// server stops.
+    /// Returns when the client disconnects, closes its side or pipelines more than
+    /// `PIPELINED_BYTES_MAX`, or when the server stops.
     pub(super) async fn closed(&mut self) {
         self.set_phase(Phase::Waiting);
         loop {
@@ -346,7 +378,8 @@ impl Connection {
 
     /// Reserves memory for this many bytes of a WebSocket message.
     pub(super) fn reserve_message(&mut self, bytes: usize) -> Result<(), BodyError> {
-        let (before, after) = (counted_bytes(self.message_bytes), counted_bytes(self.message_bytes + bytes));
+        let (before, after) =
+            (counted_bytes(self.message_bytes), counted_bytes(self.message_bytes + bytes));
         if after > before && !self.shared.reserve_message(after - before, before) {
             return Err(BodyError::Busy);
         }
@@ -363,7 +396,8 @@ impl Connection {
     /// Sends all parts. Returns once the kernel has accepted them.
     pub(super) async fn send(&self, mut parts: &mut [IoSlice<'_>]) -> Result<(), Closed> {
         let phase = self.socket.phase();
-        // Once the socket is full, this guard counts the rest against the server's limit on unsent data.
+        // Once the socket is full, this guard counts the rest against the server's limit on unsent
+        // data.
         let mut unsent_guard = None;
         while !parts.is_empty() {
             match self.socket.try_write(parts) {
@@ -374,7 +408,9 @@ impl Connection {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.set_phase(Phase::Write);
                     let bytes = || parts.iter().map(|part| part.len()).sum();
-                    unsent_guard.get_or_insert_with(|| self.shared.track_unsent(Some(&self.socket), bytes()));
+                    unsent_guard.get_or_insert_with(|| {
+                        self.shared.track_unsent(Some(&self.socket), bytes())
+                    });
                     self.socket.writable().await.map_err(|_| Closed)?;
                 }
                 Err(_) => return Err(Closed),
@@ -385,8 +421,9 @@ impl Connection {
                 return Err(Closed);
             }
             self.set_phase(Phase::Write);
-            unsent_guard
-                .get_or_insert_with(|| self.shared.track_unsent(Some(&self.socket), SEND_BUFFER_BYTES));
+            unsent_guard.get_or_insert_with(|| {
+                self.shared.track_unsent(Some(&self.socket), SEND_BUFFER_BYTES)
+            });
             self.socket.writable().await.map_err(|_| Closed)?;
         }
         self.set_phase(phase);
@@ -412,8 +449,8 @@ impl Connection {
         }
     }
 
-    /// Discards input for a short time before closing. Closing a socket with unread input resets the connection, and
-    /// the client could then lose the response.
+    /// Discards input for a short time before closing. Closing a socket with unread input resets
+    /// the connection, and the client could then lose the response.
     pub(super) async fn linger(&self) {
         self.socket.shutdown_write();
         self.set_phase(Phase::Linger);
@@ -424,7 +461,8 @@ impl Connection {
             match self.socket.try_read(&mut buffer) {
                 Ok(bytes @ 1..) => remaining = remaining.saturating_sub(bytes),
                 Err(error)
-                    if error.kind() == io::ErrorKind::WouldBlock && self.socket.readable().await.is_ok() => {}
+                    if error.kind() == io::ErrorKind::WouldBlock
+                        && self.socket.readable().await.is_ok() => {}
                 _ => break,
             }
         }
@@ -432,8 +470,8 @@ impl Connection {
     }
 }
 
-/// The part of a WebSocket message that counts against the server-wide limit. Small messages are exempt, because the
-/// connection limit bounds their total size.
+/// The part of a WebSocket message that counts against the server-wide limit. Small messages are
+/// exempt, because the connection limit bounds their total size.
 fn counted_bytes(held: usize) -> usize {
     held.saturating_sub(BUFFER_BYTES)
 }
@@ -442,20 +480,25 @@ fn error_response(error: HeadError) -> (u16, &'static str) {
     match error {
         HeadError::Malformed(reason) => (400, reason),
         HeadError::TooLarge => (431, "the request line and headers are too large"),
-        HeadError::Version if cfg!(feature = "grpc") => (505, "use only HTTP/1.1, or HTTP/2 for gRPC"),
-        HeadError::Version => {
-            (505, "this build supports only HTTP/1.1, so gRPC clients such as etcdctl cannot connect")
+        HeadError::Version if cfg!(feature = "grpc") => {
+            (505, "use only HTTP/1.1, or HTTP/2 for gRPC")
         }
+        HeadError::Version => (
+            505,
+            "this build supports only HTTP/1.1, so gRPC clients such as etcdctl cannot connect",
+        ),
         HeadError::Expectation => (417, "the Expect header supports only 100-continue"),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use async_io::Async;
+
     use super::*;
     use crate::http::Options;
-    use async_io::Async;
-    use std::net::{TcpListener, TcpStream};
 
     struct EmptyHandler;
 
@@ -465,7 +508,8 @@ mod tests {
         }
     }
 
-    /// There can be thousands of idle connections. This measures most of their memory cost outside the kernel.
+    /// There can be thousands of idle connections. This measures most of their memory cost outside
+    /// the kernel.
     #[test]
     fn a_waiting_connection_is_small() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -476,7 +520,8 @@ mod tests {
         let addresses = ConnectionAddresses { local: localhost, peer: localhost };
         let connection = Connection::new(shared, socket, addresses, false);
         assert_eq!(connection.input.capacity(), 0);
-        let (socket_bytes, future) = (size_of::<ClientSocket>(), run(connection, Rc::new(EmptyHandler)));
+        let (socket_bytes, future) =
+            (size_of::<ClientSocket>(), run(connection, Rc::new(EmptyHandler)));
         let bytes = socket_bytes + size_of_val(&future);
         assert!(
             bytes <= 1024,

@@ -1,9 +1,11 @@
 //! The handler's interface to one HTTP/1.1 request and its response.
 //!
-//! A handler may read the body, and then responds in one of two ways: with `reply`, or with `start`, any number of
-//! chunks and `finish`. Afterwards the connection calls `end`, which decides whether another request may follow.
+//! A handler may read the body, and then responds in one of two ways: with `reply`, or with
+//! `start`, any number of chunks and `finish`. Afterwards the connection calls `end`, which decides
+//! whether another request may follow.
 
-use std::{io::IoSlice, net::IpAddr};
+use std::io::IoSlice;
+use std::net::IpAddr;
 
 use solder_base::budget::BudgetPermit;
 
@@ -49,13 +51,15 @@ pub struct Exchange<'a> {
     pub(crate) late_header: Option<LateHeader>,
 }
 
-/// Returns a header's name and value at the moment when the response starts. It receives the response's status.
+/// Returns a header's name and value at the moment when the response starts. It receives the
+/// response's status.
 type LateHeader = Box<dyn FnOnce(u16) -> (&'static str, String)>;
 
 /// The request.
 impl<'a> Exchange<'a> {
     pub(super) fn new(connection: &'a mut Connection, head: RequestHead) -> Exchange<'a> {
-        let body = if head.framing == Framing::Length(0) { BodyState::Read } else { BodyState::Unread };
+        let body =
+            if head.framing == Framing::Length(0) { BodyState::Read } else { BodyState::Unread };
         Exchange {
             connection,
             head,
@@ -100,7 +104,8 @@ impl<'a> Exchange<'a> {
         self.requester().is_forwarded()
     }
 
-    /// Returns true unless a web page from another origin sent this request. `--cors` has no effect on the result.
+    /// Returns true unless a web page from another origin sent this request. `--cors` has no effect
+    /// on the result.
     pub fn is_same_origin(&self) -> bool {
         let is_own = |origin| guard::is_same_origin(origin, self.header("host"), self.is_tls());
         let site = self.header("sec-fetch-site");
@@ -118,8 +123,9 @@ impl<'a> Exchange<'a> {
         self.connection.addresses.peer
     }
 
-    /// Reads the whole body. Later calls return an empty body. Sends `100 Continue` first if the client expects it.
-    /// After an error the handler should still send a response, and then the connection is closed.
+    /// Reads the whole body. Later calls return an empty body. Sends `100 Continue` first if the
+    /// client expects it. After an error the handler should still send a response, and then the
+    /// connection is closed.
     pub async fn body(&mut self, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
         if self.body != BodyState::Unread {
             return Ok(Vec::new());
@@ -154,8 +160,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Returns when the client closes its side or the server stops. Pipelined requests stay buffered. Call this only
-    /// after reading the body. Cancel-safe.
+    /// Returns when the client closes its side or the server stops. Pipelined requests stay
+    /// buffered. Call this only after reading the body. Cancel-safe.
     pub async fn closed(&mut self) {
         self.connection.closed().await;
     }
@@ -170,13 +176,14 @@ impl<'a> Exchange<'a> {
         &self.connection.shared.traffic
     }
 
-    /// Returns the back-pressure handle. Wait on it before producing a large part of a response that has started.
+    /// Returns the back-pressure handle. Wait on it before producing a large part of a response
+    /// that has started.
     pub fn backpressure(&self) -> Backpressure {
         Backpressure(self.connection.shared.clone())
     }
 
-    /// Holds the memory reservation of a large response until the response is sent or `hold_memory` is called again.
-    /// While holding a reservation, the caller must not wait for another one.
+    /// Holds the memory reservation of a large response until the response is sent or `hold_memory`
+    /// is called again. While holding a reservation, the caller must not wait for another one.
     pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
         self.connection.socket.hold_memory(share);
     }
@@ -191,7 +198,11 @@ impl Exchange<'_> {
             204 | 304 => ResponseFraming::Implicit,
             _ => ResponseFraming::Length(body.len()),
         };
-        let body = if framing == ResponseFraming::Implicit || self.method() == "HEAD" { b"" } else { body };
+        let body = if framing == ResponseFraming::Implicit || self.method() == "HEAD" {
+            b""
+        } else {
+            body
+        };
         let mut out = self.connection.shared.pool.take();
         self.write_head(&mut out, &head, framing);
         self.response = ResponseState::Complete;
@@ -214,14 +225,20 @@ impl Exchange<'_> {
             out.extend_from_slice(end);
             self.connection.send(&mut [IoSlice::new(&out)]).await
         } else {
-            self.connection.send(&mut [IoSlice::new(&out), IoSlice::new(body), IoSlice::new(end)]).await
+            self.connection
+                .send(&mut [IoSlice::new(&out), IoSlice::new(body), IoSlice::new(end)])
+                .await
         };
         self.connection.shared.pool.put_back(out);
         sent
     }
 
     /// Sends a complete response, and closes the connection afterwards.
-    pub(super) async fn reply_last(&mut self, head: ResponseHead<'_>, body: &[u8]) -> Result<(), Closed> {
+    pub(super) async fn reply_last(
+        &mut self,
+        head: ResponseHead<'_>,
+        body: &[u8],
+    ) -> Result<(), Closed> {
         self.is_last = true;
         self.reply(head, body).await
     }
@@ -271,7 +288,11 @@ impl Exchange<'_> {
 
     /// Starts a chunk of this size. Send its data with `write`, then call `end_chunk`.
     pub async fn begin_chunk(&mut self, bytes: usize) -> Result<(), Closed> {
-        if self.is_chunked() { self.write(format!("{bytes:x}\r\n").as_bytes()).await } else { Ok(()) }
+        if self.is_chunked() {
+            self.write(format!("{bytes:x}\r\n").as_bytes()).await
+        } else {
+            Ok(())
+        }
     }
 
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
@@ -302,7 +323,8 @@ impl Exchange<'_> {
 
     /// Decides whether the connection ends after this exchange, and how to tell the client.
     fn connection_header(&mut self) -> ConnectionHeader {
-        self.is_last |= !self.head.keep_alive || self.connection.shared.is_stopping() || !self.can_reuse();
+        self.is_last |=
+            !self.head.keep_alive || self.connection.shared.is_stopping() || !self.can_reuse();
         match self.is_last {
             true => ConnectionHeader::Close,
             false if self.head.is_http_1_0 => ConnectionHeader::KeepAlive,
@@ -310,8 +332,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Returns true if the start of the next request can be found: the body was read, or the unread rest is certain to
-    /// arrive and is not known to be too long to discard.
+    /// Returns true if the start of the next request can be found: the body was read, or the unread
+    /// rest is certain to arrive and is not known to be too long to discard.
     fn can_reuse(&self) -> bool {
         match (self.body, self.head.framing) {
             (BodyState::Read, _) => true,
@@ -322,10 +344,12 @@ impl Exchange<'_> {
         }
     }
 
-    /// Finishes the exchange after the handler returns. Returns true if another request may follow. Rare cases are
-    /// boxed to keep this future small.
+    /// Finishes the exchange after the handler returns. Returns true if another request may follow.
+    /// Rare cases are boxed to keep this future small.
     pub(super) async fn end(&mut self) -> bool {
-        if self.response == ResponseState::NotStarted && Box::pin(self.reply_unhandled()).await.is_err() {
+        if self.response == ResponseState::NotStarted
+            && Box::pin(self.reply_unhandled()).await.is_err()
+        {
             return false;
         }
         // An unfinished response must not look complete, so the connection ends.
@@ -336,8 +360,9 @@ impl Exchange<'_> {
         if self.body == BodyState::Unread && !self.is_last {
             self.is_last = Box::pin(self.body(DISCARDED_BYTES_MAX)).await.is_err();
         }
-        // Closing with unread input would reset the connection, and the client could lose the response. So if the
-        // client may still be sending, `linger` discards its input for a short time first.
+        // Closing with unread input would reset the connection, and the client could lose the
+        // response. So if the client may still be sending, `linger` discards its input for a short
+        // time first.
         if self.is_last && (self.body != BodyState::Read || !self.connection.unread().is_empty()) {
             Box::pin(self.connection.linger()).await;
         } else if self.is_last || self.connection.is_eof {

@@ -2,8 +2,9 @@
 //!
 //! A browser runs any page's scripts inside the user's network. Two headers reveal such a request:
 //!
-//! - `Host`: a page that points its own host name at this board (DNS rebinding, as in CVE-2018-5702) still sends that
-//!   name. Browsers are therefore served only under the board's own names and addresses.
+//! - `Host`: a page that points its own host name at this board (DNS rebinding, as in
+//!   CVE-2018-5702) still sends that name. Browsers are therefore served only under the board's own
+//!   names and addresses.
 //! - `Origin`: a page that uses the board's real name still sends its own origin.
 //!
 //! | `Host` | a browser | another program | another program, on loopback or with `--host-whitelist` |
@@ -16,7 +17,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Checks the `Host` and `Origin` headers. The lists come from `--host-whitelist` and `--cors`, and `*` allows all.
+/// Checks the `Host` and `Origin` headers. The lists come from `--host-whitelist` and `--cors`, and
+/// `*` allows all.
 pub struct OriginGuard {
     hosts: Vec<String>,
     origins: Vec<String>,
@@ -33,7 +35,8 @@ pub struct RequestSource<'a> {
     pub user_agent: Option<&'a [u8]>,
 }
 
-/// Provides the board's current names and addresses. It is consulted only if the request alone is not conclusive.
+/// Provides the board's current names and addresses. It is consulted only if the request alone is
+/// not conclusive.
 pub trait BoardIdentity {
     fn has_address(&self, address: IpAddr) -> bool;
 
@@ -49,7 +52,9 @@ pub enum GuardError {
          --host-whitelist"
     )]
     Host(String),
-    #[error("web pages from \"{0}\" may not use this board. To allow them, add the origin to --cors")]
+    #[error(
+        "web pages from \"{0}\" may not use this board. To allow them, add the origin to --cors"
+    )]
     Origin(String),
 }
 
@@ -62,7 +67,9 @@ impl RequestSource<'_> {
     fn is_browser(&self) -> bool {
         let is_browser_agent = |agent: &[u8]| {
             BROWSERS.iter().any(|name| agent.starts_with(name))
-                && !NON_BROWSERS.iter().any(|name| agent.windows(name.len()).any(|part| part == *name))
+                && !NON_BROWSERS
+                    .iter()
+                    .any(|name| agent.windows(name.len()).any(|part| part == *name))
         };
         self.origin.is_some() || self.user_agent.is_some_and(is_browser_agent)
     }
@@ -79,7 +86,11 @@ impl OriginGuard {
         OriginGuard { hosts: host_whitelist.to_vec(), origins: cors.to_vec() }
     }
 
-    pub fn check(&self, request: &RequestSource<'_>, board: &impl BoardIdentity) -> Result<(), GuardError> {
+    pub fn check(
+        &self,
+        request: &RequestSource<'_>,
+        board: &impl BoardIdentity,
+    ) -> Result<(), GuardError> {
         // Only old clients send no `Host`. Browsers always do.
         if let Some(host) = request.host {
             let host = String::from_utf8_lossy(host);
@@ -88,18 +99,24 @@ impl OriginGuard {
                 return Err(GuardError::Host(name.to_owned()));
             }
         }
-        let foreign = request.origin.filter(|origin| !is_same_origin(origin, request.host, request.is_tls));
+        let foreign =
+            request.origin.filter(|origin| !is_same_origin(origin, request.host, request.is_tls));
         foreign.map_or(Ok(()), |origin| self.check_origin(origin))
     }
 
-    /// Applies the table in the module header. `is_exempt` covers the cases that need no lookup of the board's names
-    /// and addresses:
+    /// Applies the table in the module header. `is_exempt` covers the cases that need no lookup of
+    /// the board's names and addresses:
     ///
-    /// - An IP address is exempt if the client is not a browser, or if it is loopback or the address that the client
-    ///   has connected to.
-    /// - A name is exempt if it is `localhost`. Any name is exempt for a client that is not a browser, unless it has
-    ///   connected by loopback or there is a whitelist.
-    fn is_host_allowed(&self, request: &RequestSource<'_>, name: &str, board: &impl BoardIdentity) -> bool {
+    /// - An IP address is exempt if the client is not a browser, or if it is loopback or the
+    ///   address that the client has connected to.
+    /// - A name is exempt if it is `localhost`. Any name is exempt for a client that is not a
+    ///   browser, unless it has connected by loopback or there is a whitelist.
+    fn is_host_allowed(
+        &self,
+        request: &RequestSource<'_>,
+        name: &str,
+        board: &impl BoardIdentity,
+    ) -> bool {
         let (is_browser, address) = (request.is_browser(), address_of(name));
         let local_ip = request.local_ip.to_canonical();
         let allows_any_name = !is_browser && !local_ip.is_loopback() && self.hosts.is_empty();
@@ -122,7 +139,8 @@ impl OriginGuard {
 
 /// The host `board` of `http://board:2379/`, of `board:2379`, and of `board` itself.
 fn host_of(url: &str) -> &str {
-    // This runs for every request. The searches of `str` are slow in a build that is optimized for size.
+    // This runs for every request. The searches of `str` are slow in a build that is optimized for
+    // size.
     let end_at = |byte, text: &str| memchr::memchr(byte, text.as_bytes()).unwrap_or(text.len());
     let scheme = if end_at(b'/', url) < url.len() { url.split_once("://") } else { None };
     let rest = scheme.map_or(url, |(_, rest)| rest);
@@ -148,14 +166,19 @@ fn is_same_name(name: &str, other: &str) -> bool {
 /// Returns true if `name` is `board`, or its mDNS form with `.local` appended.
 fn matches_own_name(name: &str, board: &str) -> bool {
     is_same_name(name, board)
-        || (!board.contains('.') && !board.is_empty() && is_same_name(name, &format!("{board}.local")))
+        || (!board.contains('.')
+            && !board.is_empty()
+            && is_same_name(name, &format!("{board}.local")))
 }
 
 /// Returns true if `origin` is this server itself, with the same scheme, host and port.
 pub(super) fn is_same_origin(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -> bool {
-    let (scheme, port): (&[u8], &[u8]) = if is_tls { (b"https://", b":443") } else { (b"http://", b":80") };
-    let without_default = |host: &[u8]| host.strip_suffix(port).unwrap_or(host).to_ascii_lowercase();
-    let (Some((found, authority)), Some(host)) = (origin.split_at_checked(scheme.len()), host) else {
+    let (scheme, port): (&[u8], &[u8]) =
+        if is_tls { (b"https://", b":443") } else { (b"http://", b":80") };
+    let without_default =
+        |host: &[u8]| host.strip_suffix(port).unwrap_or(host).to_ascii_lowercase();
+    let (Some((found, authority)), Some(host)) = (origin.split_at_checked(scheme.len()), host)
+    else {
         return false;
     };
     found.eq_ignore_ascii_case(scheme) && without_default(authority) == without_default(host)
@@ -186,7 +209,8 @@ mod tests {
     }
 
     fn guard(hosts: &[&str], origins: &[&str]) -> OriginGuard {
-        let strings = |list: &[&str]| list.iter().map(|entry| entry.to_string()).collect::<Vec<_>>();
+        let strings =
+            |list: &[&str]| list.iter().map(|entry| entry.to_string()).collect::<Vec<_>>();
         OriginGuard::new(&strings(hosts), &strings(origins))
     }
 
@@ -204,8 +228,14 @@ mod tests {
     }
 
     /// Returns the entries of `names` that the guard rejects.
-    fn refused<'a>(guard: &OriginGuard, local_ip: IpAddr, agent: &str, names: &[&'a str]) -> Vec<&'a str> {
-        let is_refused = |name: &&&str| guard.check(&caller(local_ip, name, agent), &Kitchen).is_err();
+    fn refused<'a>(
+        guard: &OriginGuard,
+        local_ip: IpAddr,
+        agent: &str,
+        names: &[&'a str],
+    ) -> Vec<&'a str> {
+        let is_refused =
+            |name: &&&str| guard.check(&caller(local_ip, name, agent), &Kitchen).is_err();
         names.iter().filter(is_refused).copied().collect()
     }
 
@@ -287,9 +317,11 @@ mod tests {
     #[test]
     fn other_programs_may_use_any_name_but_on_loopback() {
         let guard = guard(&[], &[]);
-        for agent in
-            [CURL, "", "Mozilla/5.0 (Windows NT; Windows NT 10.0; de-DE) WindowsPowerShell/5.1.19041"]
-        {
+        for agent in [
+            CURL,
+            "",
+            "Mozilla/5.0 (Windows NT; Windows NT 10.0; de-DE) WindowsPowerShell/5.1.19041",
+        ] {
             assert_eq!(refused(&guard, LAN, agent, &OTHER_NAMES), [""; 0], "{agent}");
             assert_eq!(refused(&guard, LOOPBACK, agent, &OTHER_NAMES), OTHER_NAMES, "{agent}");
             for local_ip in [LOOPBACK, LAN] {
@@ -297,19 +329,31 @@ mod tests {
                 assert_eq!(refused(&guard, local_ip, agent, &OTHER_ADDRESSES), [""; 0], "{agent}");
             }
         }
-        let old =
-            RequestSource { local_ip: LOOPBACK, is_tls: false, host: None, origin: None, user_agent: None };
+        let old = RequestSource {
+            local_ip: LOOPBACK,
+            is_tls: false,
+            host: None,
+            origin: None,
+            user_agent: None,
+        };
         assert_eq!(guard.check(&old, &Kitchen), Ok(()), "an old client");
     }
 
     #[test]
     fn a_whitelist_counts_everywhere() {
         let listed = guard(&["http://board:2379", "Board.Lan.", "10.0.0.1:2379"], &[]);
-        for (local_ip, agent) in [(LOOPBACK, CURL), (LAN, CURL), (LOOPBACK, FIREFOX), (LAN, FIREFOX)] {
+        for (local_ip, agent) in
+            [(LOOPBACK, CURL), (LAN, CURL), (LOOPBACK, FIREFOX), (LAN, FIREFOX)]
+        {
             assert_eq!(refused(&listed, local_ip, agent, &OWN), [""; 0]);
             assert_eq!(refused(&listed, local_ip, agent, &OTHER_NAMES), OTHER_NAMES);
             assert_eq!(
-                refused(&listed, local_ip, agent, &["board:2379", "BOARD.", "board.lan", "10.0.0.1"]),
+                refused(
+                    &listed,
+                    local_ip,
+                    agent,
+                    &["board:2379", "BOARD.", "board.lan", "10.0.0.1"]
+                ),
                 [""; 0]
             );
             let any = guard(&["board", "*"], &[]);
@@ -318,7 +362,8 @@ mod tests {
         }
     }
 
-    /// DNS rebinding: the page's own host name resolves to the board, so the request is same-origin.
+    /// DNS rebinding: the page's own host name resolves to the board, so the request is
+    /// same-origin.
     #[test]
     fn a_rebound_name_is_refused() {
         for local_ip in [LOOPBACK, LAN] {
@@ -328,7 +373,11 @@ mod tests {
                     ..caller(local_ip, "evil.example:2379", agent)
                 };
                 let refusal = guard(&[], &[]).check(&rebound, &Kitchen);
-                assert_eq!(refusal, Err(GuardError::Host("evil.example".into())), "{local_ip} {agent}");
+                assert_eq!(
+                    refusal,
+                    Err(GuardError::Host("evil.example".into())),
+                    "{local_ip} {agent}"
+                );
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Parses a request head (request line and headers), and derives body framing and keep-alive from it. Does no I/O.
+//! Parses a request head (request line and headers), and derives body framing and keep-alive from
+//! it. Does no I/O.
 //!
 //! ```text
 //!   POST /v3/kv/range?a=b HTTP/1.1\r\n     method, path, query, version
@@ -8,15 +9,16 @@
 //!   {}                                     body, not part of it
 //! ```
 //!
-//! To prevent request smuggling, anything that two parsers could read differently is rejected, never repaired
-//! (RFC 9112 section 11.2):
+//! To prevent request smuggling, anything that two parsers could read differently is rejected,
+//! never repaired (RFC 9112 section 11.2):
 //!
 //! - a line ending other than CR LF, or a folded line
 //! - a Content-Length that is signed, repeated, or combined with Transfer-Encoding
 //! - a transfer coding other than `chunked`
 //! - a missing or repeated `Host`
 
-use std::{mem::MaybeUninit, ops::Range};
+use std::mem::MaybeUninit;
+use std::ops::Range;
 
 use httparse::{Error, Header, ParserConfig, Status};
 
@@ -25,8 +27,8 @@ use super::limits::HEADERS_MAX;
 /// A byte range within the head.
 type Span = Range<u32>;
 
-/// Hashes a header name to one bit, using its length and its lowercased first letter. The bits of all headers form a
-/// Bloom filter, so most lookups of absent headers need no scan.
+/// Hashes a header name to one bit, using its length and its lowercased first letter. The bits of
+/// all headers form a Bloom filter, so most lookups of absent headers need no scan.
 fn bloom_bit(name: &[u8]) -> u64 {
     let first = name.first().map_or(0, u8::to_ascii_lowercase);
     1 << ((name.len() * 7 + usize::from(first)) % 64)
@@ -57,7 +59,8 @@ pub struct RequestHead {
     pub expects_continue: bool,
 }
 
-/// Why a head is refused. The connection is closed afterwards, because it is unknown where the next request begins.
+/// Why a head is refused. The connection is closed afterwards, because it is unknown where the next
+/// request begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeadError {
     Malformed(&'static str),
@@ -66,12 +69,17 @@ pub enum HeadError {
     Expectation,
 }
 
-/// Parses the bytes received so far. `None`: more are needed. The result does not depend on how the bytes are split up.
+/// Parses the bytes received so far. `None`: more are needed. The result does not depend on how the
+/// bytes are split up.
 pub fn parse_head(bytes: &[u8], head_bytes_max: usize) -> Result<Option<RequestHead>, HeadError> {
     let bytes = &bytes[..bytes.len().min(head_bytes_max)];
     let mut headers = [MaybeUninit::uninit(); HEADERS_MAX];
     let mut request = httparse::Request::new(&mut []);
-    let parsed = ParserConfig::default().parse_request_with_uninit_headers(&mut request, bytes, &mut headers);
+    let parsed = ParserConfig::default().parse_request_with_uninit_headers(
+        &mut request,
+        bytes,
+        &mut headers,
+    );
     match parsed.map_err(convert_error)? {
         Status::Complete(length) => validate_head(&bytes[..length], &request).map(Some),
         Status::Partial if bytes.len() == head_bytes_max => Err(HeadError::TooLarge),
@@ -91,8 +99,13 @@ fn convert_error(error: Error) -> HeadError {
 }
 
 /// Validates a syntactically complete head, and records the offsets of its parts.
-fn validate_head(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<RequestHead, HeadError> {
-    let (Some(method), Some(target), Some(version)) = (request.method, request.path, request.version) else {
+fn validate_head(
+    head: &[u8],
+    request: &httparse::Request<'_, '_>,
+) -> Result<RequestHead, HeadError> {
+    let (Some(method), Some(target), Some(version)) =
+        (request.method, request.path, request.version)
+    else {
         return Err(HeadError::Malformed("the request line is malformed"));
     };
     if !lines_end_with_cr_lf(head) {
@@ -110,7 +123,10 @@ fn validate_head(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<Req
         path: span(head, path),
         query: query.map(|query| span(head, query)),
         headers: offset(headers_start)..offset(head.len()),
-        name_filter: request.headers.iter().fold(0, |bits, header| bits | bloom_bit(header.name.as_bytes())),
+        name_filter: request
+            .headers
+            .iter()
+            .fold(0, |bits, header| bits | bloom_bit(header.name.as_bytes())),
         framing: control.framing()?,
         is_http_1_0,
         keep_alive: if is_http_1_0 { control.keep_alive && !control.close } else { !control.close },
@@ -143,7 +159,8 @@ fn split_target<'a>(
         Some(absolute) => {
             let end = absolute.find(['/', '?']).unwrap_or(absolute.len());
             let (authority, local) = absolute.split_at(end);
-            // RFC 9112 section 3.2.2 ignores a `Host` that differs from the target's authority. Refusing it is safer.
+            // RFC 9112 section 3.2.2 ignores a `Host` that differs from the target's authority.
+            // Refusing it is safer.
             if !host.is_some_and(|host| host.eq_ignore_ascii_case(authority.as_bytes())) {
                 return Err(HeadError::Malformed(
                     "the request target and the Host header name different hosts",
@@ -158,7 +175,8 @@ fn split_target<'a>(
 }
 
 fn strip_scheme(target: &str) -> Option<&str> {
-    let (scheme, rest) = Some(target).filter(|target| !target.starts_with('/'))?.split_once("://")?;
+    let (scheme, rest) =
+        Some(target).filter(|target| !target.starts_with('/'))?.split_once("://")?;
     (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")).then_some(rest)
 }
 
@@ -235,16 +253,17 @@ impl<'a> ControlHeaders<'a> {
 
     fn framing(&self) -> Result<Framing, HeadError> {
         match (self.length, self.chunked) {
-            (Some(_), true) => {
-                Err(HeadError::Malformed("the request has both Content-Length and Transfer-Encoding"))
-            }
+            (Some(_), true) => Err(HeadError::Malformed(
+                "the request has both Content-Length and Transfer-Encoding",
+            )),
             (None, true) => Ok(Framing::Chunked),
             (length, false) => Ok(Framing::Length(length.unwrap_or(0))),
         }
     }
 }
 
-/// Checks that `value` is a host with an optional port, and has no character at which another parser could split it.
+/// Checks that `value` is a host with an optional port, and has no character at which another
+/// parser could split it.
 fn is_host(value: &[u8]) -> bool {
     value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:[]%".contains(byte))
 }
@@ -256,7 +275,8 @@ fn parse_decimal(digits: &[u8]) -> Option<u64> {
 
 /// Does a list such as `Connection: keep-alive, Upgrade` contain this token?
 pub(super) fn has_token(list: &[u8], token: &str) -> bool {
-    list.split(|&byte| byte == b',').any(|word| word.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
+    list.split(|&byte| byte == b',')
+        .any(|word| word.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
 }
 
 /// These methods need the bytes from which the head was parsed.
@@ -293,7 +313,8 @@ impl RequestHead {
         while let Some(end) = memchr::memchr(b'\n', rest) {
             let line = &rest[..end];
             rest = &rest[end + 1..];
-            if line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name) {
+            if line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name)
+            {
                 return Some(line[name.len() + 1..].trim_ascii());
             }
         }

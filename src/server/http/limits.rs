@@ -29,12 +29,13 @@ pub struct Options {
     pub limits: Limits,
     /// Several servers can share these counters.
     pub traffic: Arc<Traffic>,
-    /// Host names that requests may use besides the board's own. Empty: programs that are not browsers may use any
-    /// name, except on loopback. `*`: any, everywhere. See `guard`.
+    /// Host names that requests may use besides the board's own. Empty: programs that are not
+    /// browsers may use any name, except on loopback. `*`: any, everywhere. See `guard`.
     pub host_whitelist: Vec<String>,
     /// Origins (`http://name:port`) whose web pages may use this board, besides its own. `*`: any.
     pub cors: Vec<String>,
-    /// While this holds a certificate, clients may also use TLS. With `None`, this server never accepts TLS.
+    /// While this holds a certificate, clients may also use TLS. With `None`, this server never
+    /// accepts TLS.
     pub certificate: Option<CertificateSlot>,
 }
 
@@ -43,20 +44,23 @@ pub struct Options {
 pub struct Limits {
     /// The size limit for the request line and headers. A larger head gets status 431.
     pub head_bytes_max: usize,
-    /// Connections beyond this limit get status 503 and are closed. An idle connection costs about 1 KB.
+    /// Connections beyond this limit get status 503 and are closed. An idle connection costs about
+    /// 1 KB.
     pub connections_max: usize,
-    /// The total memory for large request bodies and the values decoded from them, held until the response is sent.
-    /// Further large bodies wait in FIFO order. After waiting for a minute, a request fails with
-    /// [`BodyError::Busy`](super::BodyError::Busy).
+    /// The total memory for large request bodies and the values decoded from them, held until the
+    /// response is sent. Further large bodies wait in FIFO order. After waiting for a minute, a
+    /// request fails with [`BodyError::Busy`](super::BodyError::Busy).
     pub bodies_bytes_max: usize,
-    /// The total memory for response data that clients have not read yet. Above this limit, large responses wait
-    /// ([`Backpressure`](super::Backpressure)) and stalled clients are disconnected. An HTTP/1.1 client is disconnected
-    /// after a tenth of `body_timeout`, or after a hundredth if twice the limit is in use. Watchers resume at their
-    /// revision.
+    /// The total memory for response data that clients have not read yet. Above this limit, large
+    /// responses wait ([`Backpressure`](super::Backpressure)) and stalled clients are disconnected.
+    /// An HTTP/1.1 client is disconnected after a tenth of `body_timeout`, or after a hundredth if
+    /// twice the limit is in use. Watchers resume at their revision.
     pub unsent_bytes_max: usize,
-    /// The time allowed for a complete head, counted from its first byte or from the start of the connection.
+    /// The time allowed for a complete head, counted from its first byte or from the start of the
+    /// connection.
     pub head_timeout: Duration,
-    /// The time allowed for a client to send each 4 KiB of a body, or to read each 4 KiB of a response.
+    /// The time allowed for a client to send each 4 KiB of a body, or to read each 4 KiB of a
+    /// response.
     pub body_timeout: Duration,
     /// The time allowed between two requests.
     pub idle_timeout: Duration,
@@ -82,14 +86,16 @@ impl Default for Limits {
 /// The most headers in a request. Browsers send about twenty.
 pub(super) const HEADERS_MAX: usize = 100;
 
-/// The size of a pooled buffer. Most heads with their bodies fit; larger bodies are read directly into their own
-/// memory.
+/// The size of a pooled buffer. Most heads with their bodies fit; larger bodies are read directly
+/// into their own memory.
 pub(super) const BUFFER_BYTES: usize = 4096;
 
-/// The most buffers in the pool. They are only needed during a request, so a few serve many connections.
+/// The most buffers in the pool. They are only needed during a request, so a few serve many
+/// connections.
 pub(super) const BUFFERS_MAX: usize = 16;
 
-/// A response body up to this size is copied into the buffer after its head, which is cheaper than a vectored write.
+/// A response body up to this size is copied into the buffer after its head, which is cheaper than
+/// a vectored write.
 pub(super) const COPIED_BYTES_MAX: usize = 3072;
 
 /// Unsent response data up to this size does not count against `unsent_bytes_max`.
@@ -98,7 +104,8 @@ pub(super) const UNSENT_BYTES_EXEMPT: usize = 4096;
 /// The bytes that a client must send or read within `body_timeout`.
 pub(super) const PROGRESS_BYTES_MIN: usize = 4096;
 
-/// Like `PROGRESS_BYTES_MIN`, but applies while other requests wait for the memory of a large body or response.
+/// Like `PROGRESS_BYTES_MIN`, but applies while other requests wait for the memory of a large body
+/// or response.
 pub(super) const CONTENDED_PROGRESS_BYTES_MIN: u64 = 256 << 10;
 
 /// Bodies up to this size need no share of `bodies_bytes_max`, so they never wait for large ones.
@@ -110,7 +117,8 @@ pub(super) const BODY_MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Unread bodies up to this size are read and dropped, so that the connection can be used again.
 pub(super) const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
-/// How long the server discards input before closing, so that a client that is still sending can read the response.
+/// How long the server discards input before closing, so that a client that is still sending can
+/// read the response.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The most input that the server discards during `LINGER_TIMEOUT`.

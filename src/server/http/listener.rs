@@ -1,17 +1,21 @@
 //! The listening sockets of the server.
 
+use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::{io, os::fd::AsRawFd, time::Duration};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
 
 use async_io::Async;
 use rustix::net::sockopt;
 use solder_base::system;
 
-/// The length of the queue of connections that wait to be accepted, for many clients that connect at the same moment.
+/// The length of the queue of connections that wait to be accepted, for many clients that connect
+/// at the same moment.
 const BACKLOG: i32 = 1024;
 
-/// The most unsent data that the kernel buffers per client (`TCP_NOTSENT_LOWAT`). The default allows up to 4 MiB per
-/// client, which a small board cannot afford. Data in flight does not count, so throughput is unaffected.
+/// The most unsent data that the kernel buffers per client (`TCP_NOTSENT_LOWAT`). The default
+/// allows up to 4 MiB per client, which a small board cannot afford. Data in flight does not count,
+/// so throughput is unaffected.
 const UNSENT_BYTES_MAX: libc::c_int = 64 << 10;
 
 /// A listening socket.
@@ -23,12 +27,14 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds an address. `[::]` means all addresses, including IPv4. An error is one line that includes the fix.
+    /// Binds an address. `[::]` means all addresses, including IPv4. An error is one line that
+    /// includes the fix.
     pub fn bind(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
         Listener::bind_with(address, needs_tls, system::listen)
     }
 
-    /// Like `bind`, but also accepts an address that the board does not have yet. It works once the address appears.
+    /// Like `bind`, but also accepts an address that the board does not have yet. It works once the
+    /// address appears.
     pub fn bind_early(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
         Listener::bind_with(address, needs_tls, system::listen_freebind)
     }
@@ -39,7 +45,8 @@ impl Listener {
         listen: fn(SocketAddr) -> io::Result<TcpListener>,
     ) -> Result<Listener, String> {
         let bound = listen(address).and_then(|socket| {
-            // The standard library's queue is too short for the clients that reconnect after a restart.
+            // The standard library's queue is too short for the clients that reconnect after a
+            // restart.
             rustix::net::listen(&socket, BACKLOG)?;
             set_socket_options(&socket)?;
             let address = socket.local_addr()?;
@@ -48,10 +55,15 @@ impl Listener {
         bound.map_err(|error| system::explain_bind_error(address, "--listen-client-urls", &error))
     }
 
-    /// Duplicates the socket handle. Each incoming connection is accepted by only one of the two handles.
+    /// Duplicates the socket handle. Each incoming connection is accepted by only one of the two
+    /// handles.
     pub fn try_clone(&self) -> io::Result<Listener> {
         let socket = self.socket.get_ref().try_clone()?;
-        Ok(Listener { socket: Async::new(socket)?, address: self.address, needs_tls: self.needs_tls })
+        Ok(Listener {
+            socket: Async::new(socket)?,
+            address: self.address,
+            needs_tls: self.needs_tls,
+        })
     }
 
     /// The bound address: with the port that the system has chosen if 0 was given.
@@ -60,8 +72,9 @@ impl Listener {
     }
 }
 
-/// Sets the socket options that every accepted connection inherits. Nagle's algorithm is off, because responses are
-/// written whole. TCP keepalive detects a watcher that has lost power after two minutes.
+/// Sets the socket options that every accepted connection inherits. Nagle's algorithm is off,
+/// because responses are written whole. TCP keepalive detects a watcher that has lost power after
+/// two minutes.
 fn set_socket_options(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
     limit_unsent(socket)?;
@@ -69,8 +82,8 @@ fn set_socket_options(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(60))?;
     sockopt::set_tcp_keepintvl(socket, Duration::from_secs(15))?;
     sockopt::set_tcp_keepcnt(socket, 4)?;
-    // Keep-alive probes are not sent while data is unacknowledged. Without this, the kernel would retransmit for 15
-    // minutes.
+    // Keep-alive probes are not sent while data is unacknowledged. Without this, the kernel would
+    // retransmit for 15 minutes.
     Ok(sockopt::set_tcp_user_timeout(socket, 120_000)?)
 }
 
@@ -79,26 +92,31 @@ fn limit_unsent(socket: &TcpListener) -> io::Result<()> {
     let (value, size) = (UNSENT_BYTES_MAX, size_of::<libc::c_int>() as libc::socklen_t);
     let (fd, pointer) = (socket.as_raw_fd(), (&raw const value).cast::<libc::c_void>());
     // SAFETY: the socket is open, and the kernel reads `size` bytes of `value`.
-    let result = unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, pointer, size) };
+    let result =
+        unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, pointer, size) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::TcpStream;
+
+    use super::*;
 
     #[test]
     fn connections_inherit_what_is_set() {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).expect("a free port");
         let _client = TcpStream::connect(listener.address()).expect("it listens");
-        let (socket, _) = futures_lite::future::block_on(listener.socket.accept()).expect("a connection");
+        let (socket, _) =
+            futures_lite::future::block_on(listener.socket.accept()).expect("a connection");
         assert!(
-            sockopt::tcp_nodelay(&socket).expect("open") && sockopt::socket_keepalive(&socket).expect("open")
+            sockopt::tcp_nodelay(&socket).expect("open")
+                && sockopt::socket_keepalive(&socket).expect("open")
         );
         assert_eq!(sockopt::tcp_keepidle(&socket).expect("open"), Duration::from_secs(60));
         assert_eq!(sockopt::tcp_user_timeout(&socket).expect("open"), 120_000);
-        // The client does not read, so only its receive buffer and the limited send buffer accept data.
+        // The client does not read, so only its receive buffer and the limited send buffer accept
+        // data.
         let (piece, mut bytes) = ([0; 64 << 10], 0);
         while let Ok(sent) = rustix::net::send(&socket, &piece, rustix::net::SendFlags::NOSIGNAL) {
             bytes += sent;

@@ -1,4 +1,5 @@
-//! The HTTP server. HTTP/1.1 is implemented here on top of httparse. HTTP/2, for gRPC, uses the h2 crate.
+//! The HTTP server. HTTP/1.1 is implemented here on top of httparse. HTTP/2, for gRPC, uses the h2
+//! crate.
 //!
 //! ```text
 //!   listener --> server --a task for each client--> connection --an Exchange for each request--> Handler::handle
@@ -6,16 +7,17 @@
 //!               sweeper: closes slow connections
 //! ```
 //!
-//! `socket` does the I/O, plain or TLS. `head`, `guard` and `response` parse, check and serialize without I/O. `body`
-//! and `websocket` extend an exchange.
+//! `socket` does the I/O, plain or TLS. `head`, `guard` and `response` parse, check and serialize
+//! without I/O. `body` and `websocket` extend an exchange.
 //!
 //! - Anything that two parsers could read differently is refused, never repaired.
 //! - An idle connection holds no buffer. The limits are defined in `limits`.
-//! - Requests read no clock and set no timer. One sweeper task enforces the timeouts of all connections.
+//! - Requests read no clock and set no timer. One sweeper task enforces the timeouts of all
+//!   connections.
 //! - No input can cause a panic.
 //!
-//! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking, except for the
-//! thread that computes TLS handshakes (`tls`).
+//! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking,
+//! except for the thread that computes TLS handshakes (`tls`).
 
 mod body;
 mod connection;
@@ -51,12 +53,13 @@ pub use solder_base::input::percent::{decode_path, decode_query};
 pub use tls::CertificateSlot;
 pub use websocket::WebSocket;
 
-/// The client has disconnected, or the connection is unusable. Handlers cannot recover, and propagate it with `?`.
+/// The client has disconnected, or the connection is unusable. Handlers cannot recover, and
+/// propagate it with `?`.
 #[derive(Debug)]
 pub struct Closed;
 
-/// Why a body cannot be read. Unless the client has disconnected, the handler sends a response. The connection is then
-/// closed.
+/// Why a body cannot be read. Unless the client has disconnected, the handler sends a response. The
+/// connection is then closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// 413.
@@ -89,8 +92,8 @@ pub trait Handler: 'static {
     }
 }
 
-/// The head of a response. The server adds Content-Length or Transfer-Encoding and the headers of every response
-/// (CORS), but no Date.
+/// The head of a response. The server adds Content-Length or Transfer-Encoding and the headers of
+/// every response (CORS), but no Date.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseHead<'a> {
     pub status: u16,

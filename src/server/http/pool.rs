@@ -15,10 +15,13 @@ impl BufferPool {
         self.buffers.borrow_mut().pop().unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES))
     }
 
-    /// Takes a buffer back. One that has grown for a large request, or is smaller than usual, is dropped.
+    /// Takes a buffer back. One that has grown for a large request, or is smaller than usual, is
+    /// dropped.
     pub(super) fn put_back(&self, mut buffer: Vec<u8>) {
         let mut buffers = self.buffers.borrow_mut();
-        if (BUFFER_BYTES..=2 * BUFFER_BYTES).contains(&buffer.capacity()) && buffers.len() < BUFFERS_MAX {
+        if (BUFFER_BYTES..=2 * BUFFER_BYTES).contains(&buffer.capacity())
+            && buffers.len() < BUFFERS_MAX
+        {
             buffer.clear();
             buffers.push(buffer);
         }

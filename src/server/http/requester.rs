@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::{head::RequestHead, socket::ClientSocket};
+use super::head::RequestHead;
+use super::socket::ClientSocket;
 
 pub struct Requester<'a> {
     pub(super) headers: Headers<'a>,
@@ -18,8 +19,8 @@ pub(super) enum Headers<'a> {
 }
 
 impl<'a> Requester<'a> {
-    /// The value of the first header with this name. For HTTP/2 a `grpc-metadata-` prefix is removed from `name`,
-    /// because gRPC clients send their metadata without it.
+    /// The value of the first header with this name. For HTTP/2 a `grpc-metadata-` prefix is
+    /// removed from `name`, because gRPC clients send their metadata without it.
     pub fn header(&self, name: &str) -> Option<&'a [u8]> {
         match self.headers {
             Headers::Http1(head, bytes) => head.header(bytes, name),
@@ -36,7 +37,8 @@ impl<'a> Requester<'a> {
         self.from
     }
 
-    /// Returns true if a proxy forwarded the request, in which case the real client may be anywhere.
+    /// Returns true if a proxy forwarded the request, in which case the real client may be
+    /// anywhere.
     pub fn is_forwarded(&self) -> bool {
         ["x-forwarded-for", "forwarded", "via"].iter().any(|name| self.header(name).is_some())
     }

@@ -6,8 +6,10 @@ use http::StatusCode;
 
 use super::ResponseHead;
 
-/// The CORS headers that every response carries, as in etcd. `guard` decides which web pages are actually allowed.
-const CORS_HEADERS: &[u8] = b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n\
+/// The CORS headers that every response carries, as in etcd. `guard` decides which web pages are
+/// actually allowed.
+const CORS_HEADERS: &[u8] =
+    b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n\
 Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\n\
 Access-Control-Allow-Origin: *\r\n";
 
@@ -22,7 +24,8 @@ pub(super) enum ResponseFraming {
     Implicit,
 }
 
-/// The value of the `Connection` header. With `Omit` there is no such header, so the HTTP version's default applies.
+/// The value of the `Connection` header. With `Omit` there is no such header, so the HTTP version's
+/// default applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionHeader {
     Omit,
@@ -49,7 +52,9 @@ pub(super) fn write_head(
         write_header(out, name, value);
     }
     match framing {
-        ResponseFraming::Length(bytes) => write_line(out, format_args!("Content-Length: {bytes}\r\n")),
+        ResponseFraming::Length(bytes) => {
+            write_line(out, format_args!("Content-Length: {bytes}\r\n"))
+        }
         ResponseFraming::Chunked => out.extend_from_slice(b"Transfer-Encoding: chunked\r\n"),
         ResponseFraming::Implicit => {}
     }
@@ -61,7 +66,8 @@ pub(super) fn write_head(
     });
 }
 
-/// Writes a complete response whose body is one line of plain text, and which closes the connection.
+/// Writes a complete response whose body is one line of plain text, and which closes the
+/// connection.
 pub(super) fn write_error(out: &mut Vec<u8>, status: u16, headers: &[(&str, &str)], text: &str) {
     let head = ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
     write_head(out, &head, ResponseFraming::Length(text.len() + 1), ConnectionHeader::Close);
@@ -72,7 +78,8 @@ pub(super) fn write_line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to memory cannot fail");
 }
 
-/// Writes a header, replacing control characters with spaces. A newline in a value could inject headers or a response.
+/// Writes a header, replacing control characters with spaces. A newline in a value could inject
+/// headers or a response.
 fn write_header(out: &mut Vec<u8>, name: &str, value: &str) {
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");
@@ -93,6 +100,9 @@ fn reason(status: u16) -> &'static str {
         413 => "Content Too Large",
         // This status is nginx's. gRPC gateways use it for a cancelled call.
         499 => "Client Closed Request",
-        _ => StatusCode::from_u16(status).ok().and_then(|code| code.canonical_reason()).unwrap_or("Unknown"),
+        _ => StatusCode::from_u16(status)
+            .ok()
+            .and_then(|code| code.canonical_reason())
+            .unwrap_or("Unknown"),
     }
 }

@@ -1,15 +1,18 @@
 //! Accepts connections, and shuts down cleanly.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::Future;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, future::Future, rc::Rc};
 
 use async_io::{Async, Timer};
 use futures_lite::future::{or, yield_now};
 use smol::{LocalExecutor, Task};
-use solder_base::collections::VecMap;
-use solder_base::{logging::RateLimit, signal::within};
+use solder_base::logging::RateLimit;
+use solder_base::signal::within;
 
 use super::connection::{self, Connection, ConnectionAddresses};
 #[cfg(feature = "grpc")]
@@ -32,11 +35,15 @@ pub struct HttpServer<H> {
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
     /// One accept task per address. Dropping a task closes its listener, but not its connections.
-    accepting: RefCell<VecMap<SocketAddr, Task<()>>>,
+    accepting: RefCell<BTreeMap<SocketAddr, Task<()>>>,
 }
 
 impl<H: Handler> HttpServer<H> {
-    pub fn new(options: Options, handler: Rc<H>, executor: Rc<LocalExecutor<'static>>) -> HttpServer<H> {
+    pub fn new(
+        options: Options,
+        handler: Rc<H>,
+        executor: Rc<LocalExecutor<'static>>,
+    ) -> HttpServer<H> {
         let shared = Rc::new(ServerState::new(options));
         HttpServer { shared, handler, executor, accepting: RefCell::default() }
     }
@@ -44,7 +51,8 @@ impl<H: Handler> HttpServer<H> {
     /// Accepts connections on one more address.
     pub fn open(&self, listener: Listener) {
         let address = listener.address();
-        let accepting = accept(listener, self.shared.clone(), self.handler.clone(), self.executor.clone());
+        let accepting =
+            accept(listener, self.shared.clone(), self.handler.clone(), self.executor.clone());
         self.accepting.borrow_mut().insert(address, self.executor.spawn(accepting));
     }
 
@@ -53,7 +61,8 @@ impl<H: Handler> HttpServer<H> {
         drop(self.accepting.borrow_mut().remove(&address));
     }
 
-    /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and returns.
+    /// Serves until `stop` completes. Then waits up to `stop_timeout` for requests in flight, and
+    /// returns.
     pub async fn run(&self, stop: impl Future<Output = ()>) {
         let shared = &self.shared;
         or(stop, sweep(shared)).await;
@@ -106,8 +115,9 @@ async fn accept<H: Handler>(
     }
 }
 
-/// Handles an `accept` error. An interrupted call or a client that disconnected early is ignored. After any other error
-/// this pauses: a shortage of system resources lasts a while, so an immediate retry would only waste CPU time.
+/// Handles an `accept` error. An interrupted call or a client that disconnected early is ignored.
+/// After any other error this pauses: a shortage of system resources lasts a while, so an immediate
+/// retry would only waste CPU time.
 async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: &mut RateLimit) {
     if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
         if let Some(suppressed) = log_limit.try_acquire(Instant::now()) {
@@ -121,7 +131,8 @@ async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: 
     }
 }
 
-/// Spawns the task that serves an accepted connection, or rejects the client if there are too many connections.
+/// Spawns the task that serves an accepted connection, or rejects the client if there are too many
+/// connections.
 fn spawn_connection<H: Handler>(
     socket: Async<TcpStream>,
     (peer, needs_tls): (IpAddr, bool),
@@ -130,13 +141,17 @@ fn spawn_connection<H: Handler>(
     executor: &Rc<LocalExecutor<'static>>,
 ) {
     if shared.sockets.borrow().len() >= shared.limits.connections_max {
-        shared.warn("connections", format_args!("refused a client at {peer}: --max-connections is reached"));
+        shared.warn(
+            "connections",
+            format_args!("refused a client at {peer}: --max-connections is reached"),
+        );
         return reject_busy(&socket);
     }
     // This fails if the client has already disconnected.
     let Ok(to) = socket.get_ref().local_addr() else { return };
     let addresses = ConnectionAddresses { local: to.ip().to_canonical(), peer };
-    let connection = Connection::new(shared.clone(), ClientSocket::new(socket), addresses, needs_tls);
+    let connection =
+        Connection::new(shared.clone(), ClientSocket::new(socket), addresses, needs_tls);
     let serving = connection::run(connection, handler.clone());
     #[cfg(feature = "grpc")]
     let serving = {

@@ -4,25 +4,36 @@
 //!
 //! - Large request bodies wait for a *share* (a reservation) of `bodies`.
 //! - A WebSocket message cannot wait, so it fails if it does not fit.
-//! - Unsent response data is only counted. Above `unsent_bytes_max`, memory is *short*: large responses wait, and
-//!   stalled readers time out sooner. Above twice that limit, memory is *exhausted*, and new requests wait too.
+//! - Unsent response data is only counted. Above `unsent_bytes_max`, memory is *short*: large
+//!   responses wait, and stalled readers time out sooner. Above twice that limit, memory is
+//!   *exhausted*, and new requests wait too.
 //!
-//! The *sweeper* is the task that closes connections that have timed out. This state wakes it when a shorter timeout
-//! begins to apply.
+//! The *sweeper* is the task that closes connections that have timed out. This state wakes it when
+//! a shorter timeout begins to apply.
 
 use std::cell::{Cell, RefCell};
-use std::sync::{Arc, atomic::Ordering};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker, ready};
-use std::{collections::BTreeMap, fmt, future::poll_fn, io, rc::Rc, time::Instant};
+use std::time::Instant;
+use std::{fmt, io};
 
 use smol::channel::{Receiver, Sender, unbounded};
 use solder_base::budget::{Budget, BudgetPermit};
+use solder_base::logging::RateLimit;
 use solder_base::signal::{Signal, within};
-use solder_base::{collections::VecMap, logging::RateLimit};
 
-use super::limits::{BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, Limits, Options, Traffic, UNSENT_BYTES_EXEMPT};
+use super::BodyError;
+use super::guard::OriginGuard;
+use super::limits::{
+    BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, Limits, Options, Traffic, UNSENT_BYTES_EXEMPT,
+};
+use super::pool::BufferPool;
 use super::socket::{ClientSocket, Phase};
-use super::{BodyError, guard::OriginGuard, pool::BufferPool, tls::HandshakeWorker};
+use super::tls::HandshakeWorker;
 
 pub(super) struct ServerState {
     pub limits: Limits,
@@ -45,7 +56,7 @@ pub(super) struct ServerState {
     #[cfg(feature = "grpc")]
     pub http2: super::http2::Http2Budgets,
     /// One rate limiter per warning topic.
-    warnings: RefCell<VecMap<&'static str, RateLimit>>,
+    warnings: RefCell<BTreeMap<&'static str, RateLimit>>,
     /// A channel that is closed when the server stops, which wakes every task that waits on it.
     running: (Sender<()>, Receiver<()>),
     /// The sweeper's current sleep time. `u64::MAX` means that it sleeps until it is woken.
@@ -78,7 +89,8 @@ impl ServerState {
         }
     }
 
-    /// Logs a warning that clients can cause at any rate, unless one of this topic was logged recently.
+    /// Logs a warning that clients can cause at any rate, unless one of this topic was logged
+    /// recently.
     pub(super) fn warn(&self, topic: &'static str, message: fmt::Arguments<'_>) {
         let mut warnings = self.warnings.borrow_mut();
         if let Some(suppressed) = warnings.entry(topic).or_default().try_acquire(Instant::now()) {
@@ -109,16 +121,23 @@ impl ServerState {
         }
     }
 
-    /// Reserves memory for a body and the values decoded from it, waiting if needed. Returns `None` for a small body.
-    pub(super) async fn reserve_body(&self, bytes: usize) -> Result<Option<BudgetPermit>, BodyError> {
+    /// Reserves memory for a body and the values decoded from it, waiting if needed. Returns `None`
+    /// for a small body.
+    pub(super) async fn reserve_body(
+        &self,
+        bytes: usize,
+    ) -> Result<Option<BudgetPermit>, BodyError> {
         if bytes <= BODY_BYTES_EXEMPT {
             return Ok(None);
         }
-        within(BODY_MEMORY_TIMEOUT, self.bodies.acquire(2 * bytes)).await.map(Some).ok_or(BodyError::Busy)
+        within(BODY_MEMORY_TIMEOUT, self.bodies.acquire(2 * bytes))
+            .await
+            .map(Some)
+            .ok_or(BodyError::Busy)
     }
 
-    /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns false if that exceeds
-    /// the limit while other messages also hold memory.
+    /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns
+    /// false if that exceeds the limit while other messages also hold memory.
     pub(super) fn reserve_message(&self, bytes: usize, held: usize) -> bool {
         let total = self.messages_bytes.get();
         let fits = total <= held || total + bytes <= self.limits.bodies_bytes_max;
@@ -134,11 +153,11 @@ impl ServerState {
         self.messages_bytes.set(total - held);
     }
 
-    /// Counts unsent response data against `unsent_bytes_max` until the guard is dropped. Returns `None` if the data
-    /// is small or already covered by a share.
+    /// Counts unsent response data against `unsent_bytes_max` until the guard is dropped. Returns
+    /// `None` if the data is small or already covered by a share.
     ///
-    /// While memory is short, the sweeper closes `socket` if it stalls. An HTTP/2 stream passes no socket, and aborts
-    /// itself instead.
+    /// While memory is short, the sweeper closes `socket` if it stalls. An HTTP/2 stream passes no
+    /// socket, and aborts itself instead.
     pub(super) fn track_unsent(
         self: &Rc<Self>,
         socket: Option<&Rc<ClientSocket>>,
@@ -170,11 +189,13 @@ impl ServerState {
 
     /// How often the sweeper looks for stalled readers: never, unless memory is short.
     pub(super) fn shortage_interval_ms(&self) -> u64 {
-        let interval_ms = sweep_interval_ms(Phase::Write, &self.limits) / u64::from(self.shortage_factor());
+        let interval_ms =
+            sweep_interval_ms(Phase::Write, &self.limits) / u64::from(self.shortage_factor());
         if self.has_capacity() { u64::MAX } else { interval_ms.max(1) }
     }
 
-    /// Sets the socket's phase, and wakes the sweeper if its next pass would be too late for that phase's timeout.
+    /// Sets the socket's phase, and wakes the sweeper if its next pass would be too late for that
+    /// phase's timeout.
     pub(super) fn set_phase(&self, socket: &ClientSocket, phase: Phase) {
         socket.set_phase(phase);
         if sweep_interval_ms(phase, &self.limits) < self.sweep_after_ms.get() {
@@ -182,8 +203,8 @@ impl ServerState {
         }
     }
 
-    /// Retries `write` until the socket is no longer full. The sweeper closes a connection that stays in `Phase::Write`
-    /// without progress.
+    /// Retries `write` until the socket is no longer full. The sweeper closes a connection that
+    /// stays in `Phase::Write` without progress.
     pub(super) fn poll_output<T>(
         &self,
         socket: &ClientSocket,
@@ -212,10 +233,13 @@ impl ServerState {
         let _ = self.running.1.recv().await;
     }
 
-    /// Starts the shutdown. Wakes the connections that wait for input, and lets responses in progress finish.
+    /// Starts the shutdown. Wakes the connections that wait for input, and lets responses in
+    /// progress finish.
     pub(super) fn stop(&self) {
         self.running.0.close();
-        for socket in self.sockets.borrow().values().filter(|socket| socket.phase().is_interruptible()) {
+        for socket in
+            self.sockets.borrow().values().filter(|socket| socket.phase().is_interruptible())
+        {
             socket.shutdown_read();
         }
     }
@@ -239,7 +263,8 @@ impl Drop for UnsentGuard {
     }
 }
 
-/// Back-pressure from responses that clients have not read yet. Wait on it before producing a large response.
+/// Back-pressure from responses that clients have not read yet. Wait on it before producing a large
+/// response.
 #[derive(Clone)]
 pub struct Backpressure(pub(super) Rc<ServerState>);
 
@@ -248,7 +273,8 @@ impl Backpressure {
         self.0.has_capacity()
     }
 
-    /// Waits until unsent response data is within its limit. Returns immediately unless clients read slowly.
+    /// Waits until unsent response data is within its limit. Returns immediately unless clients
+    /// read slowly.
     pub async fn wait(&self) {
         poll_fn(|context| {
             if self.has_capacity() {
@@ -268,8 +294,8 @@ impl Backpressure {
     }
 }
 
-/// The sweep interval that a connection in this phase needs. It is a quarter of the timeout, so a connection is closed
-/// after at most 1.5 times its timeout.
+/// The sweep interval that a connection in this phase needs. It is a quarter of the timeout, so a
+/// connection is closed after at most 1.5 times its timeout.
 pub(super) fn sweep_interval_ms(phase: Phase, limits: &Limits) -> u64 {
     let timeout = phase.timeout(limits).map(|timeout| timeout.as_millis() / 4);
     timeout.map_or(u64::MAX, |step| u64::try_from(step).unwrap_or(u64::MAX - 1).max(1))

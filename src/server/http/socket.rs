@@ -1,16 +1,20 @@
-//! A client's socket, plain or TLS. It also tracks the connection's phase and progress, which `sweeper` uses to enforce
-//! timeouts.
+//! A client's socket, plain or TLS. It also tracks the connection's phase and progress, which
+//! `sweeper` uses to enforce timeouts.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::net::TcpStream;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::{future::poll_fn, net::TcpStream, pin::Pin, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use async_io::{Async, ReadableOwned};
 use rustix::buffer::spare_capacity;
 use rustix::io::{read, retry_on_intr};
 use rustix::net::{self, SendFlags, Shutdown};
-use solder_base::{budget::BudgetPermit, collections::pad_to};
+use solder_base::budget::BudgetPermit;
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
 use super::tls::{HandshakeWorker, TlsSession};
@@ -58,21 +62,23 @@ impl Phase {
 /// A client's socket with its timeout state. The connection's task and the sweeper share it.
 pub(super) struct ClientSocket {
     stream: Arc<Async<TcpStream>>,
-    /// The current wait for input. It outlives its callers, so that the socket need not be registered for each of them.
+    /// The current wait for input. It outlives its callers, so that the socket need not be
+    /// registered for each of them.
     pending_read: Cell<Option<ReadableOwned<TcpStream>>>,
     tls: RefCell<Option<TlsSession>>,
     phase: Cell<Phase>,
-    /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not read the clock.
+    /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not
+    /// read the clock.
     since_ms: Cell<Option<u64>>,
     /// The bytes transferred since `since_ms`. Counted only in the `Body` and `Write` phases.
     phase_bytes: Cell<usize>,
-    /// The memory reservation for a large body or response. Data that it covers is not counted again as unsent data
-    /// when the client reads slowly.
+    /// The memory reservation for a large body or response. Data that it covers is not counted
+    /// again as unsent data when the client reads slowly.
     share: RefCell<Option<BudgetPermit>>,
     /// True while this connection's unsent response data counts against `Limits::unsent_bytes_max`.
     pub(super) has_unsent: Cell<bool>,
-    /// The total bytes transferred. `last_sample` is the sweeper's last sample of it, taken while others waited for
-    /// `share`.
+    /// The total bytes transferred. `last_sample` is the sweeper's last sample of it, taken while
+    /// others waited for `share`.
     total_bytes: Cell<u64>,
     last_sample: Cell<Option<ProgressSample>>,
 }
@@ -110,7 +116,8 @@ impl ClientSocket {
         self.share.borrow().is_some()
     }
 
-    /// Returns true if other requests wait for this connection's memory and the client transfers too little data.
+    /// Returns true if other requests wait for this connection's memory and the client transfers
+    /// too little data.
     pub(super) fn is_too_slow(&self, now_ms: u64, limits: &Limits) -> bool {
         let is_contended = self.share.borrow().as_ref().is_some_and(BudgetPermit::has_waiters);
         if !is_contended || !matches!(self.phase(), Phase::Body | Phase::Write) {
@@ -135,8 +142,8 @@ impl ClientSocket {
         }
     }
 
-    /// Records transferred bytes, and restarts the timeout after enough progress. The timeout for a head never
-    /// restarts, because it covers the whole head.
+    /// Records transferred bytes, and restarts the timeout after enough progress. The timeout for a
+    /// head never restarts, because it covers the whole head.
     fn record_progress(&self, bytes: usize) {
         self.total_bytes.set(self.total_bytes.get() + bytes as u64);
         if !matches!(self.phase(), Phase::Body | Phase::Write) {
@@ -156,13 +163,14 @@ impl ClientSocket {
         now_ms.saturating_sub(since_ms)
     }
 
-    /// Shuts down both directions, which wakes any task that is waiting on the socket. A shutdown fails only if the
-    /// client has already disconnected.
+    /// Shuts down both directions, which wakes any task that is waiting on the socket. A shutdown
+    /// fails only if the client has already disconnected.
     pub(super) fn abort(&self) {
         let _ = net::shutdown(&self.stream, Shutdown::Both);
     }
 
-    /// Wakes a task that waits for the client, as if the client had closed its side. Responses are still sent.
+    /// Wakes a task that waits for the client, as if the client had closed its side. Responses are
+    /// still sent.
     pub(super) fn shutdown_read(&self) {
         let _ = net::shutdown(&self.stream, Shutdown::Read);
     }
@@ -188,26 +196,34 @@ impl ClientSocket {
         if self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext) {
             return Poll::Ready(Ok(()));
         }
-        // `Async::poll_readable` ignores an event from a reactor round that was already running, and then waits again.
-        // In an idle member a round is always running, so that can repeat for a long time. This future ignores only one.
-        let mut wait = self.pending_read.take().unwrap_or_else(|| self.stream.clone().readable_owned());
+        // `Async::poll_readable` ignores an event from a reactor round that was already running,
+        // and then waits again. In an idle member a round is always running, so that can repeat for
+        // a long time. This future ignores only one.
+        let mut wait =
+            self.pending_read.take().unwrap_or_else(|| self.stream.clone().readable_owned());
         let polled = Pin::new(&mut wait).poll(cx);
         self.pending_read.set(polled.is_pending().then_some(wait));
         polled
     }
 
-    /// The caller must try to write before each call, because this may ignore events. See `poll_readable`.
+    /// The caller must try to write before each call, because this may ignore events. See
+    /// `poll_readable`.
     pub(super) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream.poll_writable(cx)
     }
 
     /// Reads into the spare capacity of `buffer`. Returns 0 if the client has closed its side.
     pub(super) fn try_read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        assert!(buffer.len() < buffer.capacity(), "the buffer of {} bytes is full", buffer.capacity());
+        assert!(
+            buffer.len() < buffer.capacity(),
+            "the buffer of {} bytes is full",
+            buffer.capacity()
+        );
         if self.is_tls() {
             let start = buffer.len();
-            // A read returns about one TLS record, so it would be wasteful to clear all of a large buffer.
-            pad_to(buffer.capacity().min(start + (16 << 10)), buffer);
+            // A read returns about one TLS record, so it would be wasteful to clear all of a large
+            // buffer.
+            buffer.resize(buffer.capacity().min(start + (16 << 10)), 0);
             let read = self.try_read_slice(&mut buffer[start..]);
             buffer.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
             return read;
@@ -234,7 +250,9 @@ impl ClientSocket {
             // NOSIGNAL avoids SIGPIPE, regardless of how the process handles that signal.
             None => retry_on_intr(|| match parts {
                 [part] => net::send(&self.stream, part, SendFlags::NOSIGNAL),
-                _ => net::sendmsg(&self.stream, parts, &mut Default::default(), SendFlags::NOSIGNAL),
+                _ => {
+                    net::sendmsg(&self.stream, parts, &mut Default::default(), SendFlags::NOSIGNAL)
+                }
             })?,
         };
         self.record_progress(bytes);
@@ -243,7 +261,10 @@ impl ClientSocket {
 
     /// Sends encrypted bytes that the socket did not take yet.
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        self.tls.borrow_mut().as_mut().map_or(Ok(()), |session| session.flush(self.stream.get_ref()))
+        self.tls
+            .borrow_mut()
+            .as_mut()
+            .map_or(Ok(()), |session| session.flush(self.stream.get_ref()))
     }
 
     pub(super) fn is_tls(&self) -> bool {
@@ -254,7 +275,8 @@ impl ClientSocket {
         self.tls.borrow().as_ref()?.client_certificate()
     }
 
-    /// Peeks at the client's first byte without consuming it. Returns `None` if the client has closed its side.
+    /// Peeks at the client's first byte without consuming it. Returns `None` if the client has
+    /// closed its side.
     pub(super) async fn peek_byte(&self) -> io::Result<Option<u8>> {
         let mut first = [0];
         let peeked = self.stream.peek(&mut first).await?;

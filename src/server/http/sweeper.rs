@@ -1,5 +1,6 @@
-//! Closes connections that take too long. There is one sweeper for the whole server, because a timer for every request
-//! would cost more than most requests do. It sleeps without a timer while no connection has a timeout.
+//! Closes connections that take too long. There is one sweeper for the whole server, because a
+//! timer for every request would cost more than most requests do. It sleeps without a timer while
+//! no connection has a timeout.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,8 @@ fn sweep_once(shared: &ServerState, now_ms: u64) -> u64 {
     let mut interval_ms = shared.shortage_interval_ms();
     for socket in shared.sockets.borrow().values() {
         let Some(timeout) = socket.phase().timeout(&shared.limits) else { continue };
-        // A client that has not read its response gets less time while the server holds too much unsent data.
+        // A client that has not read its response gets less time while the server holds too much
+        // unsent data.
         let is_contended = socket.has_unsent.get() && !shared.has_capacity();
         let timeout = if is_contended { timeout / shared.shortage_factor() } else { timeout };
         let is_expired = u128::from(socket.waited_ms(now_ms)) >= timeout.as_millis();

@@ -5,13 +5,16 @@
 //!   socket <-write_tls-- session <--writer-- plain bytes         except for the handshake's signature
 //! ```
 //!
-//! A handshake can cost a small board hundreds of milliseconds of CPU time. A dedicated thread computes handshakes one
-//! at a time, so that the main thread keeps serving connected clients. Waiting for a client does not occupy that
-//! thread. A connection that sends nothing costs no more than a plain one, and has the same timeout.
+//! A handshake can cost a small board hundreds of milliseconds of CPU time. A dedicated thread
+//! computes handshakes one at a time, so that the main thread keeps serving connected clients.
+//! Waiting for a client does not occupy that thread. A connection that sends nothing costs no more
+//! than a plain one, and has the same timeout.
 
+use std::cell::OnceCell;
 use std::io::{self, IoSlice, Read as _, Write as _};
+use std::net::TcpStream;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::{cell::OnceCell, net::TcpStream, thread};
+use std::thread;
 
 use async_io::Async;
 use rustix::net::sockopt;
@@ -25,8 +28,8 @@ pub(super) const HANDSHAKE_BYTE: u8 = 0x16;
 /// The encrypted bytes that a session buffers when the socket is full: one TLS record.
 pub(super) const SEND_BUFFER_BYTES: usize = 16 << 10;
 
-/// The capacity of the handshake thread's queue. A handshake is queued only after its client has sent a message. When
-/// the queue is full, further handshakes wait in their connections' tasks.
+/// The capacity of the handshake thread's queue. A handshake is queued only after its client has
+/// sent a message. When the queue is full, further handshakes wait in their connections' tasks.
 const QUEUE_CAPACITY: usize = 64;
 
 const STACK_BYTES: usize = 512 << 10;
@@ -74,7 +77,8 @@ impl HandshakeWorker {
     }
 }
 
-/// The handshake thread. It runs at low priority so that connected clients come first, and exits with the server.
+/// The handshake thread. It runs at low priority so that connected clients come first, and exits
+/// with the server.
 fn run_worker(queue: &Receiver<HandshakeJob>) {
     system::lower_priority();
     while let Ok((mut session, reply)) = queue.recv_blocking() {
@@ -105,8 +109,12 @@ pub(super) fn describe_failure(error: &io::Error) -> Option<String> {
 pub(super) struct TlsSession(Box<ServerConnection>);
 
 impl TlsSession {
-    /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on this thread.
-    pub(super) async fn accept(socket: &Async<TcpStream>, worker: &HandshakeWorker) -> io::Result<Self> {
+    /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on
+    /// this thread.
+    pub(super) async fn accept(
+        socket: &Async<TcpStream>,
+        worker: &HandshakeWorker,
+    ) -> io::Result<Self> {
         let config = worker.config().ok_or_else(|| io::Error::other("TLS is off"))?;
         let mut session = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
         session.set_buffer_limit(Some(SEND_BUFFER_BYTES));
@@ -115,10 +123,12 @@ impl TlsSession {
                 socket.write_with(|mut socket| session.write_tls(&mut socket)).await?;
             }
             if !session.is_handshaking() {
-                // The client's last handshake message gets no reply, and the client's kernel may hold back the request
-                // until that message is acknowledged. Avoid the delayed ACK.
+                // The client's last handshake message gets no reply, and the client's kernel may
+                // hold back the request until that message is acknowledged. Avoid the delayed ACK.
                 if let Err(error) = sockopt::set_tcp_quickack(socket, true) {
-                    log::debug!("cannot set TCP_QUICKACK (the first request may be 40 ms late): {error}");
+                    log::debug!(
+                        "cannot set TCP_QUICKACK (the first request may be 40 ms late): {error}"
+                    );
                 }
                 return Ok(TlsSession(session));
             }
@@ -140,7 +150,8 @@ impl TlsSession {
         Some(self.0.peer_certificates()?.first()?.to_vec())
     }
 
-    /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the socket.
+    /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the
+    /// socket.
     pub(super) fn has_plaintext(&mut self) -> bool {
         self.0.process_new_packets().is_ok_and(|state| state.plaintext_bytes_to_read() > 0)
     }
@@ -150,7 +161,8 @@ impl TlsSession {
         loop {
             match self.0.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                // The client closed without close_notify. HTTP framing still detects a truncated body.
+                // The client closed without close_notify. HTTP framing still detects a truncated
+                // body.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -165,7 +177,8 @@ impl TlsSession {
         }
     }
 
-    /// Encrypts as much as fits in the send buffer, and sends what the socket accepts. `flush` sends the rest.
+    /// Encrypts as much as fits in the send buffer, and sends what the socket accepts. `flush`
+    /// sends the rest.
     pub(super) fn write(&mut self, socket: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush(socket)?;
         let bytes = self.0.writer().write_vectored(parts)?;

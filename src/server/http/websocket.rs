@@ -6,10 +6,11 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use async_tungstenite::WebSocketStream;
+use async_tungstenite::tungstenite::handshake::derive_accept_key;
 use async_tungstenite::tungstenite::protocol::frame::Frame;
 use async_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use async_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
-use async_tungstenite::tungstenite::{Error, Message, handshake::derive_accept_key};
+use async_tungstenite::tungstenite::{Error, Message};
 use futures_lite::{AsyncRead, AsyncWrite, Stream};
 use solder_base::budget::BudgetPermit;
 
@@ -39,19 +40,22 @@ impl Exchange<'_> {
         self.method() == "GET" && self.requester().wants_websocket()
     }
 
-    /// Performs the handshake, which ends the HTTP exchange. Sends the error response if the handshake is invalid.
+    /// Performs the handshake, which ends the HTTP exchange. Sends the error response if the
+    /// handshake is invalid.
     pub async fn websocket(&mut self, message_bytes_max: usize) -> Result<WebSocket<'_>, Closed> {
         match self.accept_key() {
             Ok(key) => {
                 let (upgrade, accept) = (("Upgrade", "websocket"), ("Sec-WebSocket-Accept", &*key));
                 let headers = [upgrade, accept, ("Sec-WebSocket-Protocol", BEARER)];
-                // A browser closes the connection unless the server selects one of the subprotocols it offered.
+                // A browser closes the connection unless the server selects one of the subprotocols
+                // it offered.
                 let offers_bearer = self.requester().websocket_token().is_some();
                 self.switch_protocol(if offers_bearer { &headers } else { &headers[..2] }).await?;
             }
             Err((status, text)) => {
                 let headers = &[("Sec-WebSocket-Version", "13")];
-                let head = ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
+                let head =
+                    ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
                 self.reply_last(head, text).await?;
                 return Err(Closed);
             }
@@ -62,12 +66,15 @@ impl Exchange<'_> {
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
         let buffered = self.connection.take_input();
-        let io = WebSocketIo { connection: self.connection, idle_phase: Phase::Waiting, received: 0 };
-        let stream = WebSocketStream::from_partially_read(io, buffered, Role::Server, Some(config)).await;
+        let io =
+            WebSocketIo { connection: self.connection, idle_phase: Phase::Waiting, received: 0 };
+        let stream =
+            WebSocketStream::from_partially_read(io, buffered, Role::Server, Some(config)).await;
         Ok(WebSocket { stream: Box::new(stream) })
     }
 
-    /// Validates the handshake and returns `Sec-WebSocket-Accept`. An error holds the status and body to respond with.
+    /// Validates the handshake and returns `Sec-WebSocket-Accept`. An error holds the status and
+    /// body to respond with.
     fn accept_key(&self) -> Result<String, (u16, &'static [u8])> {
         if !self.header("connection").is_some_and(|list| has_token(list, "upgrade")) {
             return Err((400, b"a WebSocket needs the header Connection: Upgrade\n"));
@@ -79,7 +86,9 @@ impl Exchange<'_> {
             return Err((400, b"a WebSocket handshake must use HTTP/1.1 and have no body\n"));
         }
         match self.header("sec-websocket-key") {
-            Some(key) if key.len() == KEY_BYTES && key.ends_with(b"==") => Ok(derive_accept_key(key)),
+            Some(key) if key.len() == KEY_BYTES && key.ends_with(b"==") => {
+                Ok(derive_accept_key(key))
+            }
             _ => Err((400, b"the Sec-WebSocket-Key is not 16 bytes in base64\n")),
         }
     }
@@ -90,7 +99,8 @@ impl<'a> Requester<'a> {
         self.header("upgrade").is_some_and(|list| has_token(list, "websocket"))
     }
 
-    /// Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`. Browser scripts cannot set other headers.
+    /// Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`. Browser scripts cannot set
+    /// other headers.
     pub fn websocket_token(&self) -> Option<&'a [u8]> {
         let list = self.header("sec-websocket-protocol").filter(|_| self.wants_websocket())?;
         let (scheme, token) = list.split_at_checked(list.iter().position(|&byte| byte == b',')?)?;
@@ -99,7 +109,8 @@ impl<'a> Requester<'a> {
 }
 
 impl WebSocket<'_> {
-    /// The next text or binary message; `None`: the client has closed the socket, or the server stops. Cancel-safe.
+    /// The next text or binary message; `None`: the client has closed the socket, or the server
+    /// stops. Cancel-safe.
     pub async fn receive(&mut self) -> Result<Option<Vec<u8>>, Closed> {
         poll_fn(|cx| {
             loop {
@@ -110,9 +121,13 @@ impl WebSocket<'_> {
                             return Poll::Ready(Ok(Some(message.into_data().into())));
                         }
                     }
-                    Poll::Ready(Some(Err(Error::ConnectionClosed)) | None) => return Poll::Ready(Ok(None)),
+                    Poll::Ready(Some(Err(Error::ConnectionClosed)) | None) => {
+                        return Poll::Ready(Ok(None));
+                    }
                     Poll::Ready(Some(Err(_))) => return Poll::Ready(Err(Closed)),
-                    Poll::Pending if self.stream.get_ref().is_stopping() => return Poll::Ready(Ok(None)),
+                    Poll::Pending if self.stream.get_ref().is_stopping() => {
+                        return Poll::Ready(Ok(None));
+                    }
                     Poll::Pending => return Poll::Pending,
                 }
             }
@@ -124,8 +139,14 @@ impl WebSocket<'_> {
         self.send_fragment(text.into(), true, true).await
     }
 
-    /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before its last one.
-    pub async fn send_fragment(&mut self, text: Vec<u8>, first: bool, last: bool) -> Result<(), Closed> {
+    /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before
+    /// its last one.
+    pub async fn send_fragment(
+        &mut self,
+        text: Vec<u8>,
+        first: bool,
+        last: bool,
+    ) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
         let _unsent = connection.shared.track_unsent(Some(&connection.socket), text.len());
         let kind = OpCode::Data(if first { Data::Text } else { Data::Continue });
@@ -187,12 +208,20 @@ impl WebSocketIo<'_> {
 
     /// The phase to wait in. A partly received message has the same timeout as a request body.
     fn phase(&self) -> Phase {
-        if self.received > 0 && self.idle_phase == Phase::Waiting { Phase::Body } else { self.idle_phase }
+        if self.received > 0 && self.idle_phase == Phase::Waiting {
+            Phase::Body
+        } else {
+            self.idle_phase
+        }
     }
 }
 
 impl AsyncRead for WebSocketIo<'_> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         loop {
             if self.is_stopping() {
                 return Poll::Pending;
@@ -215,9 +244,14 @@ impl AsyncRead for WebSocketIo<'_> {
 }
 
 impl AsyncWrite for WebSocketIo<'_> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let Connection { socket, shared, .. } = &*self.connection;
-        let written = ready!(shared.poll_output(socket, cx, || socket.try_write(&[IoSlice::new(bytes)])));
+        let written =
+            ready!(shared.poll_output(socket, cx, || socket.try_write(&[IoSlice::new(bytes)])));
         shared.count_sent(*written.as_ref().unwrap_or(&0));
         self.connection.set_phase(self.phase());
         Poll::Ready(written)

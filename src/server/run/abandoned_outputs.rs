@@ -10,7 +10,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use solder_base::system::{if_exists, write_atomic};
-use solder_client::rpc::{Condition, conditions::OUTPUT_ABANDONED};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::OUTPUT_ABANDONED;
 
 pub const FILE: &str = "/etc/solder/abandoned-outputs";
 

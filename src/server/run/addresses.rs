@@ -1,12 +1,15 @@
-//! Reports listen addresses that this board does not have yet. Wi-Fi, for example, may connect minutes after startup.
+//! Reports listen addresses that this board does not have yet. Wi-Fi, for example, may connect
+//! minutes after startup.
 //!
 //! `system::listen_freebind` binds such addresses at startup, so they work as soon as they appear.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use async_io::Timer;
 use solder_base::system::is_own_address;
-use solder_client::rpc::{Condition, conditions::ADDRESS_MISSING};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::ADDRESS_MISSING;
 use solder_node::member::Member;
 
 /// The polling interval. Each poll costs one system call per address.
@@ -14,13 +17,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn warning(missing: &[SocketAddr]) -> Condition {
     let all: Vec<String> = missing.iter().map(ToString::to_string).collect();
-    let details =
-        format!("not serving at {} yet, because this board does not have the address", all.join(", "));
-    ADDRESS_MISSING
-        .with(details, "check `ip address`. Solder starts serving as soon as the board has the address")
+    let details = format!(
+        "not serving at {} yet, because this board does not have the address",
+        all.join(", ")
+    );
+    ADDRESS_MISSING.with(
+        details,
+        "check `ip address`. Solder starts serving as soon as the board has the address",
+    )
 }
 
-/// Reports the missing addresses as a condition, and logs each one when it appears. Returns when none is missing.
+/// Reports the missing addresses as a condition, and logs each one when it appears. Returns when
+/// none is missing.
 pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
     while !missing.is_empty() {
         member.health().report(warning(&missing));

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_node::member::Member;
 
-use super::{devices, needs_operator::ServeError, waiting::WaitingServer};
+use super::devices;
+use super::needs_operator::ServeError;
+use super::waiting::WaitingServer;
 use crate::config::Settings;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -35,7 +37,8 @@ pub(super) async fn wait(
         member.joining().run_replacement(|reason| waiting.set_reason(reason)).await;
     }
 
-    // Outputs normally resume without a quorum. On a removed board, they would come on at each start.
+    // Outputs normally resume without a quorum. On a removed board, they would come on at each
+    // start.
     if devices::was_rejected(member, settings) {
         let started_at = Instant::now();
         waiting.set_reason("checking whether this board is still a member");

@@ -1,5 +1,6 @@
-//! Bootstraps a board without data by asking the boards in --initial-cluster for their member lists. `member` decides
-//! what to do with the responses. The procedure depends on --initial-cluster-state:
+//! Bootstraps a board without data by asking the boards in --initial-cluster for their member
+//! lists. `member` decides what to do with the responses. The procedure depends on
+//! --initial-cluster-state:
 //!
 //! ```text
 //!   new        ask once; a response may forbid founding; if no board responds, this is a first start
@@ -13,26 +14,30 @@ use solder_base::signal::join_all;
 use solder_node::member::{self, Bootstrap, Options, find_own_member};
 use solder_node::peer::{MemberList, MemberListClient, PeerUrl, Tls};
 
-use super::{needs_operator::ServeError, waiting::WaitingServer};
+use super::needs_operator::ServeError;
+use super::waiting::WaitingServer;
 use crate::config::Settings;
 
-/// The timeout per request. A TLS handshake takes a small board half a second, and the peer may still be starting.
+/// The timeout per request. A TLS handshake takes a small board half a second, and the peer may
+/// still be starting.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time between two rounds.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How long to retry while no member responds. After a power cut, boards come back at different times.
+/// How long to retry while no member responds. After a power cut, boards come back at different
+/// times.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// How long to retry after a rejection. The member may not have learned yet that this board was added.
+/// How long to retry after a rejection. The member may not have learned yet that this board was
+/// added.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often to log that this board is still waiting.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Determines how the member starts, and blocks while it asks other boards. A board with data keeps `options.start`.
-/// An error is one line that includes the fix.
+/// Determines how the member starts, and blocks while it asks other boards. A board with data keeps
+/// `options.start`. An error is one line that includes the fix.
 pub(super) fn start_mode(
     settings: &Settings,
     options: &Options,
@@ -48,9 +53,11 @@ pub(super) fn start_mode(
         return Err(reason.to_owned().into());
     }
     if !others.is_empty() {
-        let client = MemberListClient::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
+        let client =
+            MemberListClient::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
         // Asks all other boards concurrently. Returns a member list or an error for each.
-        let poll_all = async || join_all(others.iter().map(|urls| client.fetch(urls, REQUEST_TIMEOUT))).await;
+        let poll_all =
+            async || join_all(others.iter().map(|urls| client.fetch(urls, REQUEST_TIMEOUT))).await;
         if settings.joins_existing {
             return waiting.serve_during(join(poll_all, settings, options, waiting));
         }
@@ -66,10 +73,15 @@ fn other_boards(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
 }
 
 /// Fails if a response shows that this board must not found the cluster.
-fn check_may_found(options: &Options, responses: Vec<Result<MemberList, String>>) -> Result<(), ServeError> {
+fn check_may_found(
+    options: &Options,
+    responses: Vec<Result<MemberList, String>>,
+) -> Result<(), ServeError> {
     for response in responses {
         match response {
-            Ok(list) => member::check_founding(options, &list).map_err(ServeError::unknown_member)?,
+            Ok(list) => {
+                member::check_founding(options, &list).map_err(ServeError::unknown_member)?
+            }
             Err(error) => log::debug!("a member did not respond before the first start: {error}"),
         }
     }
@@ -89,11 +101,13 @@ async fn join(
         let mut errors = Vec::new();
         let mut rejection = None;
         for response in poll_all().await {
-            // The outer result says whether the board responded. The inner result says whether its list admits this
-            // board, and `None` means that the responding member has no list yet.
+            // The outer result says whether the board responded. The inner result says whether its
+            // list admits this board, and `None` means that the responding member has no list yet.
             match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
                 Ok(Ok(Some(start_mode))) => return Ok(start_mode),
-                Ok(Ok(None)) => errors.push("a member has not received the member list yet".to_owned()),
+                Ok(Ok(None)) => {
+                    errors.push("a member has not received the member list yet".to_owned())
+                }
                 Ok(Err(reason)) => rejection = Some(reason),
                 Err(error) => errors.push(error),
             }
@@ -106,7 +120,9 @@ async fn join(
             }
         } else if started_at.elapsed() >= JOIN_TIMEOUT {
             let advice = "Check that a member is running, and that the URLs in --initial-cluster are correct";
-            return Err(format!("cannot fetch cluster info from peer urls: {errors}. {advice}").into());
+            return Err(
+                format!("cannot fetch cluster info from peer urls: {errors}. {advice}").into()
+            );
         } else if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             logged_at = Some(Instant::now());
             log::warn!("waiting for a member of the cluster to send the list of members: {errors}");

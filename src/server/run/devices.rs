@@ -1,31 +1,35 @@
-//! Starts the device tasks: the agent for this board's devices, the pigpio listeners and the MQTT publisher.
+//! Starts the device tasks: the agent for this board's devices, the pigpio listeners and the MQTT
+//! publisher.
 //!
 //! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 
 use std::net::TcpListener;
 
 use smol::Task;
-use solder_base::signal::{SpawnBoxed as _, unblock};
 use solder_edge::devices::{self, AgentHandle, HistoryRecorder, Marker, View};
 use solder_edge::mqtt;
 use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
-use crate::{api::Api, config::Settings};
+use crate::api::Api;
+use crate::config::Settings;
 
-/// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO lines has no
-/// commands or wires to lose, so it does not count.
+/// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO
+/// lines has no commands or wires to lose, so it does not count.
 pub(super) fn has_devices(settings: &Settings) -> bool {
-    settings.devices.as_ref().is_some_and(|local| local.allows_free_lines || !local.devices.is_empty())
+    settings
+        .devices
+        .as_ref()
+        .is_some_and(|local| local.allows_free_lines || !local.devices.is_empty())
 }
 
-/// Drives the outputs that may have been left on to their safe level. The agent must not be running.
-/// Returns false if an output has failed.
+/// Drives the outputs that may have been left on to their safe level. The agent must not be
+/// running. Returns false if an output has failed.
 pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
     let Some(local) = settings.devices.clone() else { return true };
     let data_dir = settings.data_dir.clone();
-    let results = unblock(move || devices::drive_to_safe_levels(&local, &data_dir)).await;
+    let results = smol::unblock(move || devices::drive_to_safe_levels(&local, &data_dir)).await;
 
     for (name, result) in &results {
         match result {
@@ -39,16 +43,19 @@ pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
 /// Returns true if this board has devices, and its cluster has removed or rejected it.
 pub(super) fn was_rejected(member: &Member, settings: &Settings) -> bool {
     has_devices(settings)
-        && (member.membership().was_removed(member.id()) || Marker::rejected(&settings.data_dir).is_set())
+        && (member.membership().was_removed(member.id())
+            || Marker::rejected(&settings.data_dir).is_set())
 }
 
 /// Records for later starts whether the cluster has rejected this board.
 pub(super) async fn set_rejected(settings: &Settings, is_rejected: bool) {
     let marker = Marker::rejected(&settings.data_dir);
     if has_devices(settings)
-        && let Err(error) = unblock(move || marker.set(is_rejected)).await
+        && let Err(error) = smol::unblock(move || marker.set(is_rejected)).await
     {
-        log::warn!("cannot record whether this board's outputs may resume at the next start: {error}");
+        log::warn!(
+            "cannot record whether this board's outputs may resume at the next start: {error}"
+        );
     }
 }
 
@@ -67,7 +74,12 @@ impl DeviceTasks {
     pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, String> {
         let pigpio = settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address));
         let history = HistoryRecorder::new(&settings.data_dir);
-        Ok(DeviceTasks { pigpio: pigpio.collect::<Result<_, _>>()?, agent: None, history, tasks: Vec::new() })
+        Ok(DeviceTasks {
+            pigpio: pigpio.collect::<Result<_, _>>()?,
+            agent: None,
+            history,
+            tasks: Vec::new(),
+        })
     }
 
     /// Spawns the tasks, and returns `api` with the device routes added.
@@ -81,32 +93,35 @@ impl DeviceTasks {
         let (cluster, tasks) = (Cluster::new(member), &mut self.tasks);
         self.agent = settings.devices.clone().map(|devices| {
             let (handle, requests) = AgentHandle::new(devices.report_bytes_per_day);
-            let serving = devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
-            tasks.push(executor.spawn_boxed(serving));
+            let serving =
+                devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
+            tasks.push(executor.spawn(serving));
             handle
         });
         match &self.agent {
-            Some(handle) => tasks.push(executor.spawn_boxed(self.history.clone().run(handle.clone()))),
-            None => tasks.push(executor.spawn_boxed(devices::delete_published_keys(cluster.clone()))),
+            Some(handle) => tasks.push(executor.spawn(self.history.clone().run(handle.clone()))),
+            None => tasks.push(executor.spawn(devices::delete_published_keys(cluster.clone()))),
         }
         let view = View::new(cluster.clone(), self.agent.clone(), self.history.clone());
-        tasks.push(executor.spawn_boxed(view.clone().run()));
+        tasks.push(executor.spawn(view.clone().run()));
         for (listener, (_, board)) in self.pigpio.drain(..).zip(&settings.pigpio.listen) {
-            let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent) {
+            let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent)
+            {
                 (Some(board), _) => {
                     let remote = RemoteBoard::new(cluster.clone(), board);
-                    tasks.push(executor.spawn_boxed(remote.clone().follow()));
+                    tasks.push(executor.spawn(remote.clone().follow()));
                     PinBackend::Remote(remote)
                 }
                 (None, Some(handle)) => PinBackend::Local(handle.clone()),
                 (None, None) => continue,
             };
             let serving = pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone());
-            tasks.push(executor.spawn_boxed(serving));
+            tasks.push(executor.spawn(serving));
         }
         if let Some(broker) = settings.mqtt.clone() {
-            let publishing = mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
-            tasks.push(executor.spawn_boxed(publishing));
+            let publishing =
+                mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
+            tasks.push(executor.spawn(publishing));
         }
         api.with_devices(view)
     }

@@ -6,7 +6,8 @@
 //!   anything else                                          serves; ignores the URL, and warns with the reason
 //! ```
 
-use solder_client::rpc::{Condition, conditions::DISCOVERY_IGNORED};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::DISCOVERY_IGNORED;
 use solder_node::member::join::{JoinUrl, KeyOrigin};
 use solder_node::member::{DataDir, StoreUse, find_store_use};
 use solder_node::peer::TlsIdentity;
@@ -23,7 +24,11 @@ pub(super) enum DataDecision {
 }
 
 /// Makes the decision. If the result is `DataDecision::Join`, the store has already been deleted.
-pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> Result<DataDecision, String> {
+pub(super) fn decide(
+    settings: &Settings,
+    url: &JoinUrl,
+    dir_lock: &DataDir,
+) -> Result<DataDecision, String> {
     let tls_dir = &dir_lock.tls_dir();
     let tls = TlsIdentity::open(tls_dir)?;
     let token = KeyOrigin::token(tls_dir);
@@ -31,9 +36,11 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
         return Ok(DataDecision::Serve);
     }
     let dir = settings.data_dir.display();
-    // A certificate without the CA's key was issued by another member, so this cluster has had other members.
+    // A certificate without the CA's key was issued by another member, so this cluster has had
+    // other members.
     let has_joined = tls.is_some_and(|tls| tls.has_certificate() && !tls.has_ca_key());
-    // `None` means that the store is unused. A store that cannot be read counts as used, so it is never deleted.
+    // `None` means that the store is unused. A store that cannot be read counts as used, so it is
+    // never deleted.
     let store_use = match find_store_use(&settings.data_dir, &url.token) {
         Ok(None) if has_joined => Some(StoreUse::OtherMembers),
         Ok(store_use) => store_use,
@@ -48,9 +55,12 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
             );
             return Ok(DataDecision::Join);
         }
-        // The URL is a discovery URL, but this board has joined without a token, so the two cannot be compared.
-        // The board may have joined this same cluster with an invitation instead of the discovery token.
-        Some(StoreUse::OtherMembers) if url.ca_fingerprint().is_none() && token.is_empty() && has_joined => {
+        // The URL is a discovery URL, but this board has joined without a token, so the two cannot
+        // be compared. The board may have joined this same cluster with an invitation instead of
+        // the discovery token.
+        Some(StoreUse::OtherMembers)
+            if url.ca_fingerprint().is_none() && token.is_empty() && has_joined =>
+        {
             return Ok(DataDecision::Serve);
         }
         Some(StoreUse::OtherMembers) => "which has or had other members".to_owned(),
@@ -67,11 +77,14 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
     )))
 }
 
-/// Returns true if the URL belongs to this board's cluster. An invitation is matched by the hash of the CA certificate.
-/// A discovery URL is matched by the token with which the board registered.
+/// Returns true if the URL belongs to this board's cluster. An invitation is matched by the hash of
+/// the CA certificate. A discovery URL is matched by the token with which the board registered.
 ///
-/// The former CA matches too, because a board that was recovered with a new CA still has the old URL in its config.
+/// The former CA matches too, because a board that was recovered with a new CA still has the old
+/// URL in its config.
 fn is_own_cluster(url: &JoinUrl, tls: Option<&TlsIdentity>, token: &str) -> bool {
     let Some(pin) = url.ca_fingerprint() else { return !token.is_empty() && token == url.token };
-    tls.is_some_and(|tls| [tls.ca_fingerprint(), tls.former_ca_fingerprint()].contains(&Some(pin.clone())))
+    tls.is_some_and(|tls| {
+        [tls.ca_fingerprint(), tls.former_ca_fingerprint()].contains(&Some(pin.clone()))
+    })
 }

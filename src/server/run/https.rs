@@ -1,8 +1,10 @@
-//! Manages HTTPS for clients: keeps the certificate current, and opens listeners for other machines.
+//! Manages HTTPS for clients: keeps the certificate current, and opens listeners for other
+//! machines.
 //!
-//! The listeners of `--listen-client-urls` accept both HTTP and HTTPS. While any access token exists, a board that
-//! listens only on loopback also opens its other addresses, for HTTPS only.
+//! The listeners of `--listen-client-urls` accept both HTTP and HTTPS. While any access token
+//! exists, a board that listens only on loopback also opens its other addresses, for HTTPS only.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
@@ -11,8 +13,7 @@ use std::time::{Duration, SystemTime};
 use async_io::Timer;
 use futures_lite::future::or;
 use rustls::ServerConfig;
-use solder_base::collections::VecMap;
-use solder_base::signal::{unblock, within};
+use solder_base::signal::within;
 use solder_base::tls::{self, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings};
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
 use solder_node::member::{Member, addresses};
@@ -25,7 +26,8 @@ use crate::http::{CertificateSlot, HttpServer, Listener};
 /// How often to check this board's addresses, because a router may assign a new one.
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long HTTPS stays open after the last access token has ended, so that its client learns why it is rejected.
+/// How long HTTPS stays open after the last access token has ended, so that its client learns why
+/// it is rejected.
 const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 /// How often to check the files of `--cert-file` for changes.
@@ -41,15 +43,17 @@ impl ProvidedCert {
         let paths = [Some(&files.cert), Some(&files.key), files.trusted_ca.as_ref()];
         let paths = paths.into_iter().flatten().cloned().collect();
         let clock = Clock(SystemTime::now);
-        Reloadable::load("certificates for clients", paths, clock, move || load_config(&files, policy, clock))
-            .map(ProvidedCert)
+        Reloadable::load("certificates for clients", paths, clock, move || {
+            load_config(&files, policy, clock)
+        })
+        .map(ProvidedCert)
     }
 
     /// Installs the certificate, and reloads it whenever its files change.
     async fn keep_installed<T>(mut self, slot: CertificateSlot) -> T {
         loop {
             install(&slot, Some(self.0.current()));
-            self = unblock(move || {
+            self = smol::unblock(move || {
                 // This rereads the files if they have changed, so it runs off the main thread.
                 self.0.current();
                 self.0.warn_about_expiry();
@@ -73,12 +77,17 @@ fn load_config(
     let key = tls::read_private_key(&files.key)?;
     let settings = ServerTlsSettings { chain, key, client_authorities, policy };
     let config = settings.config(clock).map_err(|error| {
-        format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
+        format!(
+            "{} and {} cannot be used together: {error}",
+            files.cert.display(),
+            files.key.display()
+        )
     })?;
     Ok((config, expiry))
 }
 
-/// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the CA's if it is included.
+/// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the
+/// CA's if it is included.
 pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], String> {
     let chain = tls::read_certificates(&files.cert)?;
     Ok(tls::sha256(chain.last().expect("a certificate file has at least one certificate")))
@@ -100,18 +109,23 @@ pub(super) async fn serve<T>(
     let listening = manage_listeners(&member, &server, &settings);
     match provided {
         Some(provided) => or(provided.keep_installed(slot), listening).await,
-        None => or(keep_cluster_cert(&member, &slot, !settings.https_only.is_empty()), listening).await,
+        None => {
+            or(keep_cluster_cert(&member, &slot, !settings.https_only.is_empty()), listening).await
+        }
     }
 }
 
-/// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if `always` is set.
-/// `wait_client_tokens(true)` waits until an access token exists, and `wait_client_tokens(false)` until none does.
+/// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if
+/// `always` is set. `wait_client_tokens(true)` waits until an access token exists, and
+/// `wait_client_tokens(false)` until none does.
 async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: bool) -> T {
     loop {
         if !always {
             member.auth().wait_client_tokens(true).await;
         }
-        let unused = async { if always { std::future::pending().await } else { until_unused(member).await } };
+        let unused = async {
+            if always { std::future::pending().await } else { until_unused(member).await }
+        };
         let on_renewal = |config| install(slot, Some(config));
         or(member.certificates().maintain_https_certificate(on_renewal), unused).await;
         install(slot, None);
@@ -120,7 +134,7 @@ async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: b
 
 /// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
 async fn manage_listeners<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
-    let mut opened: VecMap<IpAddr, SocketAddr> = VecMap::new();
+    let mut opened: BTreeMap<IpAddr, SocketAddr> = BTreeMap::new();
     loop {
         member.auth().wait_client_tokens(true).await;
         let poll = async {
@@ -150,11 +164,13 @@ fn sync_listeners(
     member: &Member,
     server: &HttpServer<Api>,
     settings: &Settings,
-    opened: &mut VecMap<IpAddr, SocketAddr>,
+    opened: &mut BTreeMap<IpAddr, SocketAddr>,
 ) {
     let port = settings.https_port();
     let current = addresses();
-    for lost in opened.keys().copied().filter(|address| !current.contains(address)).collect::<Vec<_>>() {
+    for lost in
+        opened.keys().copied().filter(|address| !current.contains(address)).collect::<Vec<_>>()
+    {
         opened.remove(&lost).into_iter().for_each(|address| server.close(address));
     }
     let is_open = |address: &IpAddr| {
@@ -167,7 +183,10 @@ fn sync_listeners(
         let needs_tls = true;
         match Listener::bind(SocketAddr::new(address, port), needs_tls) {
             Ok(listener) => {
-                log::info!("serving clients that have an access token at https://{}", listener.address());
+                log::info!(
+                    "serving clients that have an access token at https://{}",
+                    listener.address()
+                );
                 opened.insert(address, listener.address());
                 server.open(listener);
             }

@@ -1,4 +1,5 @@
-//! Runs `solder serve`: connects the settings, listeners, member and API, and shuts them down in order.
+//! Runs `solder serve`: connects the settings, listeners, member and API, and shuts them down in
+//! order.
 //!
 //! ```text
 //!   Settings --> listeners (bound first, so that a port conflict fails before any data is touched)
@@ -10,8 +11,8 @@
 //!
 //! This module only connects the parts. The decisions are made in `config`, `member` and `api`.
 //!
-//! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and reports startup
-//! warnings and readiness.
+//! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and
+//! reports startup warnings and readiness.
 
 pub mod abandoned_outputs;
 mod addresses;
@@ -36,25 +37,32 @@ mod waiting;
 mod watchdog;
 mod wifi;
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{net::SocketAddr, path::PathBuf, pin::pin, rc::Rc};
 
 use async_io::Timer;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
-use solder_base::collections::CompactSort as _;
-use solder_base::signal::{SpawnBoxed as _, unblock, within};
+use solder_base::logging;
+use solder_base::signal::within;
 use solder_base::system::{is_own_address, local_server};
-use solder_base::{logging, types::Revision};
+use solder_base::types::Revision;
 use solder_client::rpc::{Condition, conditions};
-use solder_edge::{dns::DnsSockets, programs::ProgramRunner};
+use solder_edge::dns::DnsSockets;
+use solder_edge::programs::ProgramRunner;
 use solder_node::mdns;
 use solder_node::member::join::{Discovery, FounderState, JoinUrl};
-use solder_node::member::{self, Bootstrap, Member, PeerNetwork, mdns_source_addresses, source_address_for};
+use solder_node::member::{
+    self, Bootstrap, Member, PeerNetwork, mdns_source_addresses, source_address_for,
+};
 use solder_node::peer::{PeerListener, Peers};
 
 use self::devices::DeviceTasks;
 use self::needs_operator::ServeError;
+pub use self::options::member_options;
 use self::resources::in_own_frame;
 use self::shutdown::{Cause, Shutdown};
 use self::signals::StopSignal;
@@ -64,21 +72,22 @@ use crate::api::{Api, MetricsHandler, send_alerts, watch_wear};
 use crate::config::Settings;
 use crate::http::{self, HttpServer, Listener};
 
-pub use self::options::member_options;
-
 /// The executor of the main thread, which runs the member's engine and all server tasks.
 type Executor = Rc<LocalExecutor<'static>>;
 
-/// The startup timeout to request from the service manager. Startup includes reading the WAL and the database.
+/// The startup timeout to request from the service manager. Startup includes reading the WAL and
+/// the database.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long a member that has opened its data may delay the boot. With a full disk, it may never be ready.
+/// How long a member that has opened its data may delay the boot. With a full disk, it may never be
+/// ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The delay between checks of whether the member is ready to serve.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Serves until a stop signal arrives. An error is one line with the problem, what it affects, and the fix.
+/// Serves until a stop signal arrives. An error is one line with the problem, what it affects, and
+/// the fix.
 pub fn serve(settings: &Settings) -> Result<(), String> {
     signals::init();
     logging::init(settings.log);
@@ -89,7 +98,10 @@ pub fn serve(settings: &Settings) -> Result<(), String> {
     let result = try_serve(settings);
     // A startup error may follow a power cut that left outputs on. But a second server that was
     // started by mistake must not touch the outputs of the first.
-    if result.is_err() && member::has_data(&settings.data_dir) && !member::is_in_use(&settings.data_dir) {
+    if result.is_err()
+        && member::has_data(&settings.data_dir)
+        && !member::is_in_use(&settings.data_dir)
+    {
         async_io::block_on(devices::make_outputs_safe(settings));
     }
     result.map_err(ServeError::reexec_or_message)
@@ -105,15 +117,16 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let cert = settings.client_tls.as_ref().map(load_cert).transpose()?;
     let _published = sockets.publish_addresses();
     notify::extend_startup(START_TIMEOUT);
-    // Peer listeners are bound only after the board has bootstrapped or joined. Until then, other boards get
-    // "connection refused" immediately instead of waiting for a timeout.
+    // Peer listeners are bound only after the board has bootstrapped or joined. Until then, other
+    // boards get "connection refused" immediately instead of waiting for a timeout.
     let is_first_start = !member::has_data(&settings.data_dir);
     let waiting = WaitingServer::new(&sockets, settings);
     let StartupPlan { dir_lock, mut options, trust, tls, listen, founding, ignored_url } =
         in_own_frame(|| startup::prepare(settings, &waiting))?;
     options.https.pin = settings.client_tls.as_ref().map(https::certificate_pin).transpose()?;
     let listeners = listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
-    let bound = sockets.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
+    let bound =
+        sockets.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
     let missing: Vec<_> = bound.filter(|address| !is_own_address(address.ip())).collect();
     if !missing.is_empty() {
         log::warn!("{}", addresses::warning(&missing));
@@ -122,8 +135,12 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let tls_dir = dir_lock.tls_dir();
     let opened = dir_lock.open(options).map_err(|error| error.to_string())?.with_board_tls(trust);
     let executor = Rc::new(LocalExecutor::new());
-    let peers =
-        Peers::start(options::peer_options(tls, &opened), listeners, executor.clone(), fastrand::Rng::new())?;
+    let peers = Peers::start(
+        options::peer_options(tls, &opened),
+        listeners,
+        executor.clone(),
+        fastrand::Rng::new(),
+    )?;
     let (member, engine) = opened.start(Some(peers));
     let has_other_url = ignored_url.is_some();
     warnings.into_iter().chain(ignored_url).for_each(|condition| member.health().warn(condition));
@@ -133,7 +150,8 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
         // Nothing stops the engine yet, so it can only end with an error.
         let failed = async { engine.as_mut().await.map_err(ServeError::from) };
         let admitted = || admission::wait(&member, settings, &waiting, has_other_url);
-        let result = in_own_frame(|| waiting.serve_during(executor.run(future::or(failed, admitted()))));
+        let result =
+            in_own_frame(|| waiting.serve_during(executor.run(future::or(failed, admitted()))));
         if result.is_err() {
             async_io::block_on(devices::make_outputs_safe(settings));
             return result;
@@ -142,17 +160,18 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
 
     let shutdown = Shutdown::new();
     let (advertising, tasks) = in_own_frame(|| {
-        let mut tasks = vec![executor.spawn_boxed(addresses::watch(member.clone(), missing))];
-        tasks.push(executor.spawn_boxed(wifi::watch(member.clone())));
-        tasks.push(executor.spawn_boxed(member.clone().correct_role_times()));
+        let mut tasks = vec![executor.spawn(addresses::watch(member.clone(), missing))];
+        tasks.push(executor.spawn(wifi::watch(member.clone())));
+        tasks.push(executor.spawn(member.clone().correct_role_times()));
         let warning = plain_http_warning(settings);
-        tasks
-            .extend(warning.map(|text| executor.spawn_boxed(warn_while_auth_disabled(member.clone(), text))));
         tasks.extend(
-            founding.map(|state| executor.spawn_boxed(finish_founding(member.clone(), state, tls_dir))),
+            warning.map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text))),
+        );
+        tasks.extend(
+            founding.map(|state| executor.spawn(finish_founding(member.clone(), state, tls_dir))),
         );
         let advertising =
-            executor.spawn_boxed(advertise_mdns(member.clone(), settings.clone(), is_first_start));
+            executor.spawn(advertise_mdns(member.clone(), settings.clone(), is_first_start));
         let serving = sockets.serve(
             member.clone(),
             cert,
@@ -161,7 +180,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
             shutdown.clone(),
             started_at,
         );
-        tasks.push(executor.spawn_boxed(serving));
+        tasks.push(executor.spawn(serving));
         (advertising, tasks)
     });
     let exit = member.block_on(executor.run(engine));
@@ -179,8 +198,9 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
 fn startup_warnings(settings: &Settings, start: &Bootstrap) -> Vec<Condition> {
     let starts_alone = *start == Bootstrap::Alone && !settings.discovery_only;
     let forced = settings.force_new_cluster_source.as_ref().map(|source| {
-        let details =
-            format!("force-new-cluster is still set ({source}). It was applied once and is now ignored");
+        let details = format!(
+            "force-new-cluster is still set ({source}). It was applied once and is now ignored"
+        );
         conditions::FORCE_NEW_CLUSTER_SET
             .with(details, "remove the setting, then run `sudo systemctl restart solder`")
     });
@@ -199,9 +219,11 @@ fn startup_warnings(settings: &Settings, start: &Bootstrap) -> Vec<Condition> {
 
 /// Returns a warning if other machines can reach this board over plain HTTP.
 fn plain_http_warning(settings: &Settings) -> Option<Condition> {
-    let is_open =
-        |address: &&SocketAddr| !address.ip().is_loopback() && !settings.https_only.contains(address);
-    let address = settings.listen_client.iter().find(is_open).filter(|_| !settings.discovery_only)?;
+    let is_open = |address: &&SocketAddr| {
+        !address.ip().is_loopback() && !settings.https_only.contains(address)
+    };
+    let address =
+        settings.listen_client.iter().find(is_open).filter(|_| !settings.discovery_only)?;
     Some(conditions::HTTP_OPEN.with(
         format!(
             "any machine that can reach http://{address} can read and change all data without a password"
@@ -211,7 +233,8 @@ fn plain_http_warning(settings: &Settings) -> Option<Condition> {
     ))
 }
 
-/// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients must log in.
+/// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients
+/// must log in.
 async fn warn_while_auth_disabled(member: Member, warning: Condition) {
     loop {
         let is_enabled = member.auth().users().is_enabled;
@@ -224,11 +247,11 @@ async fn warn_while_auth_disabled(member: Member, warning: Condition) {
     }
 }
 
-/// On the founding board, opens the new cluster for the other boards to join. Then deletes the founding record, so that
-/// this happens only once.
+/// On the founding board, opens the new cluster for the other boards to join. Then deletes the
+/// founding record, so that this happens only once.
 async fn finish_founding(member: Member, founding: FounderState, tls_dir: PathBuf) {
     member.joining().start_formation(&founding.formation, founding.secret).await;
-    unblock(move || FounderState::remove(&tls_dir)).await;
+    smol::unblock(move || FounderState::remove(&tls_dir)).await;
 }
 
 /// The listening sockets for clients, metrics, DNS and pigpio.
@@ -243,7 +266,8 @@ impl Listeners {
     fn bind(settings: &Settings) -> Result<Listeners, String> {
         let bind = |addresses: &[SocketAddr]| {
             let needs_tls = |address| settings.https_only.contains(address);
-            let bound = addresses.iter().map(|address| Listener::bind_early(*address, needs_tls(address)));
+            let bound =
+                addresses.iter().map(|address| Listener::bind_early(*address, needs_tls(address)));
             bound.collect::<Result<Vec<_>, _>>()
         };
         Ok(Listeners {
@@ -254,13 +278,17 @@ impl Listeners {
         })
     }
 
-    /// Publishes the client addresses locally, so that commands on this board find the server without --endpoints.
+    /// Publishes the client addresses locally, so that commands on this board find the server
+    /// without --endpoints.
     fn publish_addresses(&self) -> Option<std::os::unix::net::UnixDatagram> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         // The addresses that this board has now come first.
-        addresses.compact_sort_by_key(|address| !is_own_address(address.ip()));
-        let problem = "cannot announce this server's address, so commands on this board need --endpoints";
-        local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()?
+        addresses.sort_by_key(|address| !is_own_address(address.ip()));
+        let problem =
+            "cannot announce this server's address, so commands on this board need --endpoints";
+        local_server::announce(&addresses)
+            .inspect_err(|error| log::debug!("{problem}: {error}"))
+            .ok()?
     }
 
     /// The listeners that speak HTTP.
@@ -268,7 +296,8 @@ impl Listeners {
         self.clients.iter().chain(&self.metrics)
     }
 
-    /// Starts the API and the background tasks, serves until the shutdown, and then shuts them down in order.
+    /// Starts the API and the background tasks, serves until the shutdown, and then shuts them down
+    /// in order.
     async fn serve(
         self,
         member: Member,
@@ -284,10 +313,11 @@ impl Listeners {
         let mut devices = self.devices;
         let api = Rc::new(devices.start(api, &member, &settings, &executor));
         let metrics = Rc::new(MetricsHandler(api.clone()));
-        let wear = executor.spawn_boxed(watch_wear(api.clone()));
+        let wear = executor.spawn(watch_wear(api.clone()));
         let runner = ProgramRunner(settings.services.command_socket.clone());
-        let alerts = settings.on_alert.clone().map(|program| send_alerts(api.clone(), program, runner));
-        let alerts = alerts.map(|sending| executor.spawn_boxed(sending));
+        let alerts =
+            settings.on_alert.clone().map(|program| send_alerts(api.clone(), program, runner));
+        let alerts = alerts.map(|sending| executor.spawn(sending));
         let stop = StopSignal::new();
         let slot = http::CertificateSlot::default();
         let client_options = options::http_options(&settings, Some(slot.clone()));
@@ -295,16 +325,17 @@ impl Listeners {
         let metrics_options = http::Options { traffic, ..options::http_options(&settings, None) };
         let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
-        let https: Task<()> = executor.spawn_boxed(https);
+        let https: Task<()> = executor.spawn(https);
         let stopped = stop.clone().triggered();
-        let serving_metrics = http::serve(self.metrics, metrics_options, metrics, executor.clone(), stopped);
+        let serving_metrics =
+            http::serve(self.metrics, metrics_options, metrics, executor.clone(), stopped);
         let sockets = [
-            executor.spawn_boxed(serve_clients(member.clone(), server, self.clients, stop.clone())),
-            executor.spawn_boxed(serving_metrics),
+            executor.spawn(serve_clients(member.clone(), server, self.clients, stop.clone())),
+            executor.spawn(serving_metrics),
         ];
-        let watchdog = executor.spawn_boxed(watchdog::run(member.clone()));
+        let watchdog = executor.spawn(watchdog::run(member.clone()));
         let announcement =
-            executor.spawn_boxed(report_ready(member.clone(), settings.clone(), urls, started_at));
+            executor.spawn(report_ready(member.clone(), settings.clone(), urls, started_at));
 
         let cause = shutdown.requested().await;
         match cause {
@@ -332,15 +363,17 @@ impl Listeners {
 /// Returns the URLs of the client listeners whose addresses this board has now.
 fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
     let scheme = |address| if settings.https_only.contains(&address) { "https" } else { "http" };
-    let present = listeners.iter().map(Listener::address).filter(|address| is_own_address(address.ip()));
+    let present =
+        listeners.iter().map(Listener::address).filter(|address| is_own_address(address.ip()));
     present.map(|address| format!("{}://{address}", scheme(address))).collect()
 }
 
 /// Starts accepting clients once the member is ready.
 ///
-/// After a restart, a single-member cluster must first find out how much of its WAL is committed. An earlier read could
-/// see revisions go backwards, so clients wait on the port, which is already bound. A member of a larger cluster
-/// accepts clients immediately, because it must serve serializable reads even when it is cut off from its peers.
+/// After a restart, a single-member cluster must first find out how much of its WAL is committed.
+/// An earlier read could see revisions go backwards, so clients wait on the port, which is already
+/// bound. A member of a larger cluster accepts clients immediately, because it must serve
+/// serializable reads even when it is cut off from its peers.
 async fn serve_clients(
     member: Member,
     server: Rc<HttpServer<Api>>,
@@ -352,7 +385,8 @@ async fn serve_clients(
     server.run(stop.triggered()).await;
 }
 
-/// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a larger cluster.
+/// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a
+/// larger cluster.
 async fn until_ready(member: &Member) {
     while member.membership().is_alone()
         && let Err(error) = member.read_barrier().await
@@ -383,8 +417,8 @@ async fn advertise_mdns(member: Member, settings: Settings, is_first_start: bool
     }
 }
 
-/// Warns if another cluster is on the local network. A board that has just founded its own cluster may have been meant
-/// to join that cluster.
+/// Warns if another cluster is on the local network. A board that has just founded its own cluster
+/// may have been meant to join that cluster.
 async fn warn_of_nearby_cluster(member: &Member, port: u16) {
     let found = mdns::browse(&mdns_source_addresses()).await.unwrap_or_default();
     let is_local = |address: &SocketAddr| source_address_for(address.ip()) == Some(address.ip());

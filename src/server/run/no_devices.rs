@@ -1,9 +1,11 @@
-//! Replaces `devices.rs` in a build without the `gpio` feature. It has the same interface, and does nothing.
+//! Replaces `devices.rs` in a build without the `gpio` feature. It has the same interface, and does
+//! nothing.
 
 use solder_node::member::Member;
 
 use super::Executor;
-use crate::{api::Api, config::Settings};
+use crate::api::Api;
+use crate::config::Settings;
 
 pub(super) fn has_devices(_: &Settings) -> bool {
     false

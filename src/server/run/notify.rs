@@ -1,4 +1,5 @@
-//! Sends `sd_notify` messages to the service manager. If `NOTIFY_SOCKET` is not set, nothing is sent.
+//! Sends `sd_notify` messages to the service manager. If `NOTIFY_SOCKET` is not set, nothing is
+//! sent.
 //!
 //! If a notification fails, Solder logs a warning, and the manager's own timeouts apply.
 
@@ -6,11 +7,12 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// The status prefix of a board that is waiting for its operator. Released versions match this text.
+/// The status prefix of a board that is waiting for its operator. Released versions match this
+/// text.
 pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 
-/// The status prefix of a board that has let the boot continue, but does not serve yet. `solder join`
-/// and the package's scripts match this text.
+/// The status prefix of a board that has let the boot continue, but does not serve yet.
+/// `solder join` and the package's scripts match this text.
 pub const WAITING_PREFIX: &str = "waiting to ";
 
 /// Is there a service manager?
@@ -50,8 +52,8 @@ pub fn waiting(goal: &str) {
     send(&[NotifyState::Ready, NotifyState::Status(&format!("{WAITING_PREFIX}{goal}"))]);
 }
 
-/// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)` advises. `None`: it
-/// has no watchdog.
+/// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)`
+/// advises. `None`: it has no watchdog.
 pub fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|timeout| timeout / 2).filter(|interval| !interval.is_zero())
 }

@@ -1,27 +1,35 @@
-//! Converts the settings into the options of the member, the peer transport, the HTTP server and the API.
+//! Converts the settings into the options of the member, the peer transport, the HTTP server and
+//! the API.
 
 use solder_core::store;
-use solder_node::{
-    member::{self, AutoCompaction, join::KeyOrigin},
-    peer,
-};
+use solder_node::member::join::KeyOrigin;
+use solder_node::member::{self, AutoCompaction};
+use solder_node::peer;
 
 use super::{devices, storage};
-use crate::{api, config::Settings, http};
+use crate::config::Settings;
+use crate::{api, http};
 
 /// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
 
-/// The initial size of the database's memory map. It grows up to `ResourceLimits::db_map_bytes_max`.
+/// The initial size of the database's memory map. It grows up to
+/// `ResourceLimits::db_map_bytes_max`.
 const INITIAL_MAP_BYTES: u64 = 64 << 20;
 
-/// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its WAL and database.
+/// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its
+/// WAL and database.
 pub fn member_options(settings: &Settings) -> member::Options {
     let resources = &settings.resources;
-    let timeouts_ms = [settings.heartbeat_interval, settings.election_timeout].map(|t| t.as_millis() as u32);
+    let timeouts_ms =
+        [settings.heartbeat_interval, settings.election_timeout].map(|t| t.as_millis() as u32);
     member::Options {
         // The hash of a provided certificate is filled in later, once its file has been read.
-        https: member::HttpsOptions { port: settings.https_port(), pin: None, policy: settings.tls_policy },
+        https: member::HttpsOptions {
+            port: settings.https_port(),
+            pin: None,
+            policy: settings.tls_policy,
+        },
         name: settings.name.clone(),
         is_default_name: settings.is_default_name,
         host_name: host_name(settings),
@@ -29,13 +37,15 @@ pub fn member_options(settings: &Settings) -> member::Options {
         cluster_token: settings.cluster_token.clone(),
         peer_urls: settings.advertise_peer_urls.clone(),
         client_urls: settings.advertise_client_urls.clone(),
-        // How a board without data forms its first cluster. Joining an existing cluster overrides this later.
+        // How a board without data forms its first cluster. Joining an existing cluster overrides
+        // this later.
         start: match settings.initial_cluster.len() {
             0 | 1 => member::Bootstrap::Alone,
             _ => member::Bootstrap::Static(settings.initial_cluster.clone()),
         },
         force_new_cluster: settings.force_new_cluster,
-        // Unlike a flag, a config file or an environment variable still sets force-new-cluster at the next start.
+        // Unlike a flag, a config file or an environment variable still sets force-new-cluster at
+        // the next start.
         is_force_persistent: settings.force_new_cluster_source.is_some(),
         learners_max: settings.learners_max,
         autopilot: settings.starts_with_autopilot.then(|| settings.autopilot.change()),
@@ -59,15 +69,19 @@ pub fn member_options(settings: &Settings) -> member::Options {
         lmdb: store::LmdbOptions {
             map_bytes: INITIAL_MAP_BYTES.min(resources.db_map_bytes_max),
             map_bytes_max: resources.db_map_bytes_max,
-            // Half of the headroom may be used up when the disk fills, and the pending changes must still fit.
+            // Half of the headroom may be used up when the disk fills, and the pending changes must
+            // still fit.
             headroom_bytes: HEADROOM_BYTES_MIN.max(2 * resources.pending_bytes_max),
         },
         slow_request: settings.slow_request,
         // The peer addresses and autopilot settings that take effect once boards join by URL.
         peer_network: settings.network.clone(),
         join_autopilot: settings.autopilot,
-        // Once the member has generated TLS keys, record which board they belong to, to detect a copied SD card.
-        on_keys_created: Some(|folder, hardware| drop(KeyOrigin::check_member_data(folder, hardware))),
+        // Once the member has generated TLS keys, record which board they belong to, to detect a
+        // copied SD card.
+        on_keys_created: Some(|folder, hardware| {
+            drop(KeyOrigin::check_member_data(folder, hardware))
+        }),
         ..member::Options::new(&settings.data_dir)
     }
 }
@@ -84,11 +98,19 @@ pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember
     let (cluster, member, incarnation) = opened.ids();
     let start = opened.start_mark();
     let former_incarnations = opened.former_incarnations();
-    peer::Options { tls, start, former_incarnations, ..peer::Options::new(cluster, member, incarnation) }
+    peer::Options {
+        tls,
+        start,
+        former_incarnations,
+        ..peer::Options::new(cluster, member, incarnation)
+    }
 }
 
 /// Returns the options of an HTTP server. Without `certificate`, it never accepts TLS.
-pub(super) fn http_options(settings: &Settings, certificate: Option<http::CertificateSlot>) -> http::Options {
+pub(super) fn http_options(
+    settings: &Settings,
+    certificate: Option<http::CertificateSlot>,
+) -> http::Options {
     let connections_max = settings.resources.connections_max;
     http::Options {
         limits: http::Limits { connections_max, ..http::Limits::default() },
@@ -99,7 +121,8 @@ pub(super) fn http_options(settings: &Settings, certificate: Option<http::Certif
     }
 }
 
-/// Returns the options of the API: request limits, the discovery service, authentication and SD card wear.
+/// Returns the options of the API: request limits, the discovery service, authentication and SD
+/// card wear.
 pub(super) fn api_options(settings: &Settings) -> api::Options {
     api::Options {
         request_bytes_max: settings.request_bytes_max,

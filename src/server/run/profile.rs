@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use solder_client::rpc::{Condition, conditions::NO_PROFILE};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::NO_PROFILE;
 
 use crate::config::Settings;
 

@@ -1,26 +1,31 @@
 //! Tunes the resources of the process: the memory allocator, and the limit on open files.
 //!
-//! By default, glibc raises its mmap threshold when a large buffer is freed. Later buffers of that size come from its
-//! heaps, which keep the memory. A board would then hold its peak memory forever. Other C libraries need no tuning.
+//! By default, glibc raises its mmap threshold when a large buffer is freed. Later buffers of that
+//! size come from its heaps, which keep the memory. A board would then hold its peak memory
+//! forever. Other C libraries need no tuning.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// File descriptors to allow in addition to client connections, for files, internal sockets and the like.
+/// File descriptors to allow in addition to client connections, for files, internal sockets and the
+/// like.
 const EXTRA_DESCRIPTORS: u64 = 64;
 
 /// Makes glibc return freed memory to the system. Call this before starting other threads.
 ///
-/// It also releases the memory that argument parsing used. Otherwise LMDB's page lists would reuse those resident
-/// pages, although the lists stay allocated and are rarely written.
+/// It also releases the memory that argument parsing used. Otherwise LMDB's page lists would reuse
+/// those resident pages, although the lists stay allocated and are rarely written.
 #[allow(unsafe_code)]
 pub(super) fn tune_allocator() {
-    // A buffer above the mmap threshold gets its own pages, which are returned when it is freed. The trim threshold is
-    // the most free memory that a heap keeps at its end. Fast bins are off, because glibc merges their blocks before
-    // each allocation above 1 kB, and every request makes such allocations.
+    // A buffer above the mmap threshold gets its own pages, which are returned when it is freed.
+    // The trim threshold is the most free memory that a heap keeps at its end. Fast bins are off,
+    // because glibc merges their blocks before each allocation above 1 kB, and every request makes
+    // such allocations.
     #[cfg(target_env = "gnu")]
-    for (name, bytes) in
-        [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 512 << 10), (libc::M_MXFAST, 0)]
-    {
+    for (name, bytes) in [
+        (libc::M_MMAP_THRESHOLD, 128 << 10),
+        (libc::M_TRIM_THRESHOLD, 512 << 10),
+        (libc::M_MXFAST, 0),
+    ] {
         // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
         if unsafe { libc::mallopt(name, bytes) } == 0 {
             log::debug!("the allocator rejected the setting {name}");
@@ -29,7 +34,8 @@ pub(super) fn tune_allocator() {
     return_free_pages();
 }
 
-/// Returns free heap pages to the system. Called after startup, to release the memory that only startup needed.
+/// Returns free heap pages to the system. Called after startup, to release the memory that only
+/// startup needed.
 #[allow(unsafe_code)]
 pub(super) fn return_free_pages() {
     #[cfg(target_env = "gnu")]
@@ -37,8 +43,8 @@ pub(super) fn return_free_pages() {
     let _ = unsafe { libc::malloc_trim(0) };
 }
 
-/// Returns the unused part of the main thread's stack to the system. Argument parsing and startup use several hundred
-/// kB of it, and serving needs far less.
+/// Returns the unused part of the main thread's stack to the system. Argument parsing and startup
+/// use several hundred kB of it, and serving needs far less.
 #[allow(unsafe_code)]
 #[inline(never)]
 pub(super) fn return_unused_stack() {
@@ -46,20 +52,22 @@ pub(super) fn return_unused_stack() {
     let page = rustix::param::page_size();
     let end = (std::ptr::from_ref(&page).addr() / page - 2) * page;
     if std::thread::current().name() == Some("main") {
-        // SAFETY: the range ends two pages below this small frame, so no live frame is in it. Linux maps nothing else
-        // within 1 MiB of the main thread's stack, and skips the unmapped part of the range.
+        // SAFETY: the range ends two pages below this small frame, so no live frame is in it. Linux
+        // maps nothing else within 1 MiB of the main thread's stack, and skips the unmapped part of
+        // the range.
         unsafe { libc::madvise((end - UNUSED_BYTES) as _, UNUSED_BYTES, libc::MADV_DONTNEED) };
     }
 }
 
-/// Calls `work` in a stack frame of its own. If it were inlined, its temporaries would use memory for as long as the
-/// caller runs.
+/// Calls `work` in a stack frame of its own. If it were inlined, its temporaries would use memory
+/// for as long as the caller runs.
 #[inline(never)]
 pub(super) fn in_own_frame<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is usually only 1024.
+/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is
+/// usually only 1024.
 pub(super) fn raise_open_file_limit(connections_max: usize) {
     let needed = connections_max as u64 + EXTRA_DESCRIPTORS;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

@@ -1,17 +1,19 @@
-//! Starts the service tasks: the agent that checks and publishes this board's services, mDNS announcements, and DNS.
+//! Starts the service tasks: the agent that checks and publishes this board's services, mDNS
+//! announcements, and DNS.
 
 use std::rc::Rc;
 
 use smol::Task;
-use solder_base::signal::SpawnBoxed as _;
 use solder_edge::dns::{self, DnsSockets};
 use solder_edge::services::{self, Catalogue, HealthyNames, ServicesHandle};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
-use crate::{api::Api, config::Settings};
+use crate::api::Api;
+use crate::config::Settings;
 
-/// Binds the DNS addresses. Failing to bind the default is not an error: another member on this machine may have it.
+/// Binds the DNS addresses. Failing to bind the default is not an error: another member on this
+/// machine may have it.
 pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, String> {
     let mut bound = Vec::new();
     for address in &settings.services.dns {
@@ -39,18 +41,19 @@ pub(super) fn start(
     let names = Rc::new(HealthyNames::default());
     let (data_dir, config) = (settings.data_dir.clone(), settings.services.clone());
     let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
-    let mut tasks = vec![executor.spawn_boxed(serving)];
+    let mut tasks = vec![executor.spawn(serving)];
     if settings.services.mdns_enabled {
         let cluster = cluster.clone();
-        tasks.push(executor.spawn_boxed(async move { services::announce(cluster, &names).await }));
+        tasks.push(executor.spawn(async move { services::announce(cluster, &names).await }));
     }
     if !listeners.is_empty() {
         let catalogue = Rc::new(Catalogue::new(cluster.clone()));
         let watcher = catalogue.clone();
-        tasks.push(executor.spawn_boxed(async move { watcher.follow().await }));
+        tasks.push(executor.spawn(async move { watcher.follow().await }));
         for listener in listeners {
-            let serving = dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
-            tasks.push(executor.spawn_boxed(serving));
+            let serving =
+                dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
+            tasks.push(executor.spawn(serving));
         }
     }
     (api.with_services(handle), tasks)

@@ -5,8 +5,9 @@
 
 #![allow(unsafe_code)]
 
+use std::ffi::c_int;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::{ffi::c_int, mem, ptr};
+use std::{mem, ptr};
 
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
@@ -86,7 +87,8 @@ fn has_default_action(signal: c_int) -> bool {
     // SAFETY: all zeros are a valid `sigaction`. Without a new action, the call changes nothing.
     unsafe {
         let mut action: libc::sigaction = mem::zeroed();
-        libc::sigaction(signal, ptr::null(), &raw mut action) == 0 && action.sa_sigaction == libc::SIG_DFL
+        libc::sigaction(signal, ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_DFL
     }
 }
 

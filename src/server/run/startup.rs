@@ -1,8 +1,10 @@
-//! Decides how this board starts: from its existing data, as a member of --initial-cluster, or by joining with a URL.
+//! Decides how this board starts: from its existing data, as a member of --initial-cluster, or by
+//! joining with a URL.
 //!
-//! There are two ways to secure connections to peers. A *static* member uses certificate files from its settings, or no
-//! TLS. A *dynamic* member has its own keys in the data directory, signed by the cluster's CA. With a discovery URL,
-//! the board that registers first is the *founder*: it creates that CA, and then admits the others.
+//! There are two ways to secure connections to peers. A *static* member uses certificate files from
+//! its settings, or no TLS. A *dynamic* member has its own keys in the data directory, signed by
+//! the cluster's CA. With a discovery URL, the board that registers first is the *founder*: it
+//! creates that CA, and then admits the others.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -15,7 +17,9 @@ use solder_node::member::{self, Bootstrap, DataDir, PeerNetwork, primary_address
 use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
 
 use super::foreign_data::{self, DataDecision};
-use super::{bootstrap, needs_operator::ServeError, options, waiting::WaitingServer};
+use super::needs_operator::ServeError;
+use super::waiting::WaitingServer;
+use super::{bootstrap, options};
 use crate::config::Settings;
 
 /// Everything that the member needs to run.
@@ -33,24 +37,36 @@ pub(super) struct StartupPlan {
     pub(super) ignored_url: Option<Condition>,
 }
 
-/// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that includes the fix.
+/// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that
+/// includes the fix.
 ///
-/// A board without a network configuration or without a certificate uses `prepare_static`. For boards that generate
-/// their own keys:
+/// A board without a network configuration or without a certificate uses `prepare_static`. For
+/// boards that generate their own keys:
 ///
-/// 1. If the board has both data and a join URL, decide whether it keeps the data (see `foreign_data`).
-/// 2. Check whether the keys were copied from another board. A board without data discards such keys.
+/// 1. If the board has both data and a join URL, decide whether it keeps the data (see
+///    `foreign_data`).
+/// 2. Check whether the keys were copied from another board. A board without data discards such
+///    keys.
 /// 3. Apply --force-new-cluster. It can replace the keys, so it runs before they are opened.
-/// 4. Without data, join by the URL, unless an earlier attempt has already made this board the founder.
+/// 4. Without data, join by the URL, unless an earlier attempt has already made this board the
+///    founder.
 /// 5. As the founder, create the CA and bootstrap the cluster.
-pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Result<StartupPlan, ServeError> {
+pub(super) fn prepare(
+    settings: &Settings,
+    waiting: &WaitingServer<'_>,
+) -> Result<StartupPlan, ServeError> {
     member::swap::settle_interrupted(&settings.data_dir).map_err(|error| error.to_string())?;
     if let Some(path) = member::swap::abandoned_scratch(&settings.data_dir) {
-        log::warn!("an interrupted command left {} behind. Delete it to free its space", path.display());
+        log::warn!(
+            "an interrupted command left {} behind. Delete it to free its space",
+            path.display()
+        );
     }
 
     let mut options = options::member_options(settings);
-    let Some(network) = &settings.network else { return prepare_static(settings, options, waiting) };
+    let Some(network) = &settings.network else {
+        return prepare_static(settings, options, waiting);
+    };
     let tls_dir = member::tls_dir(&settings.data_dir);
     // `--discovery mdns` only announces this board. It names no cluster to join.
     let url = settings.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
@@ -74,7 +90,10 @@ pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Resul
         false => KeyOrigin::discard_if_cloned(&tls_dir, &options.hardware).map(|()| Vec::new())?,
     };
     // Hints are addresses at which to look for members whose known URLs do not work.
-    options.peer_network.iter_mut().for_each(|network| network.hints.extend(known_peers.iter().cloned()));
+    options
+        .peer_network
+        .iter_mut()
+        .for_each(|network| network.hints.extend(known_peers.iter().cloned()));
     if has_data {
         dir_lock.force_new_cluster(&options).map_err(|error| error.to_string())?;
         options.force_new_cluster = false;
@@ -90,7 +109,8 @@ pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Resul
         let joined = join_by_url((settings, waiting), url, network, &options, &tls_dir, &mut tls)
             .map_err(ServeError::needs_operator)?;
         options.replaces.clone_from(&settings.replaces);
-        (options.name, options.peer_urls, options.start) = (joined.name, joined.peer_urls, joined.start);
+        (options.name, options.peer_urls, options.start) =
+            (joined.name, joined.peer_urls, joined.start);
         options
             .peer_network
             .iter_mut()
@@ -102,7 +122,8 @@ pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Resul
         // A crash may have interrupted the founding before this step.
         tls.found_cluster()?;
         options.start = Bootstrap::Discovery(founding.formation.clone());
-        options.peer_urls = network.urls(primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        options.peer_urls =
+            network.urls(primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     }
     if !trust.as_ref().is_some_and(TlsIdentity::has_certificate) {
         drop(dir_lock);
@@ -124,10 +145,19 @@ fn prepare_static(
     // Lock the data directory only now, so that a rejected board leaves no directory behind.
     let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
     let listen = settings.listen_peer.clone();
-    Ok(StartupPlan { dir_lock, options, trust: None, tls, listen, founding: None, ignored_url: None })
+    Ok(StartupPlan {
+        dir_lock,
+        options,
+        trust: None,
+        tls,
+        listen,
+        founding: None,
+        ignored_url: None,
+    })
 }
 
-/// Blocks until the cluster admits this board or makes it the founder. Tells clients why it is waiting.
+/// Blocks until the cluster admits this board or makes it the founder. Tells clients why it is
+/// waiting.
 fn join_by_url(
     (settings, waiting): (&Settings, &WaitingServer<'_>),
     url: &JoinUrl,
@@ -142,7 +172,8 @@ fn join_by_url(
              this cluster. Create a URL with a secret using `solder discovery new`"
         );
     }
-    // With --replace, the old member keeps its name until it is replaced. Until then, this board adds a suffix.
+    // With --replace, the old member keeps its name until it is replaced. Until then, this board
+    // adds a suffix.
     let (name, is_default_name) = match &settings.replaces {
         Some(name) if settings.is_default_name || settings.name == *name => (name, true),
         Some(name) => {

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use solder_base::system::{UnsuitableFs, VolatileStorage, detect_unsuitable, detect_volatile};
-use solder_client::rpc::{Condition, conditions::STORAGE_UNSAFE};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::STORAGE_UNSAFE;
 
 /// Returns the warning, if any. `dir` is a data directory that this process has locked.
 pub(super) fn warning(dir: &Path) -> Option<Condition> {

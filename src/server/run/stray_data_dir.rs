@@ -1,11 +1,11 @@
-//! Warns if the store is empty but another data directory is nearby. Changing --name, --data-dir or the user selects a
-//! new directory, so the user may have meant the old one.
+//! Warns if the store is empty but another data directory is nearby. Changing --name, --data-dir or
+//! the user selects a new directory, so the user may have meant the old one.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use solder_base::collections::CompactSort as _;
-use solder_client::rpc::{Condition, conditions::OTHER_DATA_DIR};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::OTHER_DATA_DIR;
 use solder_node::member;
 
 use crate::config::Settings;
@@ -16,7 +16,8 @@ const EXTENSION: &str = "solder";
 /// The data directory of the systemd unit.
 const SYSTEM_DATA_DIR: &str = "/var/lib/solder";
 
-/// The most directory entries to scan. This bounds the startup time in a directory with very many files.
+/// The most directory entries to scan. This bounds the startup time in a directory with very many
+/// files.
 const SCANNED_MAX: usize = 1000;
 
 /// The most directories that the warning lists.
@@ -50,13 +51,14 @@ fn other_data_dirs(dir: &Path) -> Vec<(PathBuf, String)> {
     let own = fs::canonicalize(dir).ok();
     let mut found = Vec::new();
     for path in candidates.filter_map(|path| fs::canonicalize(path).ok()) {
-        let is_duplicate = Some(&path) == own.as_ref() || found.iter().any(|(seen, _)| *seen == path);
+        let is_duplicate =
+            Some(&path) == own.as_ref() || found.iter().any(|(seen, _)| *seen == path);
         let Some(name) = member::member_name(&path).filter(|_| !is_duplicate) else { continue };
         if !member::is_in_use(&path) && !is_unused(&path) {
             found.push((path, name));
         }
     }
-    found.compact_sort();
+    found.sort();
     found
 }
 

@@ -1,16 +1,20 @@
-//! Runs while this board cannot serve: tells clients and the service manager why, and makes sure that
-//! no output is left on.
+//! Runs while this board cannot serve: tells clients and the service manager why, and makes sure
+//! that no output is left on.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future;
 use smol::LocalExecutor;
-use solder_base::signal::{SpawnBoxed as _, within};
+use solder_base::signal::within;
 
-use super::{Listeners, START_TIMEOUT, devices, notify, options, signals::StopSignal, watchdog};
+use super::signals::StopSignal;
+use super::{Listeners, START_TIMEOUT, devices, notify, options, watchdog};
+use crate::api;
+use crate::config::Settings;
 use crate::http::{self, Listener};
-use crate::{api, config::Settings};
 
 /// How long a wait may delay the boot. Most joins are faster, so `systemctl start` still waits for
 /// them. This is also the interval between status updates.
@@ -32,7 +36,9 @@ pub(super) struct WaitingServer<'a> {
 
 impl<'a> WaitingServer<'a> {
     pub(super) fn new(sockets: &'a Listeners, settings: &'a Settings) -> WaitingServer<'a> {
-        let names = [settings.name.clone()].into_iter().chain(settings.advertise_client_urls.iter().cloned());
+        let names = [settings.name.clone()]
+            .into_iter()
+            .chain(settings.advertise_client_urls.iter().cloned());
         let handler = Rc::new(api::WaitingHandler::new(names.collect()));
         let reason = RefCell::new("contacting the other boards".to_owned());
         WaitingServer { sockets, settings, handler, reason }
@@ -64,10 +70,15 @@ impl<'a> WaitingServer<'a> {
         });
         let mut config = options::http_options(self.settings, None);
         config.limits.stop_timeout = STOP_TIMEOUT;
-        let serving =
-            http::serve(sockets, config, self.handler.clone(), executor.clone(), stop.clone().triggered());
-        let serving = executor.spawn_boxed(serving);
-        let watchdog = executor.spawn_boxed(watchdog::run_while_waiting());
+        let serving = http::serve(
+            sockets,
+            config,
+            self.handler.clone(),
+            executor.clone(),
+            stop.clone().triggered(),
+        );
+        let serving = executor.spawn(serving);
+        let watchdog = executor.spawn(watchdog::run_while_waiting());
 
         let work = async {
             let result = work.await;
@@ -79,7 +90,8 @@ impl<'a> WaitingServer<'a> {
         let (result, ()) = async_io::block_on(executor.run(future::zip(work, outputs)));
         drop(watchdog);
 
-        // The executor drops a cancelled task only when it runs it again. Such tasks hold sockets and the executor.
+        // The executor drops a cancelled task only when it runs it again. Such tasks hold sockets
+        // and the executor.
         while executor.try_tick() {}
         result
     }

@@ -15,7 +15,9 @@ pub(super) async fn run(member: Member) {
         let liveness = member.health().liveness();
         match liveness.engine.max(liveness.log).max(liveness.store) {
             age if age <= stall_limit(interval) => notify::ping_watchdog(),
-            age => log::warn!("a thread has been unresponsive for {} s: {liveness:?}", age.as_secs()),
+            age => {
+                log::warn!("a thread has been unresponsive for {} s: {liveness:?}", age.as_secs())
+            }
         }
     }
 }
@@ -29,8 +31,8 @@ pub(super) async fn run_while_waiting() {
     }
 }
 
-/// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two thirds of the watchdog
-/// timeout, counted from when the thread was last probed.
+/// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two
+/// thirds of the watchdog timeout, counted from when the thread was last probed.
 fn stall_limit(interval: Duration) -> Duration {
     interval * 4 / 3 + member::PING_INTERVAL
 }

@@ -1,7 +1,8 @@
-//! Reports Wi-Fi power saving on a voter. A sleeping radio delays packets, which causes needless elections.
+//! Reports Wi-Fi power saving on a voter. A sleeping radio delays packets, which causes needless
+//! elections.
 //!
-//! The state comes from the kernel's wireless extensions, which need no privileges and work on any socket. The kernel
-//! answers from the same field as for nl80211's `GET_POWER_SAVE`.
+//! The state comes from the kernel's wireless extensions, which need no privileges and work on any
+//! socket. The kernel answers from the same field as for nl80211's `GET_POWER_SAVE`.
 //!
 //! ```text
 //! | 0 .. 16        | 16 .. 32                                                     |     struct iwreq
@@ -9,11 +10,13 @@
 //! |                | SIOCGIWPOWER: i32 value, u8 fixed, u8 disabled, u16 flags    |
 //! ```
 
-use std::{fs, os::unix::net::UnixDatagram, path::Path, time::Duration};
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::time::Duration;
 
 use async_io::Timer;
 use rustix::ioctl::{Opcode, Updater, ioctl};
-use solder_base::signal::unblock;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::conditions::WIFI_POWER_SAVING;
 use solder_node::member::Member;
@@ -38,13 +41,15 @@ pub(super) async fn watch(member: Member) {
         let votes = !member.is_learner() && !member.membership().is_alone();
         names.retain(|name| votes && is_connected(Path::new(INTERFACES), name));
         let has_none = names.is_empty();
-        // The ioctls wait for the kernel's network configuration lock, which a driver can hold for seconds.
+        // The ioctls wait for the kernel's network configuration lock, which a driver can hold for
+        // seconds.
         let find = || names.into_iter().find(|name| saves_power(name));
-        let Some(name) = (if has_none { None } else { unblock(find).await }) else {
+        let Some(name) = (if has_none { None } else { smol::unblock(find).await }) else {
             member.health().clear(WIFI_POWER_SAVING);
             continue;
         };
-        let details = format!("Wi-Fi power saving on {name} delays this voter, which can cause elections");
+        let details =
+            format!("Wi-Fi power saving on {name} delays this voter, which can cause elections");
         let keep = "To keep it off, run `sudo nmcli connection modify NAME wifi.powersave 2`";
         let fix = format!("run `sudo iw dev {name} set power_save off`. {keep}");
         member.health().report(WIFI_POWER_SAVING.with(details, fix));
@@ -72,8 +77,10 @@ fn saves_power(name: &str) -> bool {
 fn query<const OPCODE: Opcode>(name: &str) -> Option<[u8; 32]> {
     let mut request = [0; 32];
     request[..15].get_mut(..name.len())?.copy_from_slice(name.as_bytes());
-    // SAFETY: both requests read and write one `iwreq`, which has 32 bytes on all architectures, and follow no pointer.
-    unsafe { ioctl(UnixDatagram::unbound().ok()?, Updater::<OPCODE, [u8; 32]>::new(&mut request)) }.ok()?;
+    // SAFETY: both requests read and write one `iwreq`, which has 32 bytes on all architectures,
+    // and follow no pointer.
+    unsafe { ioctl(UnixDatagram::unbound().ok()?, Updater::<OPCODE, [u8; 32]>::new(&mut request)) }
+        .ok()?;
     Some(request)
 }
 
@@ -84,9 +91,11 @@ mod tests {
     #[test]
     fn only_connected_wifi_interfaces_are_checked() {
         let dir = tempfile::tempdir().unwrap();
-        for (name, kind, state) in
-            [("eth0", "device", "up\n"), ("wlan0", "phy80211", "up\n"), ("wlan1", "phy80211", "dormant\n")]
-        {
+        for (name, kind, state) in [
+            ("eth0", "device", "up\n"),
+            ("wlan0", "phy80211", "up\n"),
+            ("wlan1", "phy80211", "dormant\n"),
+        ] {
             fs::create_dir_all(dir.path().join(name).join(kind)).unwrap();
             fs::write(dir.path().join(name).join("operstate"), state).unwrap();
         }

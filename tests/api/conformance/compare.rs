@@ -1,7 +1,8 @@
 //! Decides which differences between two JSON values matter.
 //!
-//! The order of keys does not matter. A missing field equals one with its proto3 default: 0, "0", "", false, [], null, or the
-//! first name of an enum. Everything else matters, including the type: a 64-bit number is a string.
+//! The order of keys does not matter. A missing field equals one with its proto3 default: 0, "0",
+//! "", false, [], null, or the first name of an enum. Everything else matters, including the type:
+//! a 64-bit number is a string.
 
 use std::fmt;
 
@@ -47,7 +48,8 @@ impl Compare {
         if self.ignored.iter().any(|pattern| pattern.fits(&self.path)) {
             return;
         }
-        if let Some((_, by)) = self.approximate.iter().find(|(pattern, _)| pattern.fits(&self.path)) {
+        if let Some((_, by)) = self.approximate.iter().find(|(pattern, _)| pattern.fits(&self.path))
+        {
             let near = |want: i128, got: i128| (want - got).abs() <= *by;
             if !integer(want).zip(integer(got)).is_some_and(|(want, got)| near(want, got)) {
                 let want = format!("{want} +-{by}");
@@ -122,8 +124,11 @@ impl Compare {
     fn differ(&mut self, want: &impl ToString, got: &Value) {
         let path: String = self.path.iter().map(Part::to_string).collect();
         let path = if path.is_empty() { "(body)" } else { path.trim_start_matches('.') };
-        let difference =
-            format!("{path}: expected {}, got {}", short(&want.to_string()), short(&got.to_string()));
+        let difference = format!(
+            "{path}: expected {}, got {}",
+            short(&want.to_string()),
+            short(&got.to_string())
+        );
         self.differences.push(difference);
     }
 }
@@ -147,7 +152,9 @@ impl Pattern {
                 "*" => parts.push(None),
                 name => parts.push(Some(Part::Field(name.to_owned()))),
             }
-            while let Some((place, behind)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            while let Some((place, behind)) =
+                rest.strip_prefix('[').and_then(|rest| rest.split_once(']'))
+            {
                 parts.push((place != "*").then(|| Part::Item(place.parse().expect("a number"))));
                 rest = behind;
             }
@@ -156,7 +163,9 @@ impl Pattern {
     }
 
     fn fits(&self, path: &[Part]) -> bool {
-        let fits = |(pattern, part): (&Option<Part>, &Part)| pattern.as_ref().is_none_or(|want| want == part);
+        let fits = |(pattern, part): (&Option<Part>, &Part)| {
+            pattern.as_ref().is_none_or(|want| want == part)
+        };
         self.0.len() == path.len() && self.0.iter().zip(path).all(fits)
     }
 }
@@ -187,7 +196,10 @@ fn matches_many(want: &Value, got: &Value) -> Option<bool> {
 fn special(want: &Value) -> Option<(&str, &[Value])> {
     let object = want.as_object().filter(|object| object.len() == 1)?;
     let (name, list) = object.iter().next()?;
-    assert!(matches!(name.as_str(), "$contains" | "$unordered") || !name.starts_with('$'), "{name} is new");
+    assert!(
+        matches!(name.as_str(), "$contains" | "$unordered") || !name.starts_with('$'),
+        "{name} is new"
+    );
     name.starts_with('$').then_some((name.as_str(), list.as_array()?))
 }
 
@@ -196,7 +208,9 @@ fn is_default(value: &Value) -> bool {
         Value::Null => true,
         Value::Bool(truth) => !truth,
         Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty() || text == "0" || ENUM_ZEROS.contains(&text.as_str()),
+        Value::String(text) => {
+            text.is_empty() || text == "0" || ENUM_ZEROS.contains(&text.as_str())
+        }
         Value::Array(list) => list.is_empty(),
         Value::Object(_) => false,
     }
@@ -247,7 +261,10 @@ mod tests {
 
     #[test]
     fn only_fields_with_default_values_may_be_missing() {
-        assert_eq!(differences(json!({"a": 0, "b": "0", "c": "PUT", "d": []}), json!({"e": false})), 0);
+        assert_eq!(
+            differences(json!({"a": 0, "b": "0", "c": "PUT", "d": []}), json!({"e": false})),
+            0
+        );
         assert_eq!(differences(json!({"a": "1"}), json!({})), 1);
         assert_eq!(differences(json!({}), json!({"a": {}})), 1);
         assert_eq!(differences(json!({"a": "1"}), json!({"a": 1})), 1, "a number for a string");

@@ -1,5 +1,6 @@
-//! Compares Solder's answers with etcd's. `cases/*.json` hold requests, and the answers of etcd 3.5.30 from its HTTP/JSON
-//! gateway. The requests are sent to the running binary, and its answers are compared.
+//! Compares Solder's answers with etcd's. `cases/*.json` hold requests, and the answers of etcd
+//! 3.5.30 from its HTTP/JSON gateway. The requests are sent to the running binary, and its answers
+//! are compared.
 //!
 //! | file | |
 //! |---|---|
@@ -7,28 +8,24 @@
 //! | `compare` | the differences that matter |
 //! | `play` | the steps of a case |
 //!
-//! The cases of a group (`kv_*`, `lease_*`, ..) are one test, on one server. A case with `needs_fresh` has an empty server of its
-//! own. All cases are also played at the leader and at a follower of three members. `CASE=kv_put_basic` runs only that case.
+//! The cases of a group (`kv_*`, `lease_*`, ..) are one test, on one server. A case with
+//! `needs_fresh` has an empty server of its own. All cases are also played at the leader and at a
+//! follower of three members. `CASE=kv_put_basic` runs only that case.
 
 mod compare;
 mod play;
 mod values;
 
-use std::{
-    collections::BTreeSet,
-    env, fs,
-    path::{Path, PathBuf},
-    thread,
-};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{env, fs, thread};
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    client::b64,
-    cluster::Cluster,
-    http::{Connection, Request, Stream},
-    server::{Server, is_etcd},
-};
+use crate::support::client::b64;
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request, Stream};
+use crate::support::server::{Server, is_etcd};
 
 /// Cases about a board that is alone, which other members change: the reason.
 const ALONE: [(&str, &str); 3] = [
@@ -37,8 +34,8 @@ const ALONE: [(&str, &str); 3] = [
     ("maintenance_nospace", "the alarm of one member"),
 ];
 
-/// Cases that a busy machine can disturb, and which are played again then: leases of two seconds end before their time comes, and the
-/// status of a leader has notes when the others are slow.
+/// Cases that a busy machine can disturb, and which are played again then: leases of two seconds
+/// end before their time comes, and the status of a leader has notes when the others are slow.
 const HURRIED: [&str; 4] = ["json_body", "lease_expiry", "maintenance_basic", "watch_lease_expiry"];
 
 /// A follower refuses all of these calls in the same way.
@@ -58,8 +55,10 @@ impl Case {
 
 fn cases() -> Vec<Case> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/api/conformance/cases");
-    let mut paths: Vec<PathBuf> =
-        fs::read_dir(&folder).expect("the cases").map(|entry| entry.expect("a file").path()).collect();
+    let mut paths: Vec<PathBuf> = fs::read_dir(&folder)
+        .expect("the cases")
+        .map(|entry| entry.expect("a file").path())
+        .collect();
     paths.sort();
     paths.iter().map(|path| read(path)).collect()
 }
@@ -99,13 +98,16 @@ fn group(group: &str) {
     assert!(failures.is_empty(), "{} differences:\n{}", failures.len(), failures.join("\n"));
 }
 
-/// Plays all cases at the leader or a follower of three members, on clusters that are new where a case needs that.
+/// Plays all cases at the leader or a follower of three members, on clusters that are new where a
+/// case needs that.
 fn at_one_of_three(leads: bool) {
     // Most of the time is spent waiting for new clusters and for leases.
     const SHARDS: usize = 3;
     thread::scope(|scope| {
         for shard in 0..SHARDS {
-            scope.spawn(move || play_at_one_of_three(cases().into_iter().skip(shard).step_by(SHARDS), leads));
+            scope.spawn(move || {
+                play_at_one_of_three(cases().into_iter().skip(shard).step_by(SHARDS), leads)
+            });
         }
     });
 }
@@ -120,7 +122,8 @@ fn play_at_one_of_three(cases: impl Iterator<Item = Case>, leads: bool) {
             continue;
         }
         let mut fresh = case.needs_fresh.then(|| Cluster::of(3));
-        let cluster = fresh.as_mut().unwrap_or_else(|| shared.get_or_insert_with(|| Cluster::of(3)));
+        let cluster =
+            fresh.as_mut().unwrap_or_else(|| shared.get_or_insert_with(|| Cluster::of(3)));
         let is_answered = |step: &&Value| leads || step["path"] != OF_LEADERS;
         let steps: Vec<Value> = case.steps.iter().filter(is_answered).cloned().collect();
         let play = || {
@@ -142,7 +145,8 @@ fn play_at_one_of_three(cases: impl Iterator<Item = Case>, leads: bool) {
     assert!(failures.is_empty(), "{} differences:\n{}", failures.len(), failures.join("\n"));
 }
 
-/// Returns whether the only difference is a leader's advice to raise its timeouts. That advice is correct on a busy machine.
+/// Returns whether the only difference is a leader's advice to raise its timeouts. That advice is
+/// correct on a busy machine.
 fn is_timeout_advice(failure: &str) -> bool {
     failure
         .lines()
@@ -181,20 +185,28 @@ fn every_case_is_played() {
     let cases = cases();
     assert!(cases.len() >= 78, "only {} cases are there", cases.len());
     let found: BTreeSet<&str> = cases.iter().map(Case::group).collect();
-    assert_eq!(found, GROUPS.iter().copied().collect(), "a group without a test, or a test without cases");
+    assert_eq!(
+        found,
+        GROUPS.iter().copied().collect(),
+        "a group without a test, or a test without cases"
+    );
     for (name, _) in ALONE {
-        assert!(cases.iter().any(|case| case.name == name || case.group() == name), "{name} is no case");
+        assert!(
+            cases.iter().any(|case| case.name == name || case.group() == name),
+            "{name} is no case"
+        );
     }
 }
 
-/// This is stricter than etcd, which may send the newline in a separate chunk. Some clients decode a chunk, not a line.
+/// This is stricter than etcd, which may send the newline in a separate chunk. Some clients decode
+/// a chunk, not a line.
 #[test]
 fn a_message_is_one_chunk_with_its_newline() {
     let server = Server::fresh();
     let create = json!({"create_request": {"key": b64(b"k")}}).to_string();
     let connection = Connection::open(server.address()).expect("it serves");
-    let mut stream =
-        Stream::open(connection, &Request::post("/v3/watch", create.as_bytes())).expect("an answer");
+    let mut stream = Stream::open(connection, &Request::post("/v3/watch", create.as_bytes()))
+        .expect("an answer");
     let mut client = server.client();
     for bytes in [0, 10, 3000, 100_000] {
         stream.message().expect("a message").expect("the watch goes on");

@@ -1,26 +1,19 @@
 //! The steps of a case: calls, streams that stay open, and calls that wait.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{SocketAddr, TcpStream},
-    sync::mpsc::{Receiver, RecvTimeoutError, channel},
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use serde_json::{Value, json};
 
-use super::{
-    compare::{Compare, at, short, strip_error},
-    values::Values,
-};
-use crate::support::{
-    client::{Client, b64, prefix_end, revision},
-    http::{Answer, Connection, Request, Stream, cut},
-    server::Server,
-    wait::until,
-};
+use super::compare::{Compare, at, short, strip_error};
+use super::values::Values;
+use crate::support::client::{Client, b64, prefix_end, revision};
+use crate::support::http::{Answer, Connection, Request, Stream, cut};
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 #[derive(Default)]
 pub(crate) struct Report {
@@ -61,7 +54,8 @@ pub(crate) fn case(server: &Server, name: &str, steps: &[Value]) -> Report {
 }
 
 fn current_revision(address: SocketAddr) -> i64 {
-    let answer = Client::new(address).call("/v3/kv/range", &json!({"key": "AQ==", "count_only": true}));
+    let answer =
+        Client::new(address).call("/v3/kv/range", &json!({"key": "AQ==", "count_only": true}));
     revision(&answer.expect("a range")).expect("a revision")
 }
 
@@ -82,7 +76,12 @@ struct Outgoing {
 
 impl Outgoing {
     fn request(&self) -> Request<'_> {
-        Request { method: &self.method, path: &self.path, headers: &self.headers, body: self.body.as_deref() }
+        Request {
+            method: &self.method,
+            path: &self.path,
+            headers: &self.headers,
+            body: self.body.as_deref(),
+        }
     }
 
     fn call(&self, address: SocketAddr) -> io::Result<Answer> {
@@ -117,10 +116,12 @@ impl Play {
             }
             "pending" => {
                 let waited = self.calls[&text(step, "call")].recv_timeout(millis(step, "ms", 300));
-                Ok(waited.map_or(Vec::new(), |answer| vec![format!("the call returned: {answer:?}")]))
+                Ok(waited
+                    .map_or(Vec::new(), |answer| vec![format!("the call returned: {answer:?}")]))
             }
             "join" => {
-                let waited = self.calls[&text(step, "call")].recv_timeout(millis(step, "timeout_ms", 8000));
+                let waited =
+                    self.calls[&text(step, "call")].recv_timeout(millis(step, "timeout_ms", 8000));
                 match waited {
                     Ok(answer) => Ok(self.check(step, &answer?)),
                     Err(_) => Ok(vec!["the call did not return in time".to_owned()]),
@@ -140,7 +141,9 @@ impl Play {
             method: step["method"].as_str().unwrap_or("POST").to_owned(),
             path: self.values.text(step["path"].as_str().unwrap_or_default()),
             headers: headers
-                .map(|(name, value)| (name.clone(), self.values.text(value.as_str().expect("a text"))))
+                .map(|(name, value)| {
+                    (name.clone(), self.values.text(value.as_str().expect("a text")))
+                })
                 .collect(),
             body: self.body(step),
         }
@@ -170,7 +173,8 @@ impl Play {
         }
     }
 
-    /// Starts a call that joins the queue of a lock or an election, and waits until it has written its key.
+    /// Starts a call that joins the queue of a lock or an election, and waits until it has written
+    /// its key.
     fn start(&mut self, step: &Value) {
         let (outgoing, address) = (self.outgoing(step), self.address);
         let before = current_revision(address);
@@ -193,7 +197,10 @@ impl Play {
         let mut differences = Vec::new();
         if expect["status"] != answer.status {
             let body = short(answer.text());
-            return vec![format!("status: expected {}, got {}: {body}", expect["status"], answer.status)];
+            return vec![format!(
+                "status: expected {}, got {}: {body}",
+                expect["status"], answer.status
+            )];
         }
         for (name, value) in expect["headers"].as_object().into_iter().flatten() {
             let got = answer.header(name).unwrap_or_default();
@@ -204,7 +211,8 @@ impl Play {
         for want in ["body", "messages", "text"] {
             let Some(value) = expect.get(want) else { continue };
             if want != kind {
-                differences.push(format!("expected {want} {value}, got {kind} {}", short(answer.text())));
+                differences
+                    .push(format!("expected {want} {value}, got {kind} {}", short(answer.text())));
                 continue;
             }
             let mut compare = Compare::new(step);
@@ -244,8 +252,9 @@ impl Play {
             watches.sort();
             watches.dedup();
             for watch in watches {
-                let of =
-                    |list: &[Value]| list.iter().filter(|unit| watch_of(unit) == watch).cloned().collect();
+                let of = |list: &[Value]| {
+                    list.iter().filter(|unit| watch_of(unit) == watch).cloned().collect()
+                };
                 compare.run(&of(want), &of(got));
             }
         }
@@ -260,21 +269,27 @@ impl Play {
         }
         let prefix = self.values.prefix().as_bytes();
         let keys = json!({"key": b64(prefix), "range_end": b64(&prefix_end(prefix))});
-        let calls = self.values.leases().into_iter().map(|id| ("/v3/lease/revoke", json!({"ID": id})));
+        let calls =
+            self.values.leases().into_iter().map(|id| ("/v3/lease/revoke", json!({"ID": id})));
         let calls: Vec<(&str, Value)> = calls.chain([("/v3/kv/deleterange", keys)]).collect();
         for (path, body) in calls {
             // A lease may be gone already, and with authentication nothing of this is allowed.
             let body = body.to_string();
             let request = Request::post(path, body.as_bytes());
-            let _ = Connection::open(self.address).and_then(|mut connection| connection.call(&request));
+            let _ =
+                Connection::open(self.address).and_then(|mut connection| connection.call(&request));
         }
     }
 }
 
 fn content(step: &Value, answer: &Answer) -> serde_json::Result<(&'static str, Value)> {
     if step["ndjson"] == Value::Bool(true) {
-        let lines = answer.body.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
-        return Ok(("messages", lines.map(serde_json::from_slice::<Value>).collect::<Result<_, _>>()?));
+        let lines =
+            answer.body.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+        return Ok((
+            "messages",
+            lines.map(serde_json::from_slice::<Value>).collect::<Result<_, _>>()?,
+        ));
     }
     let json = answer.header("content-type").is_some_and(|value| value.contains("json"));
     if (json || answer.body.starts_with(b"{"))
@@ -332,7 +347,14 @@ impl Open {
                 }
             }
         });
-        Ok(Open { socket, lines, ended: false, units: Vec::new(), last: BTreeMap::new(), fragment: false })
+        Ok(Open {
+            socket,
+            lines,
+            ended: false,
+            units: Vec::new(),
+            last: BTreeMap::new(),
+            fragment: false,
+        })
     }
 
     fn close(&mut self) {
@@ -362,7 +384,9 @@ impl Open {
             return vec![format!("unexpected: {:?}", self.units)];
         }
         match self.next(patience) {
-            Some(Ok(line)) => vec![format!("unexpected: {}", short(&String::from_utf8_lossy(&line)))],
+            Some(Ok(line)) => {
+                vec![format!("unexpected: {}", short(&String::from_utf8_lossy(&line)))]
+            }
             Some(Err(error)) => vec![format!("the stream ended: {error}")],
             None if self.ended => vec!["the stream ended".to_owned()],
             None => Vec::new(),
@@ -371,7 +395,9 @@ impl Open {
 
     fn has_ended(&mut self, patience: Duration) -> Vec<String> {
         match self.next(patience) {
-            Some(Ok(line)) => vec![format!("unexpected: {}", short(&String::from_utf8_lossy(&line)))],
+            Some(Ok(line)) => {
+                vec![format!("unexpected: {}", short(&String::from_utf8_lossy(&line)))]
+            }
             _ if self.ended => Vec::new(),
             _ => vec!["the stream did not end".to_owned()],
         }
@@ -385,7 +411,9 @@ impl Open {
             match self.next(deadline.saturating_duration_since(Instant::now())) {
                 Some(Ok(line)) => match serde_json::from_slice(&line) {
                     Ok(message) => wrong.extend(self.hear(message, strict)),
-                    Err(error) => wrong.push(format!("{error}: {}", short(&String::from_utf8_lossy(&line)))),
+                    Err(error) => {
+                        wrong.push(format!("{error}: {}", short(&String::from_utf8_lossy(&line))))
+                    }
                 },
                 Some(Err(error)) => wrong.push(format!("the stream ended: {error}")),
                 None => break,
@@ -403,14 +431,17 @@ impl Open {
             self.units.push(json!({"msg": message}));
             return None;
         }
-        let number = |value: &Value| value.as_str().and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
+        let number =
+            |value: &Value| value.as_str().and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
         let watch = result["watch_id"].as_str().unwrap_or("0").to_owned();
         let header = number(&result["header"]["revision"]);
-        let revisions: Vec<i64> = events.iter().map(|event| number(&event["kv"]["mod_revision"])).collect();
+        let revisions: Vec<i64> =
+            events.iter().map(|event| number(&event["kv"]["mod_revision"])).collect();
         let newest = revisions.iter().copied().max().unwrap_or(0);
         let mut wrong = None;
         if header < newest {
-            wrong = Some(format!("the header's revision {header} is below that of an event, {newest}"));
+            wrong =
+                Some(format!("the header's revision {header} is below that of an event, {newest}"));
         }
         if self.last.get(&watch) == revisions.first() && !self.fragment {
             wrong = Some(format!("events of revision {} in two messages", revisions[0]));

@@ -50,7 +50,8 @@ impl Values {
             Value::Object(object) => match self.bytes(object) {
                 Some(bytes) => Value::String(b64(&bytes)),
                 None => {
-                    let fields = object.iter().map(|(name, value)| (name.clone(), self.resolve(value)));
+                    let fields =
+                        object.iter().map(|(name, value)| (name.clone(), self.resolve(value)));
                     Value::Object(fields.collect::<Map<_, _>>())
                 }
             },
@@ -113,7 +114,11 @@ impl Values {
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
         };
-        if hex { Some(text.parse::<u64>().map_or(text, |number| format!("{number:x}"))) } else { Some(text) }
+        if hex {
+            Some(text.parse::<u64>().map_or(text, |number| format!("{number:x}")))
+        } else {
+            Some(text)
+        }
     }
 
     /// Random, but L1 < L2 < L3.

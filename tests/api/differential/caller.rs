@@ -1,14 +1,11 @@
-//! Generates requests. It uses etcd's answers about the state of the stores to ask for interesting things.
+//! Generates requests. It uses etcd's answers about the state of the stores to ask for interesting
+//! things.
 
 use fastrand::Rng;
 
-use super::{
-    document::{
-        Document::{self, Bool, Bytes, Enum, List, Message, Number},
-        write,
-    },
-    judge::Said,
-};
+use super::document::Document::{self, Bool, Bytes, Enum, List, Message, Number};
+use super::document::write;
+use super::judge::Said;
 
 pub(crate) struct Call {
     pub(crate) path: &'static str,
@@ -23,14 +20,16 @@ pub(crate) struct Caller {
     asked: i64,
 }
 
-/// Few keys, so that requests concern the same ones. At most 12, since the order of equal rows is undefined in longer results.
+/// Few keys, so that requests concern the same ones. At most 12, since the order of equal rows is
+/// undefined in longer results.
 const KEYS: [&[u8]; 11] =
     [b"a", b"aa", b"ab", b"b", b"b\0", b"c", b"d", b"\0", b"\0\0", b"\xff", b"\xff\xff"];
 
 const ENDS: [&[u8]; 12] =
     [b"", b"\0", b"\0", b"\0\0", b"a", b"aa", b"b", b"b\0", b"c", b"e", b"\xff", b"\xff\xff\xff"];
 
-const VALUES: [&[u8]; 7] = [b"", b"1", b"2", b"two", b"\0", b"\xff\xfe", b"a longer one, to be put \"here\""];
+const VALUES: [&[u8]; 7] =
+    [b"", b"1", b"2", b"two", b"\0", b"\xff\xfe", b"a longer one, to be put \"here\""];
 
 const LEASES: [i64; 5] = [7, 8, 9, -5, i64::MAX];
 
@@ -63,13 +62,16 @@ impl Caller {
 
     /// A watch that has events at once.
     pub(crate) fn watch(&mut self) -> String {
-        let mut fields =
-            vec![("start_revision", Number(self.chance.i64(self.compacted.max(1) - 1..=self.revision)))];
+        let mut fields = vec![(
+            "start_revision",
+            Number(self.chance.i64(self.compacted.max(1) - 1..=self.revision)),
+        )];
         fields.extend(self.interval());
         fields.extend(self.flag("prev_kv", 2));
         if self.chance.u32(..3) == 0 {
             let filter = self.chance.usize(..2);
-            fields.push(("filters", List(vec![Enum(["NOPUT", "NODELETE"][filter], filter as i64)])));
+            fields
+                .push(("filters", List(vec![Enum(["NOPUT", "NODELETE"][filter], filter as i64)])));
         }
         if self.chance.u32(..4) == 0 {
             fields.push(("watch_id", Number(self.chance.i64(-2..4))));
@@ -158,19 +160,28 @@ impl Caller {
             fields.push(("revision", Number(self.a_revision())));
         }
         if self.one_of(3) {
-            let order = self.pick(&[("NONE", 0), ("ASCEND", 1), ("DESCEND", 2), ("BOGUS", 7), ("BOGUS", -1)]);
+            let order = self.pick(&[
+                ("NONE", 0),
+                ("ASCEND", 1),
+                ("DESCEND", 2),
+                ("BOGUS", 7),
+                ("BOGUS", -1),
+            ]);
             fields.push(("sort_order", Enum(order.0, order.1)));
         }
         if self.one_of(3) {
             // A number that is no target makes etcd panic.
-            let targets = [("KEY", 0), ("VERSION", 1), ("CREATE", 2), ("MOD", 3), ("VALUE", 4), ("BOGUS", 0)];
+            let targets =
+                [("KEY", 0), ("VERSION", 1), ("CREATE", 2), ("MOD", 3), ("VALUE", 4), ("BOGUS", 0)];
             let target = self.pick(&targets);
             fields.push(("sort_target", Enum(target.0, target.1)));
         }
         fields.extend(self.flag("serializable", 6));
         fields.extend(self.flag("keys_only", 5));
         fields.extend(self.flag("count_only", 6));
-        for name in ["min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"] {
+        for name in
+            ["min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"]
+        {
             if self.one_of(12) {
                 fields.push((name, Number(self.a_revision())));
             }
@@ -191,12 +202,17 @@ impl Caller {
     fn txn(&mut self, depth: u32) -> Document {
         let mut fields = Vec::new();
         if !self.one_of(4) {
-            fields.push(("compare", List((0..self.chance.u32(..3)).map(|_| self.compare()).collect())));
+            fields.push((
+                "compare",
+                List((0..self.chance.u32(..3)).map(|_| self.compare()).collect()),
+            ));
         }
         for branch in ["success", "failure"] {
             if !self.one_of(5) {
-                fields
-                    .push((branch, List((0..self.chance.u32(..4)).map(|_| self.operation(depth)).collect())));
+                fields.push((
+                    branch,
+                    List((0..self.chance.u32(..4)).map(|_| self.operation(depth)).collect()),
+                ));
             }
         }
         Message(fields)
@@ -269,7 +285,10 @@ impl Caller {
             8 => ("/v3/lease/leases", Message(Vec::new())),
             9 => ("/v3/lease/keepalive", Message(vec![id])),
             10 => ("/v3/kv/lease/timetolive", Message(vec![id, ("keys", Bool(true))])),
-            _ => ("/v3/lease/timetolive", Message([id].into_iter().chain(self.flag("keys", 2)).collect())),
+            _ => (
+                "/v3/lease/timetolive",
+                Message([id].into_iter().chain(self.flag("keys", 2)).collect()),
+            ),
         }
     }
 }

@@ -21,12 +21,16 @@ impl Said {
         let mut body: Value = serde_json::from_str(text)
             // The messages of a stream, or none.
             .or_else(|_| {
-                text.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>().map(Value::Array)
+                text.lines()
+                    .map(serde_json::from_str)
+                    .collect::<Result<Vec<_>, _>>()
+                    .map(Value::Array)
             })
             .unwrap_or_else(|error| Value::String(format!("{error}: {text}")));
         let mut ids = true;
         for header in headers(&mut body) {
-            ids &= ["cluster_id", "member_id", "raft_term"].map(|name| header.remove(name).is_some())
+            ids &= ["cluster_id", "member_id", "raft_term"]
+                .map(|name| header.remove(name).is_some())
                 == [true; 3];
         }
         if let Some(fields) = body.as_object_mut() {
@@ -83,7 +87,8 @@ impl fmt::Display for Said {
 const KEEPALIVE: &str = "/v3/lease/keepalive";
 
 pub(crate) fn difference(call: &Call, theirs: &Said, ours: &Said) -> Option<&'static str> {
-    if call.path == KEEPALIVE && theirs.is_good() && ours.is_malformed() && theirs.body == json!([]) {
+    if call.path == KEEPALIVE && theirs.is_good() && ours.is_malformed() && theirs.body == json!([])
+    {
         // etcd does not answer a malformed document at all.
         return None;
     }

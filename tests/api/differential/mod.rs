@@ -7,32 +7,27 @@
 //!             +--> now and then a watch of the past of both ---+
 //! ```
 //!
-//! The test needs an etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`. `SEED=7` begins with another round, `ROUNDS=100`
-//! makes more of them, and `STEPS=1000` longer ones. `MEMBERS=3` sends the requests to followers of three. A difference is
-//! reported with the seed of its round, which is enough to repeat it.
+//! The test needs an etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`.
+//! `SEED=7` begins with another round, `ROUNDS=100` makes more of them, and `STEPS=1000` longer
+//! ones. `MEMBERS=3` sends the requests to followers of three. A difference is reported with the
+//! seed of its round, which is enough to repeat it.
 //!
-//! Not compared: ids, the term, and the texts about malformed documents. Requests that Solder refuses on purpose are not
-//! generated: keys over 1 KiB, and transactions nested over 16 deep.
+//! Not compared: ids, the term, and the texts about malformed documents. Requests that Solder
+//! refuses on purpose are not generated: keys over 1 KiB, and transactions nested over 16 deep.
 
-use std::{
-    env, io,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::{env, io};
 
 use fastrand::Rng;
 
-use super::differential::{
-    caller::{Call, Caller},
-    judge::Said,
-};
-use crate::support::{
-    cluster::Cluster,
-    http::{Connection, Request},
-    rounds::env_number,
-    server::Server,
-    skip,
-};
+use super::differential::caller::{Call, Caller};
+use super::differential::judge::Said;
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request};
+use crate::support::rounds::env_number;
+use crate::support::server::Server;
+use crate::support::skip;
 
 mod caller;
 mod document;
@@ -55,7 +50,12 @@ fn solder_answers_like_etcd() {
     for seed in first..first + rounds {
         differences.extend(round(&etcd, seed, steps));
     }
-    assert!(differences.is_empty(), "{} differences:\n\n{}", differences.len(), differences.join("\n\n"));
+    assert!(
+        differences.is_empty(),
+        "{} differences:\n\n{}",
+        differences.len(),
+        differences.join("\n\n")
+    );
 }
 
 /// Running servers of etcd and Solder.
@@ -80,8 +80,10 @@ impl Pair {
             clusters.push(cluster);
             address
         };
-        let addresses =
-            [follower(Cluster::of_binary(etcd.to_owned(), members)), follower(Cluster::of(members))];
+        let addresses = [
+            follower(Cluster::of_binary(etcd.to_owned(), members)),
+            follower(Cluster::of(members)),
+        ];
         Pair { addresses, _servers: servers, _clusters: clusters }
     }
 }
@@ -96,11 +98,15 @@ fn round(etcd: &Path, seed: u64, steps: u64) -> Vec<String> {
     for step in 0..steps {
         let call = caller.next();
         let [theirs, ours] = links.each_mut().map(|link| ask(link, &call));
-        let ours = ours.unwrap_or_else(|error| panic!("SEED={seed}: {error}\n{}\n{}", call.path, call.body));
+        let ours = ours
+            .unwrap_or_else(|error| panic!("SEED={seed}: {error}\n{}\n{}", call.path, call.body));
         let theirs = match theirs {
             Ok(said) => said,
             Err(error) => {
-                println!("etcd did not survive (solder: {ours}): {error}\n{}\n{}", call.path, call.body);
+                println!(
+                    "etcd did not survive (solder: {ours}): {error}\n{}\n{}",
+                    call.path, call.body
+                );
                 break;
             }
         };

@@ -1,6 +1,7 @@
 //! The events of a watch that begins in the past.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -12,8 +13,8 @@ const QUIET: Duration = Duration::from_millis(250);
 /// All events until there are no more, one by one, since their grouping is not defined.
 pub(crate) fn history(address: SocketAddr, request: &str) -> Vec<String> {
     let connection = Connection::open(address).expect("it serves");
-    let mut stream =
-        Stream::open(connection, &Request::post("/v3/watch", request.as_bytes())).expect("an answer");
+    let mut stream = Stream::open(connection, &Request::post("/v3/watch", request.as_bytes()))
+        .expect("an answer");
     stream.set_patience(QUIET).expect("a socket");
     let mut seen = vec![stream.status().to_string()];
     while let Ok(Some(message)) = stream.message() {

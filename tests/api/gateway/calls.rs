@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{exposition, server::Server};
+use super::exposition;
+use super::server::Server;
 
 #[test]
 fn the_bytes_of_an_answer() {
@@ -46,11 +47,19 @@ fn bodies_that_etcd_would_refuse() {
     let body = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "A".repeat(3 << 20));
     let answer = server.send("POST", "/v3/kv/put", &[], body.as_bytes());
     assert_eq!(answer.status, 429);
-    assert!(answer.text().contains("grpc: received message larger than max (2359"), "{}", answer.text());
+    assert!(
+        answer.text().contains("grpc: received message larger than max (2359"),
+        "{}",
+        answer.text()
+    );
     // The largest accepted body, including the base64 overhead.
     let value = "A".repeat(1_572_600 / 3 * 4);
-    let answer =
-        server.send("POST", "/v3/kv/put", &[], format!(r#"{{"key":"YQ==","value":"{value}"}}"#).as_bytes());
+    let answer = server.send(
+        "POST",
+        "/v3/kv/put",
+        &[],
+        format!(r#"{{"key":"YQ==","value":"{value}"}}"#).as_bytes(),
+    );
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
@@ -64,9 +73,13 @@ fn maliciously_nested_documents() {
     let (status, _) = server.post("/v3/kv/txn", &nested);
     assert_eq!(status, 400);
     let levels = 30;
-    let nested = format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(levels), "}]}".repeat(levels));
+    let nested =
+        format!("{}{{}}{}", r#"{"success":[{"request_txn":"#.repeat(levels), "}]}".repeat(levels));
     let (status, body) = server.post("/v3/kv/txn", &nested);
-    assert_eq!((status, &body["message"]), (400, &json!("etcdserver: too many operations in txn request")));
+    assert_eq!(
+        (status, &body["message"]),
+        (400, &json!("etcdserver: too many operations in txn request"))
+    );
     assert_eq!(server.post("/v3/kv/range", r#"{"key":"YQ=="}"#).0, 200);
 }
 
@@ -75,7 +88,10 @@ fn a_lower_limit_of_operations_by_settings() {
     let options = solder_server::api::Options { txn_ops_max: 2, ..Default::default() };
     let server = Server::with(options);
     let ops = |count| {
-        format!(r#"{{"success":[{}]}}"#, vec![r#"{"request_range":{"key":"YQ=="}}"#; count].join(","))
+        format!(
+            r#"{{"success":[{}]}}"#,
+            vec![r#"{"request_range":{"key":"YQ=="}}"#; count].join(",")
+        )
     };
     assert_eq!(server.post("/v3/kv/txn", &ops(2)).0, 200);
     assert_eq!(server.post("/v3/kv/txn", &ops(3)).0, 400);

@@ -1,15 +1,14 @@
 //! Discovery: the rules that etcd's client relies on.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use solder_server::api::{self, DiscoveryOptions};
 
 use super::server::Server;
-use crate::support::{http::Answer, wait::until};
+use crate::support::http::Answer;
+use crate::support::wait::until;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 
@@ -46,7 +45,8 @@ fn index(answer: &Answer) -> &str {
 
 fn json_of(answer: &Answer) -> Value {
     assert_eq!(answer.header("content-type"), Some("application/json"));
-    serde_json::from_slice(&answer.body).unwrap_or_else(|error| panic!("{error}: {}", answer.text()))
+    serde_json::from_slice(&answer.body)
+        .unwrap_or_else(|error| panic!("{error}: {}", answer.text()))
 }
 
 fn node(token: &str, id: &str, index: u64) -> Value {
@@ -118,7 +118,9 @@ fn sizes() {
         let token = answer.text().strip_prefix("http://localhost").map(str::to_owned);
         (answer, token)
     };
-    for (query, size) in [("", "3"), ("?size=", "3"), ("?size=1", "1"), ("?size=9", "9"), ("?size=09", "9")] {
+    for (query, size) in
+        [("", "3"), ("?size=", "3"), ("?size=1", "1"), ("?size=9", "9"), ("?size=09", "9")]
+    {
         let (answer, token) = made(query);
         assert_eq!(answer.header("content-type"), Some("text/plain; charset=utf-8"));
         let told = get(&server, &format!("{}/_config/size", token.expect(query)));
@@ -153,13 +155,25 @@ fn invalid_requests_are_refused() {
         ("GET", unknown.to_owned(), "", (404, 100), "/_config/size"),
         ("GET", format!("{unknown}/_config/size"), "", (404, 100), "/_config/size"),
         ("GET", format!("{unknown}?wait=true&waitIndex=2"), "", (404, 100), "/_config/size"),
-        ("PUT", format!("{unknown}/1?prevExist=false"), "value=a%3Dhttp://b:1", (404, 100), "/_config/size"),
+        (
+            "PUT",
+            format!("{unknown}/1?prevExist=false"),
+            "value=a%3Dhttp://b:1",
+            (404, 100),
+            "/_config/size",
+        ),
         ("GET", format!("{token}/2"), "", (404, 100), "/2"),
         ("GET", format!("{token}/_config"), "", (404, 100), "/_config"),
         ("GET", format!("{token}/a/b"), "", (404, 100), "/a/b"),
         ("PUT", format!("{token}/1?prevExist=false"), "value=a%3Dhttp://b:1", (412, 105), "/1"),
         ("PUT", format!("{token}/1"), "value=a%3Dhttp://b:1", (412, 105), "/1"),
-        ("PUT", format!("{token}/1?prevExist=true"), "value=a%3Dhttp://b:1", (400, 209), "prevExist=false"),
+        (
+            "PUT",
+            format!("{token}/1?prevExist=true"),
+            "value=a%3Dhttp://b:1",
+            (400, 209),
+            "prevExist=false",
+        ),
         ("PUT", format!("{token}/2"), "", (400, 210), "one field"),
         ("PUT", format!("{token}/2"), "value=a%3Dhttp://b:1&ttl=5", (400, 210), "one field"),
         ("PUT", format!("{token}/2"), "value=%zz", (400, 210), "encoded"),
@@ -196,7 +210,10 @@ fn a_token_has_a_limited_number_of_members() {
     }
     let (status, code, cause) = refusal(&put(&server, &token, "19"));
     assert_eq!((status, code), (403, 107), "{cause}");
-    assert!(["18 members", "cluster of 2", "new token"].iter().all(|fact| cause.contains(fact)), "{cause}");
+    assert!(
+        ["18 members", "cluster of 2", "new token"].iter().all(|fact| cause.contains(fact)),
+        "{cause}"
+    );
     assert_eq!(index(&get(&server, &token)), "19");
 }
 
@@ -245,9 +262,10 @@ fn a_poll_without_an_event_ends() {
     let server = with(DiscoveryOptions { poll_timeout: SHORT, ..DiscoveryOptions::default() });
     let token = token(&server, 3);
     assert_eq!(put(&server, &token, "1").status, 201);
-    for path in
-        [format!("{token}?recursive=true&wait=true&waitIndex=3"), format!("{token}/1?wait=true&waitIndex=3")]
-    {
+    for path in [
+        format!("{token}?recursive=true&wait=true&waitIndex=3"),
+        format!("{token}/1?wait=true&waitIndex=3"),
+    ] {
         let begun = Instant::now();
         let answer = get(&server, &path);
         assert_eq!((answer.status, index(&answer), answer.text()), (200, "2", ""), "{path}");
@@ -272,7 +290,8 @@ fn a_poll_ends_with_the_server() {
     stopping.join().unwrap();
 }
 
-/// Nine members register at the same moment. They get nine places, and every reader sees each of them once, in the same order.
+/// Nine members register at the same moment. They get nine places, and every reader sees each of
+/// them once, in the same order.
 #[test]
 fn nine_simultaneous_registrations() {
     let server = start();
@@ -296,7 +315,8 @@ fn nine_simultaneous_registrations() {
     let mut sorted = places.clone();
     sorted.sort_unstable();
     assert_eq!(sorted, (2..=10).collect::<Vec<_>>());
-    let mut order: Vec<(u64, u64)> = places.iter().zip(1..).map(|(&place, id)| (place, id)).collect();
+    let mut order: Vec<(u64, u64)> =
+        places.iter().zip(1..).map(|(&place, id)| (place, id)).collect();
     order.sort_unstable();
     let expected: Vec<Value> =
         order.iter().map(|(place, id)| node(&token, &id.to_string(), *place)).collect();
@@ -308,7 +328,8 @@ fn nine_simultaneous_registrations() {
     }
 }
 
-/// All keys of a token belong to a lease of one week. When it expires they are deleted, and waiting clients are told.
+/// All keys of a token belong to a lease of one week. When it expires they are deleted, and waiting
+/// clients are told.
 #[test]
 fn the_end_of_a_token() {
     let server = start();
@@ -317,7 +338,8 @@ fn the_end_of_a_token() {
     let (_, leases) = server.post("/v3/lease/leases", "{}");
     let [lease] = &leases["leases"].as_array().unwrap()[..] else { panic!("{leases}") };
     let id = lease["ID"].as_str().unwrap();
-    let (_, left) = server.post("/v3/lease/timetolive", &json!({"ID": id, "keys": true}).to_string());
+    let (_, left) =
+        server.post("/v3/lease/timetolive", &json!({"ID": id, "keys": true}).to_string());
     assert_eq!(left["grantedTTL"], "604800");
     assert_eq!(left["keys"].as_array().unwrap().len(), 3, "{left}");
     let mut waiting = server.connect();
@@ -343,7 +365,11 @@ fn the_number_of_tokens_is_limited() {
     assert_eq!(refused.status, 503, "{text}");
     assert!(text.contains("2 discovery tokens") && text.contains("7 days"), "{text}");
     let (_, leases) = server.post("/v3/lease/leases", "{}");
-    assert_eq!(leases["leases"].as_array().unwrap().len(), 2, "nothing is left of what was refused");
+    assert_eq!(
+        leases["leases"].as_array().unwrap().len(),
+        2,
+        "nothing is left of what was refused"
+    );
     let id = &leases["leases"][0]["ID"];
     assert_eq!(server.post("/v3/lease/revoke", &json!({"ID": id}).to_string()).0, 200);
     token(&server, 3);

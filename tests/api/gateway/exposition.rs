@@ -1,5 +1,5 @@
-//! A strict parser for Prometheus' text format, version 0.0.4. It checks what Prometheus' own parser accepts, and its
-//! conventions.
+//! A strict parser for Prometheus' text format, version 0.0.4. It checks what Prometheus' own
+//! parser accepts, and its conventions.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,8 @@ impl Family<'_> {
             None => (series, Vec::new()),
         };
         assert!(self.samples.insert(series.to_owned()), "{series} comes twice");
-        let suffix = name.strip_prefix(self.name).unwrap_or_else(|| panic!("{line} in {}", self.name));
+        let suffix =
+            name.strip_prefix(self.name).unwrap_or_else(|| panic!("{line} in {}", self.name));
         match (self.kind, suffix) {
             ("histogram", "_bucket") => self.bucket(&labels, value),
             ("histogram", "_count") => {
@@ -72,7 +73,10 @@ impl Family<'_> {
     }
 
     fn end(&self) {
-        assert!(self.kind != "histogram" || self.bucket.is_some_and(|(bound, _)| bound == f64::INFINITY));
+        assert!(
+            self.kind != "histogram"
+                || self.bucket.is_some_and(|(bound, _)| bound == f64::INFINITY)
+        );
     }
 }
 

@@ -1,16 +1,15 @@
 //! etcd's own clients, which speak gRPC. Their calls are compared with the same calls by JSON.
 
-use std::{
-    future::poll_fn,
-    io,
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::{AsyncRead as _, AsyncWrite as _, future};
-use h2::{RecvStream, SendStream, client::SendRequest};
+use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request};
 use solder_client::rpc::{self, Message, Value, proto};
 use solder_server::http::Limits;
@@ -34,7 +33,11 @@ impl tokio::io::AsyncRead for Socket {
 }
 
 impl tokio::io::AsyncWrite for Socket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }
 
@@ -119,14 +122,21 @@ async fn send(stream: &mut SendStream<Bytes>, mut bytes: Bytes, is_last: bool) {
 
 impl Connection {
     /// Begins a call, and sends these bytes. `is_last`: the client sends no more.
-    async fn call(&mut self, path: &str, headers: &[(&str, &str)], bytes: Bytes, is_last: bool) -> Call {
-        let mut request =
-            Request::post(format!("http://another.board{path}")).header("content-type", "application/grpc");
+    async fn call(
+        &mut self,
+        path: &str,
+        headers: &[(&str, &str)],
+        bytes: Bytes,
+        is_last: bool,
+    ) -> Call {
+        let mut request = Request::post(format!("http://another.board{path}"))
+            .header("content-type", "application/grpc");
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         poll_fn(|cx| self.requests.poll_ready(cx)).await.expect("the connection is open");
-        let (response, mut requests) = self.requests.send_request(request.body(()).unwrap(), false).unwrap();
+        let (response, mut requests) =
+            self.requests.send_request(request.body(()).unwrap(), false).unwrap();
         send(&mut requests, bytes, is_last).await;
         let (head, responses) = response.await.expect("a response").into_parts();
         assert_eq!(head.status, 200);
@@ -163,7 +173,8 @@ impl Call {
         }
         loop {
             if let Some((prefix, rest)) = self.arrived.split_first_chunk::<5>() {
-                let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
+                let length =
+                    u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
                 if let Some((message, rest)) = rest.split_at_checked(length) {
                     let message = proto::decode(message).expect("a message");
                     self.arrived = rest.to_vec();
@@ -176,7 +187,10 @@ impl Call {
                     self.arrived.extend(&bytes);
                 }
                 Some(Err(error)) => {
-                    return Err((-1, error.reason().map(|reason| reason.to_string()).unwrap_or_default()));
+                    return Err((
+                        -1,
+                        error.reason().map(|reason| reason.to_string()).unwrap_or_default(),
+                    ));
                 }
                 None => {
                     assert!(self.arrived.is_empty(), "a part of a message");
@@ -211,8 +225,13 @@ fn all_keys() -> rpc::RangeRequest {
 #[test]
 fn reads_are_the_same_as_by_json() {
     let server = Server::start();
-    for (index, bytes) in [1, 10, 3000, 20_000, 70_000, 200_000, 1_500_000].into_iter().enumerate() {
-        json::<rpc::PutResponse>(&server, "/v3/kv/put", &put(&format!("large/{index}"), vec![b'x'; bytes]));
+    for (index, bytes) in [1, 10, 3000, 20_000, 70_000, 200_000, 1_500_000].into_iter().enumerate()
+    {
+        json::<rpc::PutResponse>(
+            &server,
+            "/v3/kv/put",
+            &put(&format!("large/{index}"), vec![b'x'; bytes]),
+        );
     }
     for index in 0..1500 {
         json::<rpc::PutResponse>(
@@ -241,14 +260,17 @@ fn reads_are_the_same_as_by_json() {
     run(&server, async |mut connection| {
         for request in &ranges {
             let wanted: rpc::RangeResponse = json(&server, "/v3/kv/range", request);
-            let found = connection.unary::<rpc::RangeResponse>("/etcdserverpb.KV/Range", request).await;
+            let found =
+                connection.unary::<rpc::RangeResponse>("/etcdserverpb.KV/Range", request).await;
             assert!(
                 found.as_ref() == Ok(&wanted),
                 "{request:?}: {} rows",
                 found.map_or(0, |found| found.kvs.len())
             );
         }
-        let ops = |ranges: &[rpc::RangeRequest]| ranges.iter().cloned().map(rpc::RequestOp::Range).collect();
+        let ops = |ranges: &[rpc::RangeRequest]| {
+            ranges.iter().cloned().map(rpc::RequestOp::Range).collect()
+        };
         let inner = rpc::TxnRequest { success: ops(&ranges[3..]), ..Default::default() };
         let mut success: Vec<rpc::RequestOp> = ops(&ranges);
         success.push(rpc::RequestOp::Txn(inner));
@@ -270,8 +292,11 @@ fn writes_are_the_same_as_by_json() {
         with_prev(put("a", "3")),
         with_prev(put("b", "4")),
     ];
-    let delete =
-        |key: &str| rpc::DeleteRangeRequest { key: key.into(), range_end: b"\0".into(), prev_kv: true };
+    let delete = |key: &str| rpc::DeleteRangeRequest {
+        key: key.into(),
+        range_end: b"\0".into(),
+        prev_kv: true,
+    };
     let header = |header: &mut Option<rpc::ResponseHeader>| {
         let header = header.as_mut().expect("a header");
         assert!(header.cluster_id != 0 && header.member_id != 0);
@@ -299,11 +324,13 @@ fn writes_are_the_same_as_by_json() {
             ..Default::default()
         };
         let mut wanted: rpc::TxnResponse = json(&other, "/v3/kv/txn", &txn);
-        let mut found: rpc::TxnResponse = connection.unary("/etcdserverpb.KV/Txn", &txn).await.unwrap();
+        let mut found: rpc::TxnResponse =
+            connection.unary("/etcdserverpb.KV/Txn", &txn).await.unwrap();
         header(&mut wanted.header);
         header(&mut found.header);
         assert!(found == wanted && found.succeeded && found.responses.len() == 2);
-        let mut wanted: rpc::DeleteRangeResponse = json(&other, "/v3/kv/deleterange", &delete("\0"));
+        let mut wanted: rpc::DeleteRangeResponse =
+            json(&other, "/v3/kv/deleterange", &delete("\0"));
         let mut found: rpc::DeleteRangeResponse =
             connection.unary("/etcdserverpb.KV/DeleteRange", &delete("\0")).await.unwrap();
         header(&mut wanted.header);
@@ -323,7 +350,10 @@ fn refusals_have_the_codes_and_texts_of_etcd() {
         };
         let empty = framed(b"");
         let text = |code, text: &str| (code, text.to_owned());
-        assert_eq!(refused(range, &[], empty.clone()).await, text(3, "etcdserver: key is not provided"));
+        assert_eq!(
+            refused(range, &[], empty.clone()).await,
+            text(3, "etcdserver: key is not provided")
+        );
         assert_eq!(refused("/etcdserverpb.KV/Rage", &[], empty.clone()).await.0, 12);
         assert_eq!(refused("/rage", &[], empty.clone()).await.0, 12);
         let malformed = text(13, "grpc: error unmarshalling request: unexpected EOF");
@@ -346,7 +376,8 @@ fn refusals_have_the_codes_and_texts_of_etcd() {
 }
 
 fn watch(key: &str, watch_id: i64) -> rpc::WatchRequest {
-    let create = rpc::WatchCreateRequest { key: key.into(), watch_id, prev_kv: true, ..Default::default() };
+    let create =
+        rpc::WatchCreateRequest { key: key.into(), watch_id, prev_kv: true, ..Default::default() };
     rpc::WatchRequest::Create(create)
 }
 
@@ -359,7 +390,10 @@ fn a_stream_with_many_watches() {
         let mut stream = connection.call("/etcdserverpb.Watch/Watch", &[], first, false).await;
         for id in 1..=WATCHES {
             let created: rpc::WatchResponse = stream.response().await.unwrap();
-            assert!(created.created && created.watch_id == id && created.events.is_empty(), "{created:?}");
+            assert!(
+                created.created && created.watch_id == id && created.events.is_empty(),
+                "{created:?}"
+            );
             if id < WATCHES {
                 stream.request(&watch(&format!("w/{}", id + 1), id + 1)).await;
             }
@@ -384,17 +418,23 @@ fn a_stream_with_many_watches() {
     });
 }
 
-/// Only Go's client reassembles fragments. Others would resume after the revision, and miss the rest of it.
+/// Only Go's client reassembles fragments. Others would resume after the revision, and miss the
+/// rest of it.
 #[test]
 fn a_revision_is_one_message_unless_fragments_are_requested() {
     let server = Server::start();
     let sizes = [1_200_000, 10, 9000, 1_200_000].into_iter().chain([300; 400]);
     let sizes: Vec<usize> = sizes.collect();
     for (index, bytes) in sizes.iter().enumerate() {
-        json::<rpc::PutResponse>(&server, "/v3/kv/put", &put(&format!("a/{index:03}"), vec![b'x'; *bytes]));
+        json::<rpc::PutResponse>(
+            &server,
+            "/v3/kv/put",
+            &put(&format!("a/{index:03}"), vec![b'x'; *bytes]),
+        );
     }
     json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("unwatched", "1"));
-    let delete = rpc::DeleteRangeRequest { key: b"\0".into(), range_end: b"\0".into(), prev_kv: false };
+    let delete =
+        rpc::DeleteRangeRequest { key: b"\0".into(), range_end: b"\0".into(), prev_kv: false };
     let deleted: rpc::DeleteRangeResponse = json(&server, "/v3/kv/deleterange", &delete);
     let start_revision = deleted.header.unwrap().revision;
     json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("a/later", "1"));
@@ -432,10 +472,14 @@ fn leases_are_kept_alive_until_the_client_ends_its_requests() {
     let server = Server::start();
     run(&server, async |mut connection| {
         let grant = rpc::LeaseGrantRequest { ttl: 60, id: 7 };
-        connection.unary::<rpc::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", &grant).await.unwrap();
+        connection
+            .unary::<rpc::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", &grant)
+            .await
+            .unwrap();
         let renewal = rpc::LeaseKeepAliveRequest { id: 7 };
         let first = framed(&proto::encode(&renewal));
-        let mut stream = connection.call("/etcdserverpb.Lease/LeaseKeepAlive", &[], first, false).await;
+        let mut stream =
+            connection.call("/etcdserverpb.Lease/LeaseKeepAlive", &[], first, false).await;
         for _ in 0..3 {
             let renewed: rpc::LeaseKeepAliveResponse = stream.response().await.unwrap();
             assert_eq!((renewed.id, renewed.ttl), (7, 60));
@@ -456,8 +500,9 @@ fn a_lock_that_is_given_up() {
     let path = "/v3lockpb.Lock/Lock";
     run(&server, async |mut connection| {
         let held: rpc::LockResponse = connection.unary_with(path, &[], lock.clone()).await.unwrap();
-        let late =
-            connection.unary_with::<rpc::LockResponse>(path, &[("grpc-timeout", "100m")], lock.clone()).await;
+        let late = connection
+            .unary_with::<rpc::LockResponse>(path, &[("grpc-timeout", "100m")], lock.clone())
+            .await;
         assert_eq!(late, Err((4, "context deadline exceeded".to_owned())));
         let waiting = Box::pin(connection.unary_with::<rpc::LockResponse>(path, &[], lock.clone()));
         let pause = async {

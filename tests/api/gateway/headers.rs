@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{permissions::secret, server::Server, sockets::Socket};
+use super::permissions::secret;
+use super::server::Server;
+use super::sockets::Socket;
 
 const RANGE: &[u8] = br#"{"key":"YQ=="}"#;
 
@@ -59,8 +61,9 @@ fn a_forwarded_request_needs_a_credential() {
     let secret = secret(&access);
     let good = format!("Authorization: Bearer tester.{secret}");
     let wrong = format!("Authorization: Bearer tester.{}", "0".repeat(32));
-    let status =
-        |method: &str, path: &str, headers: &[&str]| server.send(method, path, headers, RANGE).status;
+    let status = |method: &str, path: &str, headers: &[&str]| {
+        server.send(method, path, headers, RANGE).status
+    };
     for forwarded in ["X-Forwarded-For: 10.0.0.9", "FORWARDED: for=10.0.0.9", "via: 1.1 proxy"] {
         for (method, path) in [("POST", "/v3/kv/range"), ("GET", "/kv/?prefix"), ("GET", "/self")] {
             assert_eq!(status(method, path, &[]), 200, "{path}");
@@ -80,7 +83,10 @@ fn a_script_in_a_browser_sends_its_token_as_a_protocol() {
     let (mut socket, headers) =
         Socket::open_with(&server, "/v3/kv/range", &["X-Forwarded-For: 10.0.0.9", &protocol]);
     // Otherwise the browser would close the connection.
-    assert!(headers.contains(&("sec-websocket-protocol".to_owned(), "Bearer".to_owned())), "{headers:?}");
+    assert!(
+        headers.contains(&("sec-websocket-protocol".to_owned(), "Bearer".to_owned())),
+        "{headers:?}"
+    );
     socket.say(json!({"key": "YQ=="}));
     assert!(socket.hear()["header"]["revision"].is_string());
     let headers = Socket::open_with(&server, "/v3/kv/range", &[]).1;

@@ -13,7 +13,8 @@ fn fill(server: &Server) {
         let puts: Vec<Value> = (first..first + 100)
             .map(|index| json!({"request_put": {"key": base64(&format!("k{index:04}")), "value": base64(&"v".repeat(100))}}))
             .collect();
-        let answer = client.send("POST", "/v3/kv/txn", &[], json!({"success": puts}).to_string().as_bytes());
+        let answer =
+            client.send("POST", "/v3/kv/txn", &[], json!({"success": puts}).to_string().as_bytes());
         assert_eq!(answer.status, 200);
     }
 }

@@ -1,8 +1,10 @@
-//! A revision with very many events is one message in any form of transport, and nothing else is sent before its end.
+//! A revision with very many events is one message in any form of transport, and nothing else is
+//! sent before its end.
 
 use serde_json::{Value, json};
 
-use super::{server::Server, sockets::Socket};
+use super::server::Server;
+use super::sockets::Socket;
 use crate::support::http::Connection;
 
 const KEYS: usize = 3000;

@@ -1,4 +1,5 @@
-//! The API over real sockets, with a server in this process: tests that the recorded cases in `tests/api/conformance` do not cover.
+//! The API over real sockets, with a server in this process: tests that the recorded cases in
+//! `tests/api/conformance` do not cover.
 
 mod calls;
 mod discovery;

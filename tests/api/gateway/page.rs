@@ -5,7 +5,8 @@ use std::io::Read as _;
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 
-use super::{permissions::ask_with, server::Server};
+use super::permissions::ask_with;
+use super::server::Server;
 
 const HTML: &str = "Accept: text/html,application/xhtml+xml,*/*;q=0.8";
 
@@ -59,7 +60,9 @@ fn browsers_get_the_page_and_others_the_same_as_before() {
     let page = server.send("GET", "/", &[HTML], b"");
     assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
     let policy = page.header("content-security-policy").expect("a policy");
-    for rule in ["default-src 'none'", "script-src 'self'", "frame-ancestors 'none'", "base-uri 'none'"] {
+    for rule in
+        ["default-src 'none'", "script-src 'self'", "frame-ancestors 'none'", "base-uri 'none'"]
+    {
         assert!(policy.contains(rule) && !policy.contains("unsafe"), "{policy}");
     }
     // All that it names is there.
@@ -99,7 +102,8 @@ fn changes_need_the_token_and_the_own_origin() {
     let page = Page::open(&server);
     let body = json!({"key": digits("a"), "revision": 0, "value": "1"}).to_string();
     let token = format!("Solder-Token: {}", page.token);
-    let send = |headers: &[&str]| server.send("POST", "/page/change", headers, body.as_bytes()).status;
+    let send =
+        |headers: &[&str]| server.send("POST", "/page/change", headers, body.as_bytes()).status;
     assert_eq!(send(&[]), 403);
     assert_eq!(send(&["Solder-Token: 00000000000000000000000000000000"]), 403);
     assert_eq!(send(&[&token, "Origin: http://evil.example"]), 403);
@@ -119,9 +123,15 @@ fn nothing_is_overwritten_unseen() {
     page.put("lamp", "on");
     let path = format!("/page/key?key={}", digits("lamp"));
     let seen = page.get(&path);
-    assert_eq!((&seen["value"], &seen["canEdit"], &seen["version"]), (&json!("on"), &json!(true), &json!(1)));
+    assert_eq!(
+        (&seen["value"], &seen["canEdit"], &seen["version"]),
+        (&json!("on"), &json!(true), &json!(1))
+    );
     let change = |revision: &Value, value: &str| {
-        page.post("/page/change", &json!({"key": digits("lamp"), "revision": revision, "value": value}))
+        page.post(
+            "/page/change",
+            &json!({"key": digits("lamp"), "revision": revision, "value": value}),
+        )
     };
     assert!(change(&json!(0), "new").1.contains("already exists"));
     server.send("PUT", "/kv/lamp", &[], b"dim");
@@ -136,7 +146,10 @@ fn nothing_is_overwritten_unseen() {
     assert_eq!(values, ["dim", "on"]);
     assert!(history["end"].as_str().is_some_and(|end| end.contains("did not exist")), "{history}");
     let gone = json!({"key": digits("lamp"), "revision": now});
-    assert_eq!((page.post("/page/delete", &gone).0, page.post("/page/delete", &gone).0), (200, 400));
+    assert_eq!(
+        (page.post("/page/delete", &gone).0, page.post("/page/delete", &gone).0),
+        (200, 400)
+    );
     assert_eq!(page.get(&path)["isGone"], true);
 }
 
@@ -164,7 +177,8 @@ fn an_edited_value_keeps_its_lease() {
 fn the_tree_comes_in_screenfuls() {
     let server = Server::start();
     let page = Page::open(&server);
-    // 120 folders with 60 keys each, of which each read sees only the beginning; and keys beside and behind them.
+    // 120 folders with 60 keys each, of which each read sees only the beginning; and keys beside
+    // and behind them.
     for folder in 0..120 {
         let puts: Vec<Value> = (0..60)
             .map(|key| {
@@ -192,11 +206,15 @@ fn the_tree_comes_in_screenfuls() {
     assert_eq!(below["entries"][0]["value"], "<b>both</b>");
     assert_eq!(texts(&list(&format!("below={}", digits("f007/")))).len(), 60);
     let found = page.get("/page/find?text=F007/1");
-    assert_eq!((found["entries"].as_array().map(Vec::len), &found["searched"]), (Some(11), &json!(7203)));
+    assert_eq!(
+        (found["entries"].as_array().map(Vec::len), &found["searched"]),
+        (Some(11), &json!(7203))
+    );
 }
 
 fn base64(text: &str) -> String {
-    use base64::{Engine, engine::general_purpose::STANDARD};
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
     STANDARD.encode(text)
 }
 
@@ -232,15 +250,19 @@ fn a_phone_exchanges_its_code_once() {
     let (url, code) =
         made["page"].as_str().and_then(|url| url.split_once("/#")).expect("an address with a code");
     assert!(url.starts_with("https://") && code.starts_with("phone."), "{made}");
-    let ask =
-        |headers: &str, method: &str, path: &str, body: &str| ask_with(&server, headers, method, path, body);
+    let ask = |headers: &str, method: &str, path: &str, body: &str| {
+        ask_with(&server, headers, method, path, body)
+    };
     // The page itself is for all; what it shows is not.
     assert_eq!(ask(&format!("{HTML}\r\n"), "GET", "/", "").0, 200);
     let (status, refused) = ask("", "GET", "/page/board", "");
     assert!(status == 401 && !refused.contains("WWW-Authenticate"), "{refused}");
-    let revision = || server.post("/v3/kv/range", r#"{"key":"YQ=="}"#).1["header"]["revision"].clone();
+    let revision =
+        || server.post("/v3/kv/range", r#"{"key":"YQ=="}"#).1["header"]["revision"].clone();
     let before = revision();
-    for wrong in ["", "phone", "phone.00000000000000000000000000000000", &code.replace("phone", "other")] {
+    for wrong in
+        ["", "phone", "phone.00000000000000000000000000000000", &code.replace("phone", "other")]
+    {
         let (status, text) = ask("", "POST", "/page/login", &json!({"code": wrong}).to_string());
         assert!(matches!(status, 400 | 401) && !text.contains("Set-Cookie"), "{wrong}: {text}");
     }
@@ -260,7 +282,8 @@ fn a_phone_exchanges_its_code_once() {
     // It is for the page alone, and has the limits of its access.
     assert_eq!(ask(&cookie, "GET", "/kv/a", "").0, 401);
     let (_, hello) = ask(&cookie, "GET", "/page/events", "");
-    let token = hello.split("\"token\":\"").nth(1).and_then(|rest| rest.split('"').next()).expect(&hello);
+    let token =
+        hello.split("\"token\":\"").nth(1).and_then(|rest| rest.split('"').next()).expect(&hello);
     let change = json!({"key": digits("a"), "revision": 0, "value": "1"}).to_string();
     let (status, denied) =
         ask(&format!("{cookie}Solder-Token: {token}\r\n"), "POST", "/page/change", &change);

@@ -1,14 +1,14 @@
 //! Every route with every kind of credential, over https.
 
-use std::{
-    io::{self, Read, Write},
-    net::TcpStream,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use rustls::{ClientConnection, StreamOwned, pki_types::ServerName};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use solder_base::tls::Trust;
 use solder_client::rpc::{AuthenticateRequest, Call as _, Kind, StreamCall as _, WatchRequest};
@@ -28,7 +28,8 @@ const ACCESSES: [(char, &str); 4] = [
 /// `hall/lamp`, which all may read.
 const LAMP: &str = "aGFsbC9sYW1w";
 
-/// Path, body, and the accesses that may do this. `LAMP` and `ATTIC` stand for keys inside and outside of the prefix.
+/// Path, body, and the accesses that may do this. `LAMP` and `ATTIC` stand for keys inside and
+/// outside of the prefix.
 const CALLS: &[(&str, &str, &str)] = &[
     ("/v3/kv/range", r#"{"key":"LAMP"}"#, "FRPQ"),
     ("/v3/kv/range", r#"{"key":"ATTIC"}"#, "FR"),
@@ -47,7 +48,11 @@ const CALLS: &[(&str, &str, &str)] = &[
         r#"{"success":[{"request_txn":{"failure":[{"request_delete_range":{"key":"ATTIC"}}]}}]}"#,
         "F",
     ),
-    ("/v3/kv/txn", r#"{"success":[{"request_put":{"key":"LAMP","value":"MQ==","lease":"7"}}]}"#, "F"),
+    (
+        "/v3/kv/txn",
+        r#"{"success":[{"request_put":{"key":"LAMP","value":"MQ==","lease":"7"}}]}"#,
+        "F",
+    ),
     ("/v3/kv/compaction", r#"{"revision":"1"}"#, "F"),
     ("/v3/watch", r#"{"create_request":{"key":"LAMP"}}"#, "FRPQ"),
     ("/v3/watch", r#"{"create_request":{"key":"ATTIC"}}"#, "FR"),
@@ -176,12 +181,20 @@ fn body(text: &str) -> String {
     text.replace("LAMP", LAMP).replace("ATTIC", "YXR0aWMvbGFtcA==")
 }
 
-fn ask(server: &Server, authorization: Option<&str>, method: &str, path: &str, body: &str) -> (u16, String) {
-    let authorization = authorization.map_or(String::new(), |text| format!("Authorization: {text}\r\n"));
+fn ask(
+    server: &Server,
+    authorization: Option<&str>,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> (u16, String) {
+    let authorization =
+        authorization.map_or(String::new(), |text| format!("Authorization: {text}\r\n"));
     ask_with(server, &authorization, method, path, body)
 }
 
-/// The status and the beginning of the answer, up to its end or a first message. `headers`: whole lines.
+/// The status and the beginning of the answer, up to its end or a first message. `headers`: whole
+/// lines.
 pub(crate) fn ask_with(
     server: &Server,
     headers: &str,
@@ -206,7 +219,9 @@ pub(crate) fn ask_with(
             Ok(0) => break,
             Ok(bytes) => answer.extend_from_slice(&piece[..bytes]),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
-            Err(error) => panic!("{method} {path}: {error}: {:?}", String::from_utf8_lossy(&answer)),
+            Err(error) => {
+                panic!("{method} {path}: {error}: {:?}", String::from_utf8_lossy(&answer))
+            }
         }
     }
     let answer = String::from_utf8_lossy(&answer).into_owned();
@@ -237,7 +252,10 @@ pub(crate) fn secret(made: &Value) -> String {
 fn prepared() -> (Server, Vec<(char, String)>) {
     let server = Server::secured();
     assert_eq!(server.post("/v3/lease/grant", r#"{"ID":"7","TTL":"1000"}"#).0, 200);
-    assert_eq!(server.post("/v3/kv/put", r#"{"key":"YXR0aWMvaGVsZA==","value":"MQ==","lease":"7"}"#).0, 200);
+    assert_eq!(
+        server.post("/v3/kv/put", r#"{"key":"YXR0aWMvaGVsZA==","value":"MQ==","lease":"7"}"#).0,
+        200
+    );
     for key in [r#"{"key":"LAMP","value":"MQ=="}"#, r#"{"key":"ATTIC","value":"MQ=="}"#] {
         assert_eq!(server.post("/v3/kv/put", &body(key)).0, 200);
     }
@@ -369,7 +387,8 @@ const KEYS_OF_DEVICES: &[(&str, &str, &str)] = &[
     ("GET", "hall/motion/info", "FD"),
 ];
 
-/// The same in etcd's calls. `INFO` stands for what a sensor of the kitchen says, `HALL` for a wire from the hall to the kitchen.
+/// The same in etcd's calls. `INFO` stands for what a sensor of the kitchen says, `HALL` for a wire
+/// from the hall to the kitchen.
 const CALLS_OF_DEVICES: &[(&str, &str, &str)] = &[
     // With the lease its keys would go.
     ("/v3/lease/keepalive", r#"{"ID":"9"}"#, "F"),
@@ -378,7 +397,11 @@ const CALLS_OF_DEVICES: &[(&str, &str, &str)] = &[
     ("/v3/kv/put", r#"{"key":"HALL"}"#, "FD"),
     ("/v3/kv/deleterange", r#"{"key":"INFO"}"#, "F"),
     ("/v3/kv/txn", r#"{"failure":[{"request_put":{"key":"INFO","value":"MQ=="}}]}"#, "F"),
-    ("/v3/kv/txn", r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"HALL"}}]}}]}"#, "FD"),
+    (
+        "/v3/kv/txn",
+        r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"HALL"}}]}}]}"#,
+        "FD",
+    ),
     // Its key would be the wire from the device `8` of the hall.
     ("/v3/lock/lock", r#"{"name":"WIRES","lease":"8"}"#, "F"),
     ("/v3/election/campaign", r#"{"name":"WIRES","lease":"8"}"#, "F"),
@@ -386,25 +409,34 @@ const CALLS_OF_DEVICES: &[(&str, &str, &str)] = &[
 
 fn rows_of_devices() -> Vec<(&'static str, String, String, &'static str)> {
     let keys = KEYS_OF_DEVICES.iter();
-    let keys = keys.map(|(method, key, may)| (*method, format!("/kv/devices/{key}"), String::new(), *may));
+    let keys =
+        keys.map(|(method, key, may)| (*method, format!("/kv/devices/{key}"), String::new(), *may));
     let of_device = |key: &str| STANDARD.encode(format!("devices/kitchen/{key}"));
-    let names = [("INFO", "motion/info"), ("HALL", "lamp/wire/hall/motion"), ("WIRES", "lamp/wire/hall")];
+    let names =
+        [("INFO", "motion/info"), ("HALL", "lamp/wire/hall/motion"), ("WIRES", "lamp/wire/hall")];
     let body = |text: &str| {
         names.iter().fold(text.to_owned(), |text, (name, key)| text.replace(name, &of_device(key)))
     };
     let calls = CALLS_OF_DEVICES.iter();
     let calls = calls.map(|(path, text, may)| ("POST", (*path).to_owned(), body(text), *may));
     // The output also shows what the device of `while` does, so that has to be readable.
-    let gated = [("schedule", "1 to 2"), ("wire/kitchen/temp", "below 1 until 2")].into_iter().flat_map(
-        |(key, rule)| {
-            [("kitchen/door", "FKD"), ("hall/door", "FD")].into_iter().flat_map(move |(gate, may)| {
-                let (key, value) = (format!("devices/kitchen/lamp/{key}"), format!("{rule} while {gate} on"));
-                let put = json!({"key": STANDARD.encode(&key), "value": STANDARD.encode(&value)});
-                let txn = json!({"success": [{"request_put": put}]}).to_string();
-                [("PUT", format!("/kv/{key}"), value, may), ("POST", "/v3/kv/txn".to_owned(), txn, may)]
-            })
-        },
-    );
+    let gated = [("schedule", "1 to 2"), ("wire/kitchen/temp", "below 1 until 2")]
+        .into_iter()
+        .flat_map(|(key, rule)| {
+            [("kitchen/door", "FKD"), ("hall/door", "FD")].into_iter().flat_map(
+                move |(gate, may)| {
+                    let (key, value) =
+                        (format!("devices/kitchen/lamp/{key}"), format!("{rule} while {gate} on"));
+                    let put =
+                        json!({"key": STANDARD.encode(&key), "value": STANDARD.encode(&value)});
+                    let txn = json!({"success": [{"request_put": put}]}).to_string();
+                    [
+                        ("PUT", format!("/kv/{key}"), value, may),
+                        ("POST", "/v3/kv/txn".to_owned(), txn, may),
+                    ]
+                },
+            )
+        });
     calls.chain(gated).chain(keys).collect()
 }
 
@@ -495,14 +527,18 @@ fn the_end_of_an_access_names_its_wires() {
     ]);
     let (status, told) = end(json!({"name": "guest"}), "devices/kitchen/");
     assert_eq!((status, &told["wires"]), (200, &ends));
-    let wires = || server.send("GET", "/kv/devices/?prefix", &[], b"").text().matches("follow").count();
+    let wires =
+        || server.send("GET", "/kv/devices/?prefix", &[], b"").text().matches("follow").count();
     assert_eq!(wires(), 4);
     assert_eq!(end(json!({"name": "guest"}), "hall/").1.get("wires"), None);
     assert_eq!(end(json!({"name": "guest", "wires": true}), "devices/kitchen/").1["wires"], ends);
     assert_eq!(wires(), 1);
     // Any wire may be that of an access without limits.
     let (status, why) = end(json!({"name": "guest", "wires": true}), "");
-    assert!(status == 400 && why["message"].as_str().is_some_and(|why| why.contains("not revoked")), "{why}");
+    assert!(
+        status == 400 && why["message"].as_str().is_some_and(|why| why.contains("not revoked")),
+        "{why}"
+    );
     assert_eq!(server.post("/v3/cluster/access/revoke", r#"{"name":"guest"}"#).0, 200);
 }
 
@@ -515,7 +551,10 @@ fn forms_of_a_credential() {
         assert_eq!(ask(&server, Some(&good), "GET", "/kv/hall/lamp", "").0, 200, "{good}");
     }
     let (_, asked) = ask(&server, None, "GET", "/kv/hall/lamp", "");
-    assert!(asked.contains("WWW-Authenticate: Basic") && asked.contains("solder access new"), "{asked}");
+    assert!(
+        asked.contains("WWW-Authenticate: Basic") && asked.contains("solder access new"),
+        "{asked}"
+    );
     // Plain HTTP needs none, but a wrong password for a raw value is told.
     let plain = |authorization: &str| {
         let header = format!("Authorization: {authorization}");
@@ -534,7 +573,8 @@ fn a_watch_ends_with_the_right_to_it() {
             let name = ServerName::try_from("localhost").expect("a name");
             let socket = TcpStream::connect(server.address()).expect("it listens");
             socket.set_read_timeout(Some(Duration::from_secs(20))).expect("open");
-            let mut stream = StreamOwned::new(ClientConnection::new(config, name).expect("a name"), socket);
+            let mut stream =
+                StreamOwned::new(ClientConnection::new(config, name).expect("a name"), socket);
             let body = body(r#"{"create_request":{"key":"LAMP"}}"#);
             let head = format!(
                 "Host: localhost\r\nAuthorization: {}\r\nContent-Length: {}",
@@ -558,7 +598,11 @@ fn a_watch_ends_with_the_right_to_it() {
     });
     assert!(watching < Duration::from_secs(10), "{watching:?}");
     assert_eq!(ask(&server, Some(&tokens[0].1), "GET", "/kv/hall/lamp", "").0, 401);
-    assert_eq!(ask(&server, Some(&tokens[1].1), "GET", "/kv/hall/lamp", "").0, 200, "the others stay");
+    assert_eq!(
+        ask(&server, Some(&tokens[1].1), "GET", "/kv/hall/lamp", "").0,
+        200,
+        "the others stay"
+    );
 }
 
 /// Clients see the leases of private keys only when those keys are gone.
@@ -577,7 +621,8 @@ fn a_refused_access_leaves_no_lease() {
 fn an_access_ends_with_its_time() {
     let (server, _) = prepared();
     let begun = Instant::now();
-    let (status, made) = server.post("/v3/cluster/access", &json!({"name": "guest", "TTL": "2"}).to_string());
+    let (status, made) =
+        server.post("/v3/cluster/access", &json!({"name": "guest", "TTL": "2"}).to_string());
     assert_eq!(status, 200, "{made}");
     let token = format!("guest.{}", secret(&made));
     let may = || ask(&server, Some(&token), "GET", "/kv/hall/lamp", "").0;

@@ -2,14 +2,13 @@
 
 use std::cmp::Reverse;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use solder_server::api;
 
-use super::{
-    permissions::unary_calls,
-    server::{INVITATION_LEASE, Server},
-};
+use super::permissions::unary_calls;
+use super::server::{INVITATION_LEASE, Server};
 
 /// `/_solder/` has nine bytes, so its base64 is the beginning of that of every key below it.
 const PRIVATE: &str = "L19zb2xkZXIv";
@@ -45,7 +44,9 @@ fn has_private(server: &Server) -> bool {
 
 fn ranges() -> Vec<(String, String)> {
     let ends = ["\0", "/", "/_solder", "/_solder/", "/_solder/z", "/_solder0", "/_soldes", "b"];
-    let all = ends.iter().flat_map(|from| ends.iter().map(move |end| (from.to_string(), end.to_string())));
+    let all = ends
+        .iter()
+        .flat_map(|from| ends.iter().map(move |end| (from.to_string(), end.to_string())));
     all.collect()
 }
 
@@ -64,15 +65,17 @@ fn ranges_leave_out_private_keys() {
     let (_, all) = server.post("/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#);
     let rows = all["kvs"].as_array().unwrap();
     assert_eq!((rows.len(), &all["count"]), (KEYS.len(), &json!("6")), "{all}");
-    let key =
-        |row: &Value| String::from_utf8(STANDARD.decode(row["key"].as_str().unwrap()).unwrap()).unwrap();
+    let key = |row: &Value| {
+        String::from_utf8(STANDARD.decode(row["key"].as_str().unwrap()).unwrap()).unwrap()
+    };
     let number = |row: &Value, name: &str| row[name].as_str().unwrap().parse::<i64>().unwrap();
     for range in ranges() {
         for target in ["KEY", "VERSION", "CREATE", "MOD", "VALUE"] {
             for (order, limit) in
                 [("ASCEND", 0), ("DESCEND", 0), ("ASCEND", 2), ("DESCEND", 2), ("DESCEND", 100)]
             {
-                let mut wanted: Vec<&Value> = rows.iter().filter(|row| is_in(&key(row), &range)).collect();
+                let mut wanted: Vec<&Value> =
+                    rows.iter().filter(|row| is_in(&key(row), &range)).collect();
                 match target {
                     "KEY" => {}
                     "VERSION" => wanted.sort_by_key(|row| number(row, "version")),
@@ -81,9 +84,12 @@ fn ranges_leave_out_private_keys() {
                     _ => wanted.sort_by_key(|row| row["value"].as_str().unwrap().to_owned()),
                 }
                 if order == "DESCEND" {
-                    // Rows that are equal stay in the order of their keys. Only versions can be equal.
+                    // Rows that are equal stay in the order of their keys. Only versions can be
+                    // equal.
                     match target {
-                        "VERSION" => wanted.sort_by_key(|row| (Reverse(number(row, "version")), key(row))),
+                        "VERSION" => {
+                            wanted.sort_by_key(|row| (Reverse(number(row, "version")), key(row)))
+                        }
                         _ => wanted.reverse(),
                     }
                 }
@@ -101,8 +107,13 @@ fn ranges_leave_out_private_keys() {
                 let kvs = found["kvs"].as_array().cloned().unwrap_or_default();
                 let what = format!("{range:?} by {target} {order}, {limit} at most: {found}");
                 assert_eq!(kvs.iter().collect::<Vec<_>>(), wanted, "{what}");
-                let told = found.get("count").map_or(0, |count| count.as_str().unwrap().parse().unwrap());
-                assert_eq!((told, found.get("more").is_some()), (count, count > wanted.len()), "{what}");
+                let told =
+                    found.get("count").map_or(0, |count| count.as_str().unwrap().parse().unwrap());
+                assert_eq!(
+                    (told, found.get("more").is_some()),
+                    (count, count > wanted.len()),
+                    "{what}"
+                );
             }
         }
     }
@@ -113,8 +124,10 @@ type Calls = Vec<(String, u16)>;
 
 /// Of calls that accept or return keys.
 fn calls(path: &str) -> Calls {
-    let (all, private) =
-        (r#""key":"AA==","range_end":"AA==""#, r#""key":"L19zb2xkZXIv","range_end":"L19zb2xkZXIw""#);
+    let (all, private) = (
+        r#""key":"AA==","range_end":"AA==""#,
+        r#""key":"L19zb2xkZXIv","range_end":"L19zb2xkZXIw""#,
+    );
     let one = r#""key":"L19zb2xkZXIvam9pbi9h""#;
     let txn = |op: &str| format!(r#"{{"success":[{{"request_txn":{{"success":[{op}]}}}}]}}"#);
     match path {
@@ -145,7 +158,10 @@ fn calls(path: &str) -> Calls {
             (txn(&format!(r#"{{"request_delete_range":{{{all},"prev_kv":true}}}}"#)), 200),
         ],
         "/v3/lease/leases" | "/v3/kv/lease/leases" => vec![("{}".into(), 200)],
-        "/v3/lock/lock" | "/v3/election/campaign" | "/v3/election/leader" | "/v3/election/observe" => {
+        "/v3/lock/lock"
+        | "/v3/election/campaign"
+        | "/v3/election/leader"
+        | "/v3/election/observe" => {
             vec![
                 (r#"{"name":"L19zb2xkZXI="}"#.into(), 500),
                 (r#"{"name":"L19zb2xkZXIvam9pbi9h","lease":"77"}"#.into(), 500),
@@ -216,7 +232,8 @@ fn raw_values_leave_out_private_keys() {
     assert_eq!(again.status, 412, "there are no keys that a client sees");
 }
 
-/// Compares of ranges behave as if the private keys did not exist, including the rules for missing keys.
+/// Compares of ranges behave as if the private keys did not exist, including the rules for missing
+/// keys.
 #[test]
 fn compares_ignore_private_keys() {
     let server = start();
@@ -227,12 +244,16 @@ fn compares_ignore_private_keys() {
         answer.get("succeeded").is_some()
     };
     let all = r#""key":"AA==","range_end":"AA==""#;
-    // From /_solder to /_solder/~, with only private keys after the first; and from /_solder/ to the end.
+    // From /_solder to /_solder/~, with only private keys after the first; and from /_solder/ to
+    // the end.
     let beside = r#""key":"L19zb2xkZXI=","range_end":"L19zb2xkZXIvfg==""#;
     let behind = r#""key":"L19zb2xkZXIv","range_end":"AA==""#;
     for range in [all, beside, behind] {
         assert!(holds(range, r#""target":"VERSION","result":"GREATER","version":"0""#), "{range}");
-        assert!(holds(range, r#""target":"CREATE","result":"GREATER","create_revision":"2""#), "{range}");
+        assert!(
+            holds(range, r#""target":"CREATE","result":"GREATER","create_revision":"2""#),
+            "{range}"
+        );
         assert!(!holds(range, r#""target":"VERSION","result":"EQUAL","version":"0""#), "{range}");
     }
     // The private key has a lease, and its value comes after all others.
@@ -259,7 +280,9 @@ fn compares_ignore_private_keys() {
 fn deletes_spare_private_keys() {
     let all = r#""key":"AA==","range_end":"AA==","prev_kv":true"#;
     let nested = r#"{"success":[{"request_put":{"key":"enp6"}},{"request_txn":{"success":[{"request_delete_range":{"key":"AA==","range_end":"eg==","prev_kv":true}}]}}]}"#;
-    for (path, body) in [("/v3/kv/deleterange", format!("{{{all}}}")), ("/v3/kv/txn", nested.into())] {
+    for (path, body) in
+        [("/v3/kv/deleterange", format!("{{{all}}}")), ("/v3/kv/txn", nested.into())]
+    {
         let server = start();
         let before = server.post("/v3/kv/range", r#"{"key":"AA==","range_end":"eg=="}"#).1;
         let (status, answer) = server.post(path, &body);
@@ -268,7 +291,11 @@ fn deletes_spare_private_keys() {
             None => &answer,
             Some(parts) => &parts[1]["response_txn"]["responses"][0]["response_delete_range"],
         };
-        assert_eq!((&deleted["deleted"], &deleted["prev_kvs"]), (&json!("6"), &before["kvs"]), "{answer}");
+        assert_eq!(
+            (&deleted["deleted"], &deleted["prev_kvs"]),
+            (&json!("6"), &before["kvs"]),
+            "{answer}"
+        );
         let revision =
             |answer: &Value| answer["header"]["revision"].as_str().unwrap().parse::<i64>().unwrap();
         assert_eq!(revision(&answer), revision(&before) + 1, "one revision");
@@ -285,7 +312,11 @@ fn watches_and_history_leave_out_private_keys() {
     client.request("POST", "/v3/watch", &[], requests.as_bytes());
     client.head();
     let refused = &client.message()["result"];
-    assert_eq!((&refused["canceled"], &refused["watch_id"]), (&json!(true), &json!("-1")), "{refused}");
+    assert_eq!(
+        (&refused["canceled"], &refused["watch_id"]),
+        (&json!(true), &json!("-1")),
+        "{refused}"
+    );
     assert!(refused["cancel_reason"].as_str().unwrap().contains("permission denied"), "{refused}");
     assert_eq!(client.message()["result"]["created"], true);
     let puts: usize = (1..=KEYS.len()).sum();
@@ -311,21 +342,26 @@ fn leases_of_private_keys_are_hidden() {
     let lease = INVITATION_LEASE.0.to_string();
     let (_, own) = server.post("/v3/lease/grant", r#"{"TTL":"100"}"#);
     assert_eq!(server.post("/v3/lease/leases", "{}").1["leases"], json!([{"ID": own["ID"]}]));
-    let (_, left) = server.post("/v3/lease/timetolive", &json!({"ID": lease, "keys": true}).to_string());
+    let (_, left) =
+        server.post("/v3/lease/timetolive", &json!({"ID": lease, "keys": true}).to_string());
     assert_eq!((&left["TTL"], left.get("keys")), (&json!("-1"), None), "{left}");
     let (_, kept) = server.post("/v3/lease/keepalive", &json!({"ID": lease}).to_string());
     assert_eq!(kept["result"].get("TTL"), None, "as of a lease that is not there: {kept}");
     assert_eq!(server.post("/v3/lease/revoke", &json!({"ID": lease}).to_string()).0, 404);
     let put = json!({"key": base64("c"), "lease": lease});
     let (status, refused) = server.post("/v3/kv/put", &put.to_string());
-    assert_eq!((status, &refused["message"]), (404, &json!("etcdserver: requested lease not found")));
+    assert_eq!(
+        (status, &refused["message"]),
+        (404, &json!("etcdserver: requested lease not found"))
+    );
     let txn = json!({"failure": [], "success": [{"request_put": put}]});
     assert_eq!(server.post("/v3/kv/txn", &txn.to_string()).0, 404);
     assert!(has_private(&server));
     // The leases of clients work as usual.
     let put = json!({"key": base64("c"), "lease": own["ID"]});
     assert_eq!(server.post("/v3/kv/put", &put.to_string()).0, 200);
-    let (_, left) = server.post("/v3/lease/timetolive", &json!({"ID": own["ID"], "keys": true}).to_string());
+    let (_, left) =
+        server.post("/v3/lease/timetolive", &json!({"ID": own["ID"], "keys": true}).to_string());
     assert_eq!(left["keys"], json!([base64("c")]));
 }
 

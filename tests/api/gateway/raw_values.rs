@@ -10,9 +10,15 @@ fn a_value_is_returned_unchanged() {
     assert_eq!((put.status, put.header("etag"), &*put.body), (200, Some("\"2\""), &b""[..]));
     assert_eq!(put.header("access-control-expose-headers"), Some("ETag"));
     let get = client.send("GET", "/kv//boards/a%20b", &[], b"");
-    assert_eq!((get.status, get.header("etag"), &*get.body), (200, Some("\"2\""), &b"\0\xffon\n"[..]));
+    assert_eq!(
+        (get.status, get.header("etag"), &*get.body),
+        (200, Some("\"2\""), &b"\0\xffon\n"[..])
+    );
     assert_eq!(get.header("content-type"), Some("application/octet-stream"));
-    assert_eq!(client.send("HEAD", "/kv//boards/a%20b", &[], b"").header("content-length"), Some("5"));
+    assert_eq!(
+        client.send("HEAD", "/kv//boards/a%20b", &[], b"").header("content-length"),
+        Some("5")
+    );
     // The key is not normalized.
     assert_eq!(client.send("GET", "/kv/boards/a%20b", &[], b"").status, 404);
     let (_, range) = server.post("/v3/kv/range", r#"{"key":"L2JvYXJkcy9hIGI="}"#);
@@ -32,7 +38,8 @@ fn common_mistakes_are_answered_with_the_right_command() {
     assert_eq!((posted.status, posted.header("allow")), (405, Some("GET, HEAD, PUT, DELETE")));
     assert!(posted.text().contains("curl -X PUT -d VALUE URL"), "{}", posted.text());
     for method in ["PUT", "GET"] {
-        let refused = client.send(method, "/kv/a", &["Authorization: Basic cGk6cmFzcGJlcnJ5"], b"1");
+        let refused =
+            client.send(method, "/kv/a", &["Authorization: Basic cGk6cmFzcGJlcnJ5"], b"1");
         assert_eq!(refused.status, 401);
         assert!(refused.text().contains("solder access new"), "{}", refused.text());
     }
@@ -104,7 +111,12 @@ fn refusals_are_one_line_of_text() {
             "ttl: \"soon\" is not a duration: write for example 500ms, 10s, 1h30m or 2 days\n",
         ),
         ("GET", "/kv/a", 404, "key not found\n"),
-        ("POST", "/kv/a", 405, "POST does not store a key. Use PUT, for example: curl -X PUT -d VALUE URL\n"),
+        (
+            "POST",
+            "/kv/a",
+            405,
+            "POST does not store a key. Use PUT, for example: curl -X PUT -d VALUE URL\n",
+        ),
     ];
     for (method, path, status, text) in cases {
         let answer = client.send(method, path, &[], b"");

@@ -1,26 +1,20 @@
 //! A server on a port of its own, and a client that exposes every byte.
 
-use std::{
-    net::SocketAddr,
-    rc::Rc,
-    sync::{Arc, RwLock, mpsc},
-    thread::JoinHandle,
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::{Arc, RwLock, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 use smol::LocalExecutor;
-use solder_base::{
-    tls::{FIXED_CLOCK, ServerTlsSettings},
-    types::{Command, LeaseId, PutRequest},
-};
+use solder_base::tls::{FIXED_CLOCK, ServerTlsSettings};
+use solder_base::types::{Command, LeaseId, PutRequest};
 use solder_edge::services;
 use solder_node::member::{self, Member};
-use solder_server::{
-    api::{self, Api},
-    http::{self, Listener},
-};
+use solder_server::api::{self, Api};
+use solder_server::http::{self, Listener};
 use tempfile::TempDir;
 
 use crate::support::http::{Answer, Connection};
@@ -62,9 +56,11 @@ impl Server {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let chain = vec![params.self_signed(&key).unwrap().der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let policy = solder_base::tls::ClientPolicy { requires_certificate: true, requires_tls13: false };
-        let config =
-            ServerTlsSettings { chain, key, client_authorities, policy }.config(FIXED_CLOCK).unwrap();
+        let policy =
+            solder_base::tls::ClientPolicy { requires_certificate: true, requires_tls13: false };
+        let config = ServerTlsSettings { chain, key, client_authorities, policy }
+            .config(FIXED_CLOCK)
+            .unwrap();
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         Server::begin(options, false, certificate, http::Limits::default())
     }
@@ -156,7 +152,8 @@ impl Server {
     }
 }
 
-/// Stores what an invitation leaves behind: a key with a lease that clients must not see. Its revision is 2.
+/// Stores what an invitation leaves behind: a key with a lease that clients must not see. Its
+/// revision is 2.
 async fn invite(member: &Member) {
     let cluster = member.header().cluster;
     let token = json!({"public": "00".repeat(32), "role": "auto", "uses": 0, "used": 0, "cluster": cluster.to_string()});

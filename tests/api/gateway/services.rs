@@ -1,14 +1,13 @@
 //! `/services` and `/self`.
 
-use std::{net::TcpListener, thread};
+use std::net::TcpListener;
+use std::thread;
 
 use serde_json::Value;
 
 use super::server::{PATIENCE, Server};
-use crate::support::{
-    http::Answer,
-    wait::{until, until_ok},
-};
+use crate::support::http::Answer;
+use crate::support::wait::{until, until_ok};
 
 fn get(server: &Server, path: &str) -> Answer {
     server.send("GET", path, &[], b"")
@@ -34,11 +33,16 @@ fn a_service_is_checked_and_published() {
         r#"{{"port": {port}, "check": "127.0.0.7:{port}", "tags": ["v2"], "interval": "1s", "failures": 1}}"#
     );
     let added = server.send("PUT", "/services/Web", &[], described.as_bytes());
-    assert!(added.status == 200 && added.text().starts_with("web is registered on "), "{}", added.text());
+    assert!(
+        added.status == 200 && added.text().starts_with("web is registered on "),
+        "{}",
+        added.text()
+    );
     let found = instance(&server, "web", |found| found["healthy"] == true);
     assert_eq!((&found["port"], &found["tags"][0]), (&port.into(), &"v2".into()));
     // Any client of etcd finds the same.
-    let (_, keys) = server.post("/v3/kv/range", r#"{"key":"c2VydmljZXMv","range_end":"c2VydmljZXMw"}"#);
+    let (_, keys) =
+        server.post("/v3/kv/range", r#"{"key":"c2VydmljZXMv","range_end":"c2VydmljZXMw"}"#);
     assert!(keys["kvs"][0]["lease"].is_string(), "{keys}");
     drop(listener);
     let found = instance(&server, "web", |found| found["healthy"] == false);
@@ -52,7 +56,10 @@ fn a_service_is_checked_and_published() {
 #[test]
 fn a_service_can_say_how_it_is() {
     let server = Server::start();
-    assert_eq!(server.send("POST", "/services/job", &[], b"check=heartbeat&interval=1h").status, 200);
+    assert_eq!(
+        server.send("POST", "/services/job", &[], b"check=heartbeat&interval=1h").status,
+        200
+    );
     instance(&server, "job", |found| found["healthy"] == true);
     assert_eq!(server.send("PUT", "/services/job/fail", &[], b"no paper\n").status, 200);
     let found = instance(&server, "job", |found| found["healthy"] == false);
@@ -63,7 +70,11 @@ fn a_service_can_say_how_it_is() {
     assert_eq!(server.send("PUT", "/services/web", &[], b"check=off").status, 200);
     for said in ["pass", "fail"] {
         let answer = server.send("PUT", &format!("/services/web/{said}"), &[], b"");
-        assert!(answer.status == 400 && answer.text().contains("this board checks web"), "{}", answer.text());
+        assert!(
+            answer.status == 400 && answer.text().contains("this board checks web"),
+            "{}",
+            answer.text()
+        );
     }
 }
 
@@ -82,7 +93,8 @@ fn a_description_may_be_in_the_query() {
 fn a_temporary_service_replaces_no_other() {
     let server = Server::start();
     assert_eq!(server.send("PUT", "/services/web", &[], b"port=4711&check=off").status, 200);
-    let temporary = server.send("PUT", "/services/web", &[], b"port=4712&check=heartbeat&temporary=true");
+    let temporary =
+        server.send("PUT", "/services/web", &[], b"port=4712&check=heartbeat&temporary=true");
     assert!(
         temporary.status == 400 && temporary.text().contains("already has a service web"),
         "{}",
@@ -143,7 +155,8 @@ fn a_program_asks_what_belongs_to_its_board() {
     // Nothing that came since is missed, and what belongs to others is no news.
     let revision = all["revision"].as_i64().expect("a number");
     thread::scope(|scope| {
-        let waiting = scope.spawn(|| get(&server, &format!("/self/settings/interval?wait={revision}")));
+        let waiting =
+            scope.spawn(|| get(&server, &format!("/self/settings/interval?wait={revision}")));
         put("settings/other/interval", "8");
         put("services/web/other", "10.0.0.7:80");
         put("settings/all/unit", "s");

@@ -37,7 +37,8 @@ impl Socket {
 
     pub(crate) fn say(&mut self, document: Value) {
         let text = document.to_string();
-        let mut frame = vec![0x81, 0x80 | u8::try_from(text.len()).ok().filter(|&len| len < 126).unwrap()];
+        let mut frame =
+            vec![0x81, 0x80 | u8::try_from(text.len()).ok().filter(|&len| len < 126).unwrap()];
         let mask = [1, 2, 3, 4];
         frame.extend(mask);
         frame.extend(text.bytes().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));

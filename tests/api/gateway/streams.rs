@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::server::Server;
-use crate::support::{http::Connection, wait::until};
+use crate::support::http::Connection;
+use crate::support::wait::until;
 
 fn watch(server: &Server, body: &str) -> Connection {
     let mut client = server.connect();
@@ -84,7 +85,8 @@ fn large_events_are_split_if_the_client_requests_fragments() {
     let value = "A".repeat(1 << 20);
     let body = r#"{"create_request":{"key":"YQ==","range_end":"ZQ==","start_revision":2,"fragment":true}}"#;
     for key in ["YQ==", "Yg==", "Yw==", "ZA=="] {
-        let (status, _) = server.post("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#));
+        let (status, _) =
+            server.post("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#));
         assert_eq!(status, 200);
     }
     let mut client = watch(&server, body);
@@ -122,7 +124,10 @@ fn server_sent_events() {
     client.request("GET", "/kv/p/?watch&prefix&rev=1", &["Last-Event-ID: 2"], b"");
     client.head();
     assert_eq!(client.chunk().unwrap(), b": watching from revision 3\n\n");
-    assert_eq!(client.chunk().unwrap(), b"event: delete\ndata: {\"key\":\"p/a\",\"rev\":3}\nid: 3\n\n");
+    assert_eq!(
+        client.chunk().unwrap(),
+        b"event: delete\ndata: {\"key\":\"p/a\",\"rev\":3}\nid: 3\n\n"
+    );
 }
 
 #[test]
@@ -135,8 +140,9 @@ fn a_snapshot_ends_with_its_hash() {
     let answer = server.send("POST", "/v3/maintenance/snapshot", &[], b"{}");
     assert_eq!(answer.status, 200);
     let lines = answer.body.split(|&byte| byte == b'\n').filter(|line| !line.is_empty());
-    let mut pieces: Vec<SnapshotResponse> =
-        lines.map(|line| decode::<StreamMessage<SnapshotResponse>>(line).unwrap().result.unwrap()).collect();
+    let mut pieces: Vec<SnapshotResponse> = lines
+        .map(|line| decode::<StreamMessage<SnapshotResponse>>(line).unwrap().result.unwrap())
+        .collect();
     let last = pieces.pop().unwrap();
     let mut digest = Sha256::new();
     for piece in &pieces {

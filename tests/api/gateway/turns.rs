@@ -1,13 +1,13 @@
 //! Locks and elections: what etcd's recorded answers do not show, and where Solder does better.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::{server::Server, sockets::Socket};
-use crate::support::{
-    http::{Answer, Connection},
-    wait::until,
-};
+use super::server::Server;
+use super::sockets::Socket;
+use crate::support::http::{Answer, Connection};
+use crate::support::wait::until;
 
 fn b64(text: &str) -> String {
     STANDARD.encode(text)
@@ -106,7 +106,8 @@ fn all_get_the_lock_in_the_order_in_which_they_came() {
         let answer = client.receive();
         let body: Value = serde_json::from_slice(&answer.body).expect("JSON");
         assert_eq!((answer.status, &body["key"]), (200, &json!(b64(&format!("door/{lease:x}")))));
-        let now: i64 = body["header"]["revision"].as_str().expect("a revision").parse().expect("a number");
+        let now: i64 =
+            body["header"]["revision"].as_str().expect("a revision").parse().expect("a number");
         assert!(now > revision, "the revision rises from holder to holder");
         (holder, revision) = (lease, now);
     }
@@ -135,7 +136,8 @@ fn a_call_without_a_lease_leaves_none_when_it_fails() {
     let server = Server::start();
     grant(&server, 1, 1000);
     assert_eq!(lock(&server, 1).0, 200);
-    let leases = || server.post("/v3/lease/leases", "{}").1["leases"].as_array().map_or(0, Vec::len);
+    let leases =
+        || server.post("/v3/lease/leases", "{}").1["leases"].as_array().map_or(0, Vec::len);
     let client = queued_at(&server, "/v3/lock/lock", r#"{"name":"ZG9vcg=="}"#);
     assert_eq!((keys(&server).len(), leases()), (2, 2));
     drop(client);
@@ -185,7 +187,8 @@ fn observers_see_each_leader_and_each_value() {
         let key = b64(&format!("door/{lease:x}"));
         assert_eq!((&kv["key"], &kv["value"]), (&json!(key), &json!(b64(value))));
     };
-    let campaign = |lease, value| server.post("/v3/election/campaign", &campaigning(lease, value)).0;
+    let campaign =
+        |lease, value| server.post("/v3/election/campaign", &campaigning(lease, value)).0;
     assert_eq!(campaign(1, "a"), 200);
     see(1, "a");
     assert_eq!(campaign(1, "b"), 200);
@@ -193,7 +196,9 @@ fn observers_see_each_leader_and_each_value() {
     let mut second = queued_at(&server, "/v3/election/campaign", &campaigning(2, "c"));
     let _third = queued_at(&server, "/v3/election/campaign", &campaigning(3, "d"));
     let _again = waiting_at(&server, "/v3/election/campaign", &campaigning(2, "e"));
-    until("the candidate has its new value", || server.send("GET", "/kv/door/2", &[], b"").text() == "e");
+    until("the candidate has its new value", || {
+        server.send("GET", "/kv/door/2", &[], b"").text() == "e"
+    });
     revoke(&server, 1);
     see(2, "e");
     assert_eq!(second.receive().status, 200);

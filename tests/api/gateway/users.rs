@@ -1,32 +1,31 @@
 //! Every route with every kind of user, over plain HTTP, and what ends when users and roles change.
 
-use std::{
-    io::{BufRead as _, BufReader, Write as _},
-    net::TcpStream,
-    sync::Arc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair,
 };
-use rustls::{ClientConnection, StreamOwned, pki_types::PrivatePkcs8KeyDer};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use solder_base::tls::Trust;
 use solder_node::auth::{JwtKeys, Options};
 use solder_server::api;
 
-use super::{
-    permissions::unary_calls,
-    server::{PATIENCE, Server},
-};
+use super::permissions::unary_calls;
+use super::server::{PATIENCE, Server};
 use crate::support::http::Answer;
 
-/// Path, body, and the clients that may do this: `N` without a credential, `A` alice, who reads and writes below hall/, and `R` root.
-/// Keys: aGFsbC9sYW1w is hall/lamp, YXR0aWM= is attic. Lease 7 holds attic.
+/// Path, body, and the clients that may do this: `N` without a credential, `A` alice, who reads and
+/// writes below hall/, and `R` root. Keys: aGFsbC9sYW1w is hall/lamp, YXR0aWM= is attic. Lease 7
+/// holds attic.
 const CALLS: &[(&str, &str, &str)] = &[
     ("/v3/kv/range", r#"{"key":"aGFsbC9sYW1w"}"#, "AR"),
     ("/v3/kv/range", r#"{"key":"YXR0aWM="}"#, "R"),
@@ -36,7 +35,11 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("/v3/kv/put", r#"{"key":"aGFsbC9sYW1w","lease":"7"}"#, "R"),
     ("/v3/kv/deleterange", r#"{"key":"aGFsbC9ubw=="}"#, "AR"),
     ("/v3/kv/deleterange", r#"{"key":"YXR0aWMvbm8="}"#, "R"),
-    ("/v3/kv/txn", r#"{"success":[{"request_txn":{"failure":[{"request_put":{"key":"YXR0aWM="}}]}}]}"#, "R"),
+    (
+        "/v3/kv/txn",
+        r#"{"success":[{"request_txn":{"failure":[{"request_put":{"key":"YXR0aWM="}}]}}]}"#,
+        "R",
+    ),
     (
         "/v3/kv/txn",
         r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"aGFsbC9sYW1w","lease":"7"}}]}}]}"#,
@@ -166,7 +169,12 @@ fn basic(user: &str, password: &str) -> String {
 
 fn ask(server: &Server, credential: Option<&str>, method: &str, path: &str, body: &str) -> Answer {
     let header = credential.map(|credential| format!("Authorization: {credential}"));
-    server.send(method, path, &header.iter().map(String::as_str).collect::<Vec<_>>(), body.as_bytes())
+    server.send(
+        method,
+        path,
+        &header.iter().map(String::as_str).collect::<Vec<_>>(),
+        body.as_bytes(),
+    )
 }
 
 fn is_refused(answer: &Answer) -> bool {
@@ -221,10 +229,16 @@ fn check_each<'a>(
             let clients = [('N', None)]
                 .into_iter()
                 .chain(users.iter().map(|(letter, token)| (*letter, Some(&**token))));
-            for (letter, credential) in clients.filter(|(letter, _)| may.contains(*letter) == is_allowed) {
+            for (letter, credential) in
+                clients.filter(|(letter, _)| may.contains(*letter) == is_allowed)
+            {
                 // What alice may do with leases depends on lease 7, which root has revoked then.
                 let answer = ask(server, credential, method, path, body);
-                assert_eq!(!is_refused(&answer), is_allowed, "{letter} {method} {path} {body}: {answer:?}");
+                assert_eq!(
+                    !is_refused(&answer),
+                    is_allowed,
+                    "{letter} {method} {path} {body}: {answer:?}"
+                );
             }
         }
     }
@@ -238,7 +252,11 @@ fn a_watch_without_a_credential_tells_no_revision() {
     watching.request("POST", "/v3/watch", &[], br#"{"create_request":{"key":"YQ=="}}"#);
     assert_eq!(watching.head().0, 200);
     let told = &watching.message()["result"];
-    assert_eq!((&told["canceled"], &told["header"]["revision"]), (&json!(true), &json!("1")), "{told}");
+    assert_eq!(
+        (&told["canceled"], &told["header"]["revision"]),
+        (&json!(true), &json!("1")),
+        "{told}"
+    );
 }
 
 #[test]
@@ -263,7 +281,11 @@ fn forms_of_a_login() {
     ask(&server, Some(&token), "PUT", "/kv/hall/lamp", "on");
     for good in [token.clone(), format!("Bearer {token}"), basic("alice", "a")] {
         assert_eq!(get(&good, "/kv/hall/lamp"), 200, "{good}");
-        assert_eq!(ask(&server, Some(&good), "POST", "/v3/cluster/member/list", "{}").status, 200, "{good}");
+        assert_eq!(
+            ask(&server, Some(&good), "POST", "/v3/cluster/member/list", "{}").status,
+            200,
+            "{good}"
+        );
     }
     for wrong in ["x", "Bearer x.1", &basic("alice", "b"), &basic("bob", "a")] {
         let answer = ask(&server, Some(wrong), "GET", "/kv/hall/lamp", "");
@@ -289,7 +311,12 @@ fn a_watch_ends_when_its_user_may_no_longer_read() {
     let (alice, root) = (token(&server, "alice", "a"), token(&server, "root", "r"));
     let header = format!("Authorization: {alice}");
     let mut watching = server.connect();
-    watching.request("POST", "/v3/watch", &[&header], br#"{"create_request":{"key":"aGFsbC9sYW1w"}}"#);
+    watching.request(
+        "POST",
+        "/v3/watch",
+        &[&header],
+        br#"{"create_request":{"key":"aGFsbC9sYW1w"}}"#,
+    );
     assert_eq!(watching.head().0, 200);
     assert_eq!(watching.message()["result"]["created"], true);
     let put = |value: &str| {
@@ -299,13 +326,19 @@ fn a_watch_ends_when_its_user_may_no_longer_read() {
     put("MQ==");
     assert_eq!(watching.message()["result"]["events"][0]["kv"]["value"], "MQ==");
     // Another role makes no difference.
-    assert_eq!(ask(&server, Some(&root), "POST", "/v3/auth/role/add", r#"{"name":"other"}"#).status, 200);
+    assert_eq!(
+        ask(&server, Some(&root), "POST", "/v3/auth/role/add", r#"{"name":"other"}"#).status,
+        200
+    );
     put("Mg==");
     assert_eq!(watching.message()["result"]["events"][0]["kv"]["value"], "Mg==");
     let revoke = r#"{"name":"alice","role":"hall"}"#;
     assert_eq!(ask(&server, Some(&root), "POST", "/v3/auth/user/revoke", revoke).status, 200);
     put("Mw==");
-    assert!(watching.is_over(), "no event after the role was revoked, and no end that looks complete");
+    assert!(
+        watching.is_over(),
+        "no event after the role was revoked, and no end that looks complete"
+    );
 }
 
 #[test]
@@ -364,7 +397,8 @@ fn by_certificate(server: &Server, name: &str, ca: &Issuer<'_, KeyPair>, path: &
     let certificate = params.signed_by(&key, ca).expect("signed").der().clone();
     let own = (vec![certificate], PrivatePkcs8KeyDer::from(key.serialize_der()).into());
     let config = Arc::new(Trust::Any.config(Some(own)).expect("they fit"));
-    let connection = ClientConnection::new(config, "localhost".try_into().expect("a name")).expect("a name");
+    let connection =
+        ClientConnection::new(config, "localhost".try_into().expect("a name")).expect("a name");
     let socket = TcpStream::connect(server.address()).expect("it listens");
     socket.set_read_timeout(Some(PATIENCE)).expect("open");
     let mut stream = StreamOwned::new(connection, socket);

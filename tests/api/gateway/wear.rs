@@ -1,20 +1,21 @@
 //! What a board writes to its card, where clients see it.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    time::{Duration, Instant},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use solder_server::api::{Options, WearOptions, WriteSample};
 
-use super::{exposition, server::Server};
+use super::exposition;
+use super::server::Server;
 
 fn metric(server: &Server, name: &str) -> Option<f64> {
     let answer = server.send("GET", "/metrics", &[], b"");
     exposition::check(answer.text());
-    let line =
-        answer.text().lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ').map(str::to_owned));
+    let line = answer
+        .text()
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ').map(str::to_owned));
     line.map(|value| value.parse().expect("a number"))
 }
 
@@ -38,11 +39,11 @@ fn a_card_that_wears_out_early() {
     let wear = WearOptions { card_endurance_bytes: Some(30_000_000_000_000), sample: three_days };
     let server = Server::with(Options { wear, ..Options::default() });
     let status = status(&server);
-    let a_day: f64 = status["wear"]["bytesPerDay"].as_str().expect("a number").parse().expect("a number");
+    let a_day: f64 =
+        status["wear"]["bytesPerDay"].as_str().expect("a number").parse().expect("a number");
     // The moments since the start count, too.
     assert!((59.9e9..=60e9).contains(&a_day), "{a_day}");
-    let sentence =
-        "written to the card: 60 GB a day (mean of 3 days); a new card lasts about 16 months at this rate";
+    let sentence = "written to the card: 60 GB a day (mean of 3 days); a new card lasts about 16 months at this rate";
     assert_eq!(status["wear"]["text"], sentence);
     let (_, reported) = server.post("/v3/maintenance/conditions", "{}");
     let mut conditions = reported["conditions"].as_array().into_iter().flatten();

@@ -4,10 +4,14 @@ use solder_server::http::*;
 
 use super::server::*;
 
-const CHUNKED: &str = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\n\r\n";
+const CHUNKED: &str =
+    "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\n\r\n";
 
 fn text(body: &str) -> String {
-    format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+    format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
 }
 
 /// The last answer of a connection.
@@ -131,7 +135,8 @@ fn an_answer_of_a_failing_handler_is_incomplete() {
         silent,
         "HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
     );
-    let unfinished = without_cors(&server.ask(b"GET /unfinished HTTP/1.1\r\nHost: localhost\r\n\r\n"));
+    let unfinished =
+        without_cors(&server.ask(b"GET /unfinished HTTP/1.1\r\nHost: localhost\r\n\r\n"));
     assert_eq!(unfinished, CHUNKED, "no last chunk");
 }
 
@@ -140,7 +145,8 @@ fn a_hundred_requests_at_once_are_answered_in_order() {
     let server = Server::start(Options::default());
     let one = |number: usize| format!("GET /{number} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let requests: String = (0..100).map(one).collect();
-    let expected: String = (0..100).map(|number| text(&format!("GET /{number} None None\n"))).collect();
+    let expected: String =
+        (0..100).map(|number| text(&format!("GET /{number} None None\n"))).collect();
     assert_eq!(without_cors(&server.ask(requests.as_bytes())), expected);
 }
 
@@ -152,7 +158,10 @@ fn split_requests_give_the_same_answer() {
         POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n2;x\r\nde\r\n1\r\nf\r\n0\r\n\r\n\
         GET / HTTP/1.1\r\nHost: localhost\r\nContent-Length: +1\r\n\r\n";
     let whole = server.ask(request);
-    assert!(whole.contains("abc") && whole.contains("def") && whole.contains("400 Bad Request"), "{whole}");
+    assert!(
+        whole.contains("abc") && whole.contains("def") && whole.contains("400 Bad Request"),
+        "{whole}"
+    );
     for cut in 1..request.len() {
         let mut client = server.connect();
         client.socket().set_nodelay(true).expect("open");
@@ -177,12 +186,12 @@ fn continue_is_sent_once() {
     client.write(b"2\r\nab\r\n");
     client.write(b"0\r\n\r\n");
     assert_eq!(without_cors(&client.answer()), text("ab"));
-    // A refused request gets no `100 Continue`, and its connection ends, because it is unknown whether a body follows.
+    // A refused request gets no `100 Continue`, and its connection ends, because it is unknown
+    // whether a body follows.
     client.write(format!("{head}Content-Length: 2000000\r\n\r\n").as_bytes());
     let refused = without_cors(&client.rest());
     assert_eq!(refused, last("413 Content Too Large", "the body has more than 1048576 bytes\n"));
-    let unread =
-        "POST /ignore HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
+    let unread = "POST /ignore HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
     assert_eq!(without_cors(&server.ask(unread.as_bytes())), last("200 OK", "ignored\n"));
 }
 
@@ -193,13 +202,17 @@ fn large_bodies_go_through() {
     let mut client = server.connect();
     for _ in 0..2 {
         client.write(
-            format!("POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
-                .as_bytes(),
+            format!(
+                "POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .as_bytes(),
         );
         assert_eq!(without_cors(&client.answer()), text(&body));
     }
     for chunk_bytes in [1000, 4096, 100_000] {
-        client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
+        client
+            .write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
         for chunk in body.as_bytes().chunks(chunk_bytes) {
             client.write(format!("{:x}\r\n", chunk.len()).as_bytes());
             client.write(chunk);
@@ -219,7 +232,10 @@ fn the_end_of_a_watching_client_is_noticed() {
         b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\nGET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n",
     );
     client.read_to("watching\n\r\n");
-    assert!(server.gone.recv_timeout(std::time::Duration::from_millis(50)).is_err(), "it is still there");
+    assert!(
+        server.gone.recv_timeout(std::time::Duration::from_millis(50)).is_err(),
+        "it is still there"
+    );
     client.socket().shutdown(std::net::Shutdown::Write).expect("open");
     server.gone.recv_timeout(LONG).expect("it has gone");
     assert_eq!(client.rest(), "5\r\ngone\n\r\n0\r\n\r\n");

@@ -1,18 +1,15 @@
-//! A server in a process without free descriptors. The limit applies to the whole process, so this test has one of its own.
+//! A server in a process without free descriptors. The limit applies to the whole process, so this
+//! test has one of its own.
 
-use std::{
-    io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    os::fd::{AsRawFd, OwnedFd},
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-use rustix::{
-    net::{self, AddressFamily, SocketType},
-    process::{Resource, Rlimit, setrlimit},
-    time::{ClockId, clock_gettime},
-};
+use rustix::net::{self, AddressFamily, SocketType};
+use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
 use smol::{LocalExecutor, channel};
 use solder_server::http::*;
 
@@ -36,7 +33,9 @@ fn ask(address: SocketAddr) -> String {
     let mut answer = String::new();
     if let Ok(mut client) = TcpStream::connect(address) {
         client.set_read_timeout(Some(Duration::from_secs(5))).expect("open");
-        client.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").expect("open");
+        client
+            .write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .expect("open");
         let _ = client.read_to_string(&mut answer);
     }
     answer
@@ -53,13 +52,15 @@ fn a_server_without_descriptors_waits_without_using_the_processor() {
     let server = std::thread::spawn(move || {
         let executor = Rc::new(LocalExecutor::new());
         let stop = async move { _ = stopped.recv().await };
-        let serving = serve(vec![listener], Options::default(), Rc::new(Hello), executor.clone(), stop);
+        let serving =
+            serve(vec![listener], Options::default(), Rc::new(Hello), executor.clone(), stop);
         async_io::block_on(executor.run(serving));
     });
     let answer = ask(address);
     assert!(answer.ends_with("hello"), "{answer:?}");
 
-    let socket = || net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("a descriptor");
+    let socket =
+        || net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("a descriptor");
     let clients: Vec<OwnedFd> = (0..20).map(|_| socket()).collect();
     let next = u64::try_from(socket().as_raw_fd()).expect("a descriptor");
     setrlimit(Resource::Nofile, Rlimit { current: Some(next), maximum: Some(next) })

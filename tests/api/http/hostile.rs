@@ -1,14 +1,13 @@
 //! Clients that are very slow, or use everything that they can get.
 
-use std::{
-    io::{Read, Write},
-    time::{Duration, Instant},
-};
+use std::io::{Read, Write};
+use std::time::{Duration, Instant};
 
 use solder_server::http::*;
 
 use super::server::*;
-use crate::support::{http::Connection, wait::until};
+use crate::support::http::Connection;
+use crate::support::wait::until;
 
 const SHORT: Duration = Duration::from_millis(200);
 const GOOD: &[u8] = b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -156,7 +155,10 @@ fn large_bodies_wait_for_each_other() {
         assert!(small.answer().ends_with("hello"));
     }
     second.socket().set_read_timeout(Some(SHORT)).expect("a timeout");
-    assert!(second.socket().peek(&mut [0]).is_err(), "the second body was asked for beside the first");
+    assert!(
+        second.socket().peek(&mut [0]).is_err(),
+        "the second body was asked for beside the first"
+    );
     second.socket().set_read_timeout(Some(LONG)).expect("a timeout");
     for mut client in [first, second] {
         client.write(&vec![b'x'; 200_000]);
@@ -179,7 +181,8 @@ fn a_slow_client_does_not_keep_the_memory_of_others() {
     let mut other = server.connect();
     let waiting = std::thread::scope(|scope| {
         let other = scope.spawn(move || {
-            other.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 200000\r\n\r\n");
+            other
+                .write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: 200000\r\n\r\n");
             other.write(&vec![b'x'; 200_000]);
             other.answer()
         });
@@ -198,18 +201,26 @@ fn a_slow_client_does_not_keep_the_memory_of_others() {
 fn requests_with_foreign_names_are_refused() {
     let options = Options { cors: vec!["http://friend:8080".into()], ..Options::default() };
     let server = Server::start(options);
-    let ask = |headers: &str| server.ask(format!("GET /ignore HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes());
+    let ask =
+        |headers: &str| server.ask(format!("GET /ignore HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes());
     let rebound = ask("Host: evil.example:2379");
     assert!(rebound.starts_with("HTTP/1.1 403 Forbidden\r\n"), "{rebound}");
-    assert!(rebound.contains("\"evil.example\"") && rebound.contains("--host-whitelist"), "{rebound}");
+    assert!(
+        rebound.contains("\"evil.example\"") && rebound.contains("--host-whitelist"),
+        "{rebound}"
+    );
     let stranger = ask("Host: localhost\r\nOrigin: http://evil.example");
-    assert!(stranger.starts_with("HTTP/1.1 403 Forbidden\r\n") && stranger.contains("--cors"), "{stranger}");
+    assert!(
+        stranger.starts_with("HTTP/1.1 403 Forbidden\r\n") && stranger.contains("--cors"),
+        "{stranger}"
+    );
     let preflight =
         server.ask(b"OPTIONS / HTTP/1.1\r\nHost: localhost\r\nOrigin: http://evil.example\r\n\r\n");
     assert!(preflight.starts_with("HTTP/1.1 403 Forbidden\r\n"), "{preflight}");
-    for headers in
-        ["Host: localhost\r\nOrigin: http://friend:8080", "Host: localhost:1\r\nOrigin: http://localhost:1"]
-    {
+    for headers in [
+        "Host: localhost\r\nOrigin: http://friend:8080",
+        "Host: localhost:1\r\nOrigin: http://localhost:1",
+    ] {
         assert!(ask(headers).ends_with("ignored\n"), "{headers}");
     }
 }
@@ -219,9 +230,14 @@ fn a_board_answers_to_its_own_names_and_addresses() {
     let server = Server::start(Options::default());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let ask = |host: &str, agent: &str| {
-        server.ask(format!("GET /ignore HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\n\r\n").as_bytes())
+        server.ask(
+            format!("GET /ignore HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {agent}\r\n\r\n")
+                .as_bytes(),
+        )
     };
-    for name in ["kitchen", "Kitchen.local.:2379", "board.example", "127.0.0.1", &host, &format!("{host}.")] {
+    for name in
+        ["kitchen", "Kitchen.local.:2379", "board.example", "127.0.0.1", &host, &format!("{host}.")]
+    {
         for agent in ["curl/8", "Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101"] {
             let answer = ask(name, agent);
             assert!(answer.ends_with("ignored\n"), "{name} by {agent}: {answer}");
@@ -233,15 +249,18 @@ fn a_board_answers_to_its_own_names_and_addresses() {
     assert!(refused.starts_with("HTTP/1.1 403 ") && refused.contains("\"192.0.2.1\""), "{refused}");
 }
 
-/// A web page that may use the board reads an ETag and sends it back. The browser first asks whether that is allowed.
+/// A web page that may use the board reads an ETag and sends it back. The browser first asks
+/// whether that is allowed.
 #[test]
 fn web_pages_may_send_conditional_requests() {
-    let server = Server::start(Options { cors: vec!["http://friend:8080".into()], ..Options::default() });
+    let server =
+        Server::start(Options { cors: vec!["http://friend:8080".into()], ..Options::default() });
     let request = "OPTIONS /kv/a HTTP/1.1\r\nHost: localhost\r\nOrigin: http://friend:8080\r\n\
         Access-Control-Request-Method: PUT\r\nAccess-Control-Request-Headers: if-match\r\n\r\n";
     let answer = server.ask(request.as_bytes());
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-    let lines = answer.lines().filter_map(|line| line.strip_prefix("Access-Control-Allow-Headers: "));
+    let lines =
+        answer.lines().filter_map(|line| line.strip_prefix("Access-Control-Allow-Headers: "));
     let allowed: Vec<&str> = lines.flat_map(|line| line.split(", ")).collect();
     for name in ["if-match", "if-none-match", "content-type"] {
         assert!(allowed.contains(&name), "{name} in {allowed:?}");

@@ -1,5 +1,5 @@
-//! Heads and chunked bodies of random bytes: nothing panics, the result does not depend on how they are split, and accepted input
-//! has only one meaning.
+//! Heads and chunked bodies of random bytes: nothing panics, the result does not depend on how they
+//! are split, and accepted input has only one meaning.
 
 use fastrand::Rng;
 use solder_server::http::*;
@@ -90,7 +90,8 @@ fn heads_of_arbitrary_bytes() {
     let mut taken = 0;
     for seed in 0..CASES {
         let mut rng = Rng::with_seed(seed);
-        let mut bytes = if rng.bool() { b"GET /a HTTP/1.1\r\nHost: a\r\n".to_vec() } else { Vec::new() };
+        let mut bytes =
+            if rng.bool() { b"GET /a HTTP/1.1\r\nHost: a\r\n".to_vec() } else { Vec::new() };
         bytes.extend(mix(&mut rng, WORDS));
         let whole = parse_head(&bytes, HEAD_BYTES_MAX);
         if let Ok(Some(head)) = &whole {
@@ -108,17 +109,29 @@ fn heads_of_arbitrary_bytes() {
 /// Checks the head with a second, simple parser.
 fn check_meaning(head: &RequestHead, bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    assert!(text.ends_with("\r\n\r\n") && !text.replace("\r\n", "").contains(['\r', '\n', '\0']), "{text:?}");
-    let lines: Vec<String> = text.trim_start_matches("\r\n").split("\r\n").map(str::to_lowercase).collect();
-    let count = |name: &str| lines[1..].iter().filter(|line| line.starts_with(&format!("{name}:"))).count();
+    assert!(
+        text.ends_with("\r\n\r\n") && !text.replace("\r\n", "").contains(['\r', '\n', '\0']),
+        "{text:?}"
+    );
+    let lines: Vec<String> =
+        text.trim_start_matches("\r\n").split("\r\n").map(str::to_lowercase).collect();
+    let count =
+        |name: &str| lines[1..].iter().filter(|line| line.starts_with(&format!("{name}:"))).count();
     assert!(count("host") == 1 || head.is_http_1_0 && count("host") == 0, "{text:?}");
     assert!(count("content-length") + count("transfer-encoding") <= 1, "{text:?}");
     assert_eq!(head.framing == Framing::Chunked, count("transfer-encoding") == 1, "{text:?}");
     let name = |line: &String| line.split_once(':').map(|(name, _)| name.to_owned());
-    let is_found = |name: Option<String>| name.is_some_and(|name| head.header(bytes, &name).is_some());
-    assert!(lines[1..].iter().filter(|line| !line.is_empty()).all(|line| is_found(name(line))), "{text:?}");
+    let is_found =
+        |name: Option<String>| name.is_some_and(|name| head.header(bytes, &name).is_some());
+    assert!(
+        lines[1..].iter().filter(|line| !line.is_empty()).all(|line| is_found(name(line))),
+        "{text:?}"
+    );
     assert!(head.path(bytes).starts_with('/') || head.path(bytes) == "*", "{text:?}");
-    assert!(text.contains(head.method(bytes)) && head.query(bytes).is_none_or(|query| text.contains(query)));
+    assert!(
+        text.contains(head.method(bytes))
+            && head.query(bytes).is_none_or(|query| text.contains(query))
+    );
     let _ = (decode_path(head.path(bytes)), head.query(bytes).map(decode_query));
 }
 

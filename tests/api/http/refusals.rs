@@ -1,4 +1,5 @@
-//! Requests that are refused, because a proxy could understand them in another way, or because they are too large.
+//! Requests that are refused, because a proxy could understand them in another way, or because they
+//! are too large.
 
 use solder_server::http::*;
 
@@ -37,7 +38,10 @@ const REFUSED: &[(&str, &str)] = &[
     ("Transfer-Encoding: xchunked", "the Transfer-Encoding is not chunked"),
     ("Transfer-Encoding: chunked;q=1", "the Transfer-Encoding is not chunked"),
     ("Transfer-Encoding: \"chunked\"", "the Transfer-Encoding is not chunked"),
-    ("Transfer-Encoding: chunked\nTransfer-Encoding: chunked", "the Transfer-Encoding is not chunked"),
+    (
+        "Transfer-Encoding: chunked\nTransfer-Encoding: chunked",
+        "the Transfer-Encoding is not chunked",
+    ),
     ("Transfer-Encoding: chunked\nTransfer-Encoding: x", "the Transfer-Encoding is not chunked"),
     ("Transfer-Encoding: x\nTransfer-Encoding: chunked", "the Transfer-Encoding is not chunked"),
     ("Transfer-Encoding:", "the Transfer-Encoding is not chunked"),
@@ -110,7 +114,10 @@ fn assert_refused(server: &Server, request: &str, reason: &str) {
     assert!(status.iter().any(|status| answer.starts_with(status)), "{request:?}: {answer}");
     assert!(answer.contains(reason), "{request:?}: {answer}");
     assert!(answer.contains("\r\nConnection: close\r\n"), "{request:?}: {answer}");
-    assert!(!answer.contains("hidden") && answer.matches("HTTP/1.1 ").count() <= 2, "{request:?}: {answer}");
+    assert!(
+        !answer.contains("hidden") && answer.matches("HTTP/1.1 ").count() <= 2,
+        "{request:?}: {answer}"
+    );
 }
 
 #[test]
@@ -173,8 +180,9 @@ fn ambiguous_chunks_are_refused() {
         &trailers,
     ];
     for body in bodies {
-        let request =
-            format!("POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n{body}");
+        let request = format!(
+            "POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n{body}"
+        );
         assert_refused(&server, &request, "body is malformed");
         // A handler that does not read the body makes no difference.
         let mut client = server.connect();
@@ -189,9 +197,13 @@ fn ambiguous_chunks_are_refused() {
 fn the_size_of_heads_is_limited() {
     let server = Server::start(Options::default());
     let head = |headers: &str| format!("GET /fits HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
-    let fill = |bytes: usize| head(&format!("X: {}\r\n", "y".repeat(bytes - head("X: \r\n").len())));
+    let fill =
+        |bytes: usize| head(&format!("X: {}\r\n", "y".repeat(bytes - head("X: \r\n").len())));
     assert!(server.ask(fill(16 * 1024).as_bytes()).contains("GET /fits"), "16 KiB");
-    assert!(server.ask(head(&"X: y\r\n".repeat(99)).as_bytes()).contains("GET /fits"), "100 headers");
+    assert!(
+        server.ask(head(&"X: y\r\n".repeat(99)).as_bytes()).contains("GET /fits"),
+        "100 headers"
+    );
     let too_large = [
         fill(16 * 1024 + 1),
         fill(16 * 1024 + 8).replace("\r\n\r\n", ""),
@@ -220,13 +232,20 @@ fn the_size_of_bodies_is_limited() {
     let server = Server::start(Options::default());
     for framing in ["Content-Length: 1073741824", "Content-Length: 18446744073709551615"] {
         let mut client = server.connect();
-        client.write(format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{framing}\r\n\r\nabc").as_bytes());
+        client.write(
+            format!("POST /echo HTTP/1.1\r\nHost: localhost\r\n{framing}\r\n\r\nabc").as_bytes(),
+        );
         let answer = client.rest();
         assert!(answer.starts_with("HTTP/1.1 413 Content Too Large\r\n"), "{answer}");
     }
     let mut client = server.connect();
-    client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n40000000\r\n");
-    assert!(client.rest().starts_with("HTTP/1.1 413 Content Too Large\r\n"), "announced by a chunk");
+    client.write(
+        b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n40000000\r\n",
+    );
+    assert!(
+        client.rest().starts_with("HTTP/1.1 413 Content Too Large\r\n"),
+        "announced by a chunk"
+    );
     let mut client = server.connect();
     client.write(b"POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
     let chunk = format!("8000\r\n{}\r\n", "x".repeat(0x8000));

@@ -1,13 +1,11 @@
 //! A server with a handler for many cases, and clients that send raw bytes.
 
-use std::{
-    io::Write,
-    net::{Shutdown, SocketAddr},
-    rc::Rc,
-    sync::mpsc::{Receiver, Sender, channel},
-    thread::JoinHandle,
-    time::{Duration, Instant},
-};
+use std::io::Write;
+use std::net::{Shutdown, SocketAddr};
+use std::rc::Rc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::{block_on, or};
 use smol::{LocalExecutor, channel as messages};
@@ -60,11 +58,14 @@ impl Server {
         Connection::open(self.address).expect("the server listens")
     }
 
-    /// Sends everything, closes the sending direction, and returns all answers. A server that refuses the connection may have closed
-    /// it before.
+    /// Sends everything, closes the sending direction, and returns all answers. A server that
+    /// refuses the connection may have closed it before.
     pub(crate) fn ask(&self, request: &[u8]) -> String {
         let mut client = self.connect();
-        let _ = client.socket().write_all(request).and_then(|()| client.socket().shutdown(Shutdown::Write));
+        let _ = client
+            .socket()
+            .write_all(request)
+            .and_then(|()| client.socket().shutdown(Shutdown::Write));
         client.rest()
     }
 
@@ -107,7 +108,8 @@ struct Little {
     slow_sender: Sender<()>,
 }
 
-const TEXT: ResponseHead<'static> = ResponseHead { status: 200, content_type: "text/plain", headers: &[] };
+const TEXT: ResponseHead<'static> =
+    ResponseHead { status: 200, content_type: "text/plain", headers: &[] };
 
 impl Handler for Little {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {

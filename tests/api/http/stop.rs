@@ -1,6 +1,7 @@
 //! Stopping a server.
 
-use std::{net::TcpStream, time::Duration};
+use std::net::TcpStream;
+use std::time::Duration;
 
 use solder_server::http::*;
 

@@ -1,16 +1,12 @@
 //! TLS: the same server, with encrypted connections beside plain ones.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-    sync::{Arc, RwLock},
-    time::{Duration, Instant},
-};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::{Arc, RwLock};
+use std::time::{Duration, Instant};
 
-use rustls::{
-    ClientConnection, StreamOwned,
-    pki_types::{PrivatePkcs8KeyDer, ServerName},
-};
+use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
+use rustls::{ClientConnection, StreamOwned};
 use solder_base::tls::{FIXED_CLOCK, ServerTlsSettings, Trust};
 use solder_server::http::{CertificateSlot, Limits, Options};
 
@@ -26,8 +22,12 @@ fn certificate() -> CertificateSlot {
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
     let chain = vec![params.self_signed(&key).expect("a certificate").der().clone()];
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let listening =
-        ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy: Default::default() };
+    let listening = ServerTlsSettings {
+        chain,
+        key,
+        client_authorities: Vec::new(),
+        policy: Default::default(),
+    };
     Arc::new(RwLock::new(Some(listening.config(FIXED_CLOCK).expect("they fit"))))
 }
 
@@ -37,7 +37,8 @@ fn server(limits: Limits) -> Server {
 
 fn session() -> ClientConnection {
     let config = Arc::new(Trust::Any.config(None).expect("nothing can be wrong"));
-    ClientConnection::new(config, ServerName::try_from("localhost").expect("a name")).expect("a name")
+    ClientConnection::new(config, ServerName::try_from("localhost").expect("a name"))
+        .expect("a name")
 }
 
 fn connect(server: &Server) -> Secure {
@@ -52,7 +53,8 @@ fn answer(stream: &mut Secure) -> (String, Vec<u8>) {
         head.push(byte[0]);
     }
     let head = String::from_utf8(head).expect("text");
-    let length = raw_header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
+    let length =
+        raw_header(&head, "Content-Length").map_or(0, |length| length.parse().expect("a number"));
     let mut body = vec![0; length];
     stream.read_exact(&mut body).expect("a body");
     (head, body)
@@ -70,24 +72,31 @@ fn requests_and_answers_of_any_size() {
     );
     let body: Vec<u8> =
         (0..1 << 20).map(|place: u32| place.to_le_bytes()[0] ^ place.to_le_bytes()[1]).collect();
-    let head = format!("POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", body.len());
+    let head =
+        format!("POST /echo HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", body.len());
     client.write_all(head.as_bytes()).expect("it reads");
     client.write_all(&body).expect("it reads");
     assert!(answer(&mut client).1 == body, "it comes back as it was");
-    // 16 MB do not fit into the buffers of a connection that is not read, so the server has to wait in the midst of an answer.
-    client.write_all(&b"GET /big HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(16)).expect("it reads");
+    // 16 MB do not fit into the buffers of a connection that is not read, so the server has to wait
+    // in the midst of an answer.
+    client
+        .write_all(&b"GET /big HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(16))
+        .expect("it reads");
     std::thread::sleep(Duration::from_secs(1));
     for _ in 0..16 {
         let (head, body) = answer(&mut client);
-        assert!(head.starts_with("HTTP/1.1 200") && body == [b'x'; 1 << 20], "all of it comes, and once");
+        assert!(
+            head.starts_with("HTTP/1.1 200") && body == [b'x'; 1 << 20],
+            "all of it comes, and once"
+        );
     }
     client.write_all(GOOD).expect("it reads");
     assert_eq!(answer(&mut client).1, b"ignored\n");
     assert!(server.ask(GOOD).ends_with("ignored\n"), "plain HTTP is served beside it");
 }
 
-/// Each client sends one message more than the previous one before it reads. For some client, the server's socket
-/// therefore becomes full during the last message.
+/// Each client sends one message more than the previous one before it reads. For some client, the
+/// server's socket therefore becomes full during the last message.
 #[test]
 fn the_last_websocket_message_arrives_when_the_socket_was_full() {
     const BYTES: u16 = 8 << 10;
@@ -103,7 +112,8 @@ fn the_last_websocket_message_arrives_when_the_socket_was_full() {
     for messages in 1..=32 {
         let mut client = connect(&server);
         // Otherwise, the kernel enlarges the buffer until all messages fit.
-        rustix::net::sockopt::set_socket_recv_buffer_size(&client.sock, 32 << 10).expect("a socket");
+        rustix::net::sockopt::set_socket_recv_buffer_size(&client.sock, 32 << 10)
+            .expect("a socket");
         client.write_all(upgrade).expect("the server reads");
         assert!(answer(&mut client).0.starts_with("HTTP/1.1 101"));
         client.write_all(&request.repeat(messages)).expect("the server reads");
@@ -112,7 +122,9 @@ fn the_last_websocket_message_arrives_when_the_socket_was_full() {
     }
     for (messages, mut client) in clients {
         let mut received = vec![0; messages * echo.len()];
-        client.read_exact(&mut received).unwrap_or_else(|error| panic!("{messages} messages: {error}"));
+        client
+            .read_exact(&mut received)
+            .unwrap_or_else(|error| panic!("{messages} messages: {error}"));
         assert!(received == echo.repeat(messages), "{messages} messages");
     }
 }
@@ -170,8 +182,10 @@ fn half_open_handshakes() {
 
 #[test]
 fn without_a_certificate_tls_is_refused() {
-    let server =
-        Server::start(Options { certificate: Some(CertificateSlot::default()), ..Options::default() });
+    let server = Server::start(Options {
+        certificate: Some(CertificateSlot::default()),
+        ..Options::default()
+    });
     assert!(connect(&server).write_all(GOOD).is_err());
     assert!(server.ask(GOOD).ends_with("ignored\n"));
 }

@@ -1,12 +1,12 @@
 //! WebSockets, from the handshake to the end.
 
-use std::{net::TcpStream, time::Duration};
+use std::net::TcpStream;
+use std::time::Duration;
 
 use async_io::Async;
-use async_tungstenite::{
-    WebSocketStream, client_async,
-    tungstenite::{Message, protocol::CloseFrame},
-};
+use async_tungstenite::tungstenite::Message;
+use async_tungstenite::tungstenite::protocol::CloseFrame;
+use async_tungstenite::{WebSocketStream, client_async};
 use futures_lite::StreamExt;
 use solder_server::http::*;
 

@@ -1,24 +1,22 @@
-//! Many clients with large values at once, in the memory of a small board: all are served, one after the other.
+//! Many clients with large values at once, in the memory of a small board: all are served, one
+//! after the other.
 
-use std::{
-    io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
-    thread,
-    time::Duration,
-};
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{alone, witness::Witness};
-use crate::support::{
-    cgroup::Cgroup,
-    client::{b64, prefix_end},
-    follower::Follower,
-    http::{Connection, Request},
-    server::{Server, free_address, is_etcd},
-    skip,
-};
+use super::alone;
+use super::witness::Witness;
+use crate::support::cgroup::Cgroup;
+use crate::support::client::{b64, prefix_end};
+use crate::support::follower::Follower;
+use crate::support::http::{Connection, Request};
+use crate::support::server::{Server, free_address, is_etcd};
+use crate::support::skip;
 
 const CLIENTS: usize = 256;
 const VALUE_BYTES: usize = 1_400_000;
@@ -59,7 +57,8 @@ impl Board {
 }
 
 impl Board {
-    /// Ends the measurement. The promised memory, and the system's buffers, must fit into the group.
+    /// Ends the measurement. The promised memory, and the system's buffers, must fit into the
+    /// group.
     fn finish(&self, witness: Witness, what: &str) {
         let own = witness.finish(what, MEMORY_BYTES);
         if let Some(sockets) = self.group.as_ref().and_then(Cgroup::sockets_bytes) {
@@ -79,7 +78,8 @@ fn connect(address: SocketAddr) -> TcpStream {
     socket
 }
 
-/// Sends a request, and returns the first line of the answer with its number of bytes. The answer is not kept.
+/// Sends a request, and returns the first line of the answer with its number of bytes. The answer
+/// is not kept.
 fn ask(address: SocketAddr, head: &str, body: &[&[u8]]) -> io::Result<(String, usize)> {
     let mut socket = connect(address);
     let length: usize = body.iter().map(|part| part.len()).sum();
@@ -118,7 +118,12 @@ fn together(clients: usize, one: impl Fn(usize) -> io::Result<()> + Sync) {
         let ends = all.into_iter().map(|client| client.join().expect("a client"));
         ends.filter_map(|end| end.err().map(|error| error.to_string())).collect()
     });
-    assert!(failed.is_empty(), "{} of {clients} clients failed, such as: {}", failed.len(), failed[0]);
+    assert!(
+        failed.is_empty(),
+        "{} of {clients} clients failed, such as: {}",
+        failed.len(),
+        failed[0]
+    );
 }
 
 fn expect(answer: (String, usize), bytes_min: usize) -> io::Result<()> {
@@ -134,7 +139,8 @@ fn clients_that_read_large_values() {
     let address = board.server.address();
     let value = b64(&vec![b'v'; VALUE_BYTES]);
     for number in 0..3 {
-        expect(put(address, &format!("r/{number}"), value.as_bytes()).expect("a put"), 1).expect("a put");
+        expect(put(address, &format!("r/{number}"), value.as_bytes()).expect("a put"), 1)
+            .expect("a put");
     }
     // Several values each would take a build without optimizations minutes.
     let range = json!({"key": b64(b"r/1")}).to_string();
@@ -154,7 +160,9 @@ fn clients_that_write_large_values() {
     let address = board.server.address();
     let value = b64(&vec![b'v'; VALUE_BYTES]);
     let witness = Witness::new(&board.server);
-    together(CLIENTS, |number| expect(put(address, &format!("w/{}", number % 20), value.as_bytes())?, 1));
+    together(CLIENTS, |number| {
+        expect(put(address, &format!("w/{}", number % 20), value.as_bytes())?, 1)
+    });
     board.finish(witness, "256 clients write values of 1.4 MB");
 }
 
@@ -165,7 +173,8 @@ fn watchers_that_do_not_read_beside_clients_that_do() {
     let address = board.server.address();
     let start = board.server.client().put(b"l/0", b"").expect("a put");
     let create =
-        json!({"create_request": {"key": b64(b"l/"), "range_end": b64(&prefix_end(b"l/"))}}).to_string();
+        json!({"create_request": {"key": b64(b"l/"), "range_end": b64(&prefix_end(b"l/"))}})
+            .to_string();
     let watchers: Vec<Connection> = (0..CLIENTS)
         .map(|_| {
             let mut connection = Connection::open(address).expect("it accepts");
@@ -179,7 +188,8 @@ fn watchers_that_do_not_read_beside_clients_that_do() {
     let value = b64(&vec![b'v'; VALUE_BYTES]);
     let witness = Witness::new(&board.server);
     for number in 0..5 {
-        expect(put(address, &format!("l/{number}"), value.as_bytes()).expect("a put"), 1).expect("a put");
+        expect(put(address, &format!("l/{number}"), value.as_bytes()).expect("a put"), 1)
+            .expect("a put");
     }
     together(32, |number| match number % 2 {
         0 => expect(ask(address, "GET /kv/l/1", &[])?, VALUE_BYTES),

@@ -1,26 +1,24 @@
-//! Clients that are malicious or slow: the server's memory must stay within its limit, and well-behaved clients must be served.
+//! Clients that are malicious or slow: the server's memory must stay within its limit, and
+//! well-behaved clients must be served.
 //!
-//! The limits are for the anonymous memory of the whole process (`RssAnon`), which a board would have to provide.
+//! The limits are for the anonymous memory of the whole process (`RssAnon`), which a board would
+//! have to provide.
 
-use std::{
-    io::{ErrorKind, Read, Write},
-    net::TcpStream,
-    sync::{Mutex, MutexGuard, PoisonError},
-    thread,
-    time::{Duration, Instant},
-};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
 use super::overload::witness::Witness;
-use crate::support::{
-    client::{b64, prefix_end},
-    follower::Follower,
-    http::{Connection, PATIENCE, Request},
-    server::{Server, is_etcd},
-    skip,
-};
+use crate::support::client::{b64, prefix_end};
+use crate::support::follower::Follower;
+use crate::support::http::{Connection, PATIENCE, Request};
+use crate::support::server::{Server, is_etcd};
+use crate::support::skip;
 
 mod large_values;
 mod witness;
@@ -50,7 +48,8 @@ fn connect(server: &Server) -> TcpStream {
     socket
 }
 
-/// One attack at a time: together they would take the processor from each other, and from the well-behaved client.
+/// One attack at a time: together they would take the processor from each other, and from the
+/// well-behaved client.
 fn alone() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -85,7 +84,8 @@ fn half_open_connections_and_a_byte_a_second() {
     witness.finish("500 half-open connections, 100 that send a byte a second", bound);
 }
 
-/// Sends pieces until the server closes the connection or everything is sent. Returns the answer, as far as it arrived.
+/// Sends pieces until the server closes the connection or everything is sent. Returns the answer,
+/// as far as it arrived.
 fn pour(socket: &mut TcpStream, piece: &[u8], times: usize) -> (usize, String) {
     let mut sent = 0;
     for _ in 0..times {
@@ -172,13 +172,16 @@ fn json_nested_100_000_deep() {
         format!("{{\"key\":\"aw==\",\"x\":{}}}", nest("[", "", "]", DEPTH)),
         format!("{{\"key\":\"aw==\",\"x\":{}}}", nest("{\"x\":", "{}", "}", DEPTH)),
     ];
-    let everywhere = ["/v3/kv/range", "/v3/kv/txn", "/v3/lease/grant", "/v3/watch", "/v3/lease/keepalive"];
-    let everywhere = everywhere.iter().flat_map(|path| broken.iter().map(move |body| (*path, body, true)));
+    let everywhere =
+        ["/v3/kv/range", "/v3/kv/txn", "/v3/lease/grant", "/v3/watch", "/v3/lease/keepalive"];
+    let everywhere =
+        everywhere.iter().flat_map(|path| broken.iter().map(move |body| (*path, body, true)));
     let asked = everywhere
         .chain(too_deep.iter().map(|body| ("/v3/kv/txn", body, true)))
         .chain(unknown.iter().map(|body| ("/v3/kv/range", body, false)));
     for (path, body, is_wrong) in asked {
-        // The server may close the connection after a malformed document, so each has a connection of its own.
+        // The server may close the connection after a malformed document, so each has a connection
+        // of its own.
         let mut connection = Connection::open(server.address()).expect("it accepts");
         let answer = connection.call(&Request::post(path, body.as_bytes()));
         let answer = answer.unwrap_or_else(|error| panic!("{path}: {:?}...: {error}", &body[..40]));
@@ -204,8 +207,8 @@ fn descriptors(wanted: u64) -> u64 {
 #[test]
 fn watchers_that_do_not_read() {
     let _alone = alone();
-    // With 10 000 watchers, a server without optimizations lets other clients wait for many seconds. `cargo test --release` has
-    // that many.
+    // With 10 000 watchers, a server without optimizations lets other clients wait for many
+    // seconds. `cargo test --release` has that many.
     let watchers = if is_etcd() || cfg!(debug_assertions) { 1_000 } else { 10_000 };
     stuck_watchers(watchers, 40, 4 << 10);
 }
@@ -223,11 +226,14 @@ fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
     let mut client = server.client();
     let start = client.put(b"w/0", b"").expect("a put");
     let create =
-        json!({"create_request": {"key": b64(b"w/"), "range_end": b64(&prefix_end(b"w/"))}}).to_string();
+        json!({"create_request": {"key": b64(b"w/"), "range_end": b64(&prefix_end(b"w/"))}})
+            .to_string();
     let mut sockets = Vec::new();
     for _ in 0..watchers {
         let mut connection = Connection::open_narrow(server.address()).expect("it accepts");
-        connection.write_request(&Request::post("/v3/watch", create.as_bytes())).expect("room in the socket");
+        connection
+            .write_request(&Request::post("/v3/watch", create.as_bytes()))
+            .expect("room in the socket");
         sockets.push(connection);
     }
     // Once the last watch is created, all are. (The other answers stay unread.)
@@ -244,7 +250,8 @@ fn stuck_watchers(watchers: u64, puts: usize, value_bytes: usize) {
     println!("{puts} puts of {value_bytes} bytes for {watchers} watchers in {:?}", began.elapsed());
     let changes = reader.reach(told);
     assert_eq!(changes.len(), puts, "a client that reads gets all changes");
-    // A value is in the log, the store, the hub and an answer at the same time, as bytes and as base64.
+    // A value is in the log, the store, the hub and an answer at the same time, as bytes and as
+    // base64.
     let values = 12 * value_bytes as u64;
     witness.finish(
         &format!("{watchers} watchers of {value_bytes} bytes, none reads"),

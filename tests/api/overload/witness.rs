@@ -1,18 +1,15 @@
 //! Observers of a server under attack: a well-behaved client, and a measurement of the memory.
 
-use std::{
-    env,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
-    time::{Duration, Instant},
-};
+use std::env;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use crate::support::server::{Memory, Server, is_etcd};
 
-/// This is no performance target. It only tells whether clients are served at all, however busy the machine is.
+/// This is no performance target. It only tells whether clients are served at all, however busy the
+/// machine is.
 const P99_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct Witness {
@@ -48,8 +45,11 @@ impl Witness {
     /// Ends, prints the results, and fails if the memory exceeded `bytes_max`. Returns the memory.
     pub(crate) fn finish(self, what: &str, bytes_max: u64) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
-        let most =
-            self.memory.join().expect("memory can be read").unwrap_or_else(|| panic!("{what}: it has ended"));
+        let most = self
+            .memory
+            .join()
+            .expect("memory can be read")
+            .unwrap_or_else(|| panic!("{what}: it has ended"));
         let mut times = self.behaved.join().expect("the well-behaved client was served");
         times.sort();
         let (p50, p99) = (times[times.len() / 2], times[times.len() * 99 / 100]);
@@ -71,7 +71,8 @@ impl Witness {
     }
 }
 
-/// With etcd only the test itself is checked. With an emulated processor, memory and time are the emulator's.
+/// With etcd only the test itself is checked. With an emulated processor, memory and time are the
+/// emulator's.
 fn is_judged() -> bool {
     !is_etcd() && env::var_os("SOLDER_RUNNER").is_none_or(|runner| runner.is_empty())
 }

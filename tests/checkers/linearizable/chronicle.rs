@@ -1,4 +1,5 @@
-//! What is known about the changes of every key: everything if the truth is given, or only parts from the answers to clients.
+//! What is known about the changes of every key: everything if the truth is given, or only parts
+//! from the answers to clients.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
@@ -24,7 +25,8 @@ pub(super) enum Fact<'a> {
     Gone,
 }
 
-/// The put's place in the life of its key, which begins when the key is created and ends when it is deleted.
+/// The put's place in the life of its key, which begins when the key is created and ends when it is
+/// deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Life {
     pub(super) created: Revision,
@@ -52,7 +54,12 @@ impl<'a> Chronicle<'a> {
     }
 
     /// Adds a fact. It is an error if the fact contradicts what is known.
-    pub(super) fn learn(&mut self, key: &'a Bytes, revision: Revision, fact: Fact<'a>) -> Result<(), String> {
+    pub(super) fn learn(
+        &mut self,
+        key: &'a Bytes,
+        revision: Revision,
+        fact: Fact<'a>,
+    ) -> Result<(), String> {
         match self.keys.entry(key).or_default().entry(revision) {
             btree_map::Entry::Vacant(place) if !self.complete => {
                 place.insert(fact);
@@ -85,7 +92,9 @@ impl<'a> Chronicle<'a> {
 
 fn life_after(facts: &BTreeMap<Revision, Fact<'_>>, revision: Revision) -> Life {
     match facts.last_key_value() {
-        Some((_, Fact::Put { life: Some(life), .. })) => Life { version: life.version + 1, ..*life },
+        Some((_, Fact::Put { life: Some(life), .. })) => {
+            Life { version: life.version + 1, ..*life }
+        }
         _ => Life { created: revision, version: 1 },
     }
 }
@@ -94,7 +103,9 @@ fn life_after(facts: &BTreeMap<Revision, Fact<'_>>, revision: Revision) -> Life 
 fn merge<'a>(a: Fact<'a>, b: Fact<'a>) -> Option<Fact<'a>> {
     match (a, b) {
         (Fact::Gone, Fact::Gone) => Some(Fact::Gone),
-        (Fact::Put { value, life: one }, Fact::Put { value: other, life: two }) if value == other => {
+        (Fact::Put { value, life: one }, Fact::Put { value: other, life: two })
+            if value == other =>
+        {
             let agree = one.is_none() || two.is_none() || one == two;
             agree.then_some(Fact::Put { value, life: one.or(two) })
         }

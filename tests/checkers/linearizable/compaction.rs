@@ -2,16 +2,15 @@
 
 use solder_base::types::Revision;
 
-use super::super::{
-    Verdict,
-    history::{Answer, At, Call, Op},
-};
+use super::super::Verdict;
+use super::super::history::{Answer, At, Call, Op};
 
 /// The times of all compactions.
 struct Compactions {
     /// The time of each request, with the highest revision that was asked for up to then.
     asked: Vec<(u64, Revision)>,
-    /// The time of each acknowledgement, with the highest revision that was acknowledged up to then.
+    /// The time of each acknowledgement, with the highest revision that was acknowledged up to
+    /// then.
     done: Vec<(u64, Revision)>,
 }
 
@@ -48,10 +47,14 @@ impl Compactions {
                 let asked = highest(&self.asked, |asked| asked <= *answered);
                 if *at < asked { Ok(()) } else { Err(format!("only {asked} was to be compacted")) }
             }
-            (Op::Get { at: At::Revision(at), serializable: false, .. }, Answer::Get { .. }) if *at < done => {
+            (Op::Get { at: At::Revision(at), serializable: false, .. }, Answer::Get { .. })
+                if *at < done =>
+            {
                 Err(format!("read what was compacted, up to {done}"))
             }
-            (Op::Compact { revision }, Answer::Compact { revision: header }) if revision > header => {
+            (Op::Compact { revision }, Answer::Compact { revision: header })
+                if revision > header =>
+            {
                 Err("compacted what has yet to come".into())
             }
             (Op::Compact { revision }, Answer::Compact { .. }) if *revision <= done => {

@@ -1,17 +1,14 @@
-//! Finds out which call has created which revision, from the answers and from the values that were read.
+//! Finds out which call has created which revision, from the answers and from the values that were
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bytes, Revision};
 
-use super::{
-    super::{
-        Verdict,
-        history::{Answer, Call, Kv},
-        truth::Truth,
-    },
-    chronicle::{Chronicle, Fact, Life},
-};
+use super::super::Verdict;
+use super::super::history::{Answer, Call, Kv};
+use super::super::truth::Truth;
+use super::chronicle::{Chronicle, Fact, Life};
 
 /// The effects of the calls, as far as they are known.
 #[derive(Debug)]
@@ -89,7 +86,9 @@ impl<'a> Effects<'a> {
 
     fn pin_value(&mut self, key: &Bytes, value: &Bytes, revision: Revision) -> Verdict {
         let Some(&number) = self.writers.get(value) else {
-            return Err(format!("{key:?} = {value:?} in revision {revision} was written by no call"));
+            return Err(format!(
+                "{key:?} = {value:?} in revision {revision} was written by no call"
+            ));
         };
         if self.calls[number].op.key() != Some(key) {
             return Err(format!("{value:?} stands at {key:?}, written by {}", self.calls[number]));
@@ -100,7 +99,9 @@ impl<'a> Effects<'a> {
     fn pin(&mut self, number: usize, revision: Revision) -> Verdict {
         let call = &self.calls[number];
         if let Some(answer) = call.answer().filter(|answer| answer.wrote() != Some(revision)) {
-            return Err(format!("took effect in revision {revision} in spite of {answer:?}: {call}"));
+            return Err(format!(
+                "took effect in revision {revision} in spite of {answer:?}: {call}"
+            ));
         }
         if let Some(other) = self.made[number].filter(|&other| other != revision) {
             return Err(format!("took effect twice, in revisions {other} and {revision}: {call}"));
@@ -120,7 +121,10 @@ fn writers(calls: &[Call]) -> BTreeMap<&Bytes, usize> {
     for (number, call) in calls.iter().enumerate() {
         if let Some(value) = call.op.value() {
             let other = writers.insert(value, number);
-            assert!(other.is_none(), "{value:?} is written by two calls, values must be unique: {call}");
+            assert!(
+                other.is_none(),
+                "{value:?} is written by two calls, values must be unique: {call}"
+            );
         }
     }
     writers

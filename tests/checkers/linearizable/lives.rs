@@ -9,20 +9,19 @@
 //!
 //! *Seen* is the last read that found p, and *missed* the first read that did not find the key.
 //!
-//! Within one life of a key (from `created` on), `version` counts its puts. Puts that are not known must come from calls with an
-//! unknown result.
+//! Within one life of a key (from `created` on), `version` counts its puts. Puts that are not known
+//! must come from calls with an unknown result.
 
 use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, Revision};
 
-use super::{
-    super::Verdict,
-    chronicle::{Fact, Life},
-    needs::Needs,
-};
+use super::super::Verdict;
+use super::chronicle::{Fact, Life};
+use super::needs::Needs;
 
-/// What was read between two known changes of a key. A gap is identified by the change before it, and the first gap by 0.
+/// What was read between two known changes of a key. A gap is identified by the change before it,
+/// and the first gap by 0.
 #[derive(Debug, Default)]
 pub(super) struct Gaps<'a> {
     gaps: BTreeMap<(&'a Bytes, Revision), Gap>,
@@ -92,20 +91,27 @@ impl Gap {
         }
     }
 
-    /// The last revision in which the key can have been deleted after this put. `None` if it need not have been deleted.
-    fn delete_by(&self, put: Revision, created: Option<Revision>) -> Result<Option<Revision>, String> {
+    /// The last revision in which the key can have been deleted after this put. `None` if it need
+    /// not have been deleted.
+    fn delete_by(
+        &self,
+        put: Revision,
+        created: Option<Revision>,
+    ) -> Result<Option<Revision>, String> {
         let seen = self.seen.max(put);
-        let created_by = created.filter(|created| *created > put).map(|created| Revision(created.0 - 1));
+        let created_by =
+            created.filter(|created| *created > put).map(|created| Revision(created.0 - 1));
         match self.missed.map(|(first, _)| first).or(created_by) {
-            Some(deadline) if deadline <= seen => {
-                Err(format!("its revision {put} was seen at {seen}, though it was gone by {deadline}"))
-            }
+            Some(deadline) if deadline <= seen => Err(format!(
+                "its revision {put} was seen at {seen}, though it was gone by {deadline}"
+            )),
             deadline => Ok(deadline),
         }
     }
 }
 
-/// The known changes in order. The beginning of a life is added to a change if a later change of the same life shows it.
+/// The known changes in order. The beginning of a life is added to a change if a later change of
+/// the same life shows it.
 fn known(facts: &BTreeMap<Revision, Fact<'_>>) -> Result<Vec<Known>, String> {
     let mut known = Vec::with_capacity(facts.len());
     let mut later: Option<Revision> = None;
@@ -118,7 +124,9 @@ fn known(facts: &BTreeMap<Revision, Fact<'_>>) -> Result<Vec<Known>, String> {
         if let Some(created) = created
             && (!is_put || life.is_some_and(|life| life.created != created))
         {
-            return Err(format!("one life from {created} on, with {fact:?} in revision {revision}"));
+            return Err(format!(
+                "one life from {created} on, with {fact:?} in revision {revision}"
+            ));
         }
         later = created.or(life.map(|life| life.created));
         known.push(Known { revision, is_put, life, created: later });
@@ -127,7 +135,8 @@ fn known(facts: &BTreeMap<Revision, Fact<'_>>) -> Result<Vec<Known>, String> {
     Ok(known)
 }
 
-/// `version` shows how many puts there were. The unknown ones must come from calls with an unknown result.
+/// `version` shows how many puts there were. The unknown ones must come from calls with an unknown
+/// result.
 fn count_puts<'a>(key: &'a Bytes, known: &[Known], needs: &mut Needs<'a>) -> Verdict {
     let mut began = None;
     let mut puts = 0;

@@ -2,16 +2,12 @@
 
 use solder_base::types::{Bytes, Revision};
 
-use super::{
-    super::{
-        Verdict,
-        history::{Answer, At, Call, Kv, Op},
-    },
-    chronicle::Fact,
-    effects::Effects,
-    lives::Gaps,
-    needs::Needs,
-};
+use super::super::Verdict;
+use super::super::history::{Answer, At, Call, Kv, Op};
+use super::chronicle::Fact;
+use super::effects::Effects;
+use super::lives::Gaps;
+use super::needs::Needs;
 
 /// What one call saw of one key.
 struct Look<'a> {
@@ -22,7 +18,8 @@ struct Look<'a> {
 }
 
 enum Saw {
-    /// The key exists and was last changed in this revision. The other values in the answer have been recorded already.
+    /// The key exists and was last changed in this revision. The other values in the answer have
+    /// been recorded already.
     Modified(Revision),
     /// The key exists, but the answer does not say in which revision.
     Something,
@@ -33,10 +30,12 @@ pub(super) fn check(calls: &[Call], floors: &[Revision], effects: &Effects<'_>) 
     let mut gaps = Gaps::default();
     let mut needs = Needs::default();
     for (number, call) in calls.iter().enumerate() {
-        check_call(call, effects, number, &mut gaps, &mut needs).map_err(|why| format!("{call}: {why}"))?;
+        check_call(call, effects, number, &mut gaps, &mut needs)
+            .map_err(|why| format!("{call}: {why}"))?;
     }
     for (key, facts) in effects.chronicle.keys() {
-        let gone = facts.iter().filter(|(_, fact)| **fact == Fact::Gone).map(|(revision, _)| *revision);
+        let gone =
+            facts.iter().filter(|(_, fact)| **fact == Fact::Gone).map(|(revision, _)| *revision);
         for revision in gone.filter(|revision| !is_deleted_by(effects.maker(*revision), key)) {
             needs.delete(key, revision);
         }
@@ -68,10 +67,14 @@ fn check_call<'a>(
 /// Finds answers that contradict their own request.
 fn check_answer(call: &Call) -> Verdict {
     match (&call.op, call.answer()) {
-        (Op::Cas { expect, .. }, Some(Answer::CasElse { kv, .. })) if modified(kv.as_ref()) == *expect => {
+        (Op::Cas { expect, .. }, Some(Answer::CasElse { kv, .. }))
+            if modified(kv.as_ref()) == *expect =>
+        {
             Err("not done though its condition held".into())
         }
-        (Op::Get { at: At::Revision(at), .. }, Some(Answer::Get { revision, .. })) if at > revision => {
+        (Op::Get { at: At::Revision(at), .. }, Some(Answer::Get { revision, .. }))
+            if at > revision =>
+        {
             Err(format!("read revision {at}, which has yet to come"))
         }
         _ => Ok(()),
@@ -111,13 +114,17 @@ impl<'a> Look<'a> {
             (Saw::Modified(modified), _) if *modified > at => {
                 return Err(format!("saw revision {modified} of {key:?} at revision {at}"));
             }
-            (Saw::Modified(modified), Some((revision, Fact::Put { .. }))) if *modified == revision => {
+            (Saw::Modified(modified), Some((revision, Fact::Put { .. })))
+                if *modified == revision =>
+            {
                 gaps.saw(key, revision, at);
             }
             (Saw::Modified(modified), last)
                 if complete || last.is_some_and(|(last, _)| last >= *modified) =>
             {
-                return Err(format!("saw revision {modified} of {key:?} at revision {at}, last is {last:?}"));
+                return Err(format!(
+                    "saw revision {modified} of {key:?} at revision {at}, last is {last:?}"
+                ));
             }
             (Saw::Modified(modified), _) => needs.put_in(key, *modified),
             (Saw::Something, Some((_, Fact::Put { .. }))) => {}

@@ -1,21 +1,18 @@
-//! Finds changes that must have happened without any answer or read: only calls with an unknown result can have made these
-//! deletes and puts.
+//! Finds changes that must have happened without any answer or read: only calls with an unknown
+//! result can have made these deletes and puts.
 //!
-//! Each such need has a deadline, the last revision in which the change may have happened. A call can meet one need, in any
-//! revision above its floor. A call that can meet an early deadline can meet every later one, too. So it is enough to check that,
-//! for each deadline, there are as many calls as there are needs up to it.
+//! Each such need has a deadline, the last revision in which the change may have happened. A call
+//! can meet one need, in any revision above its floor. A call that can meet an early deadline can
+//! meet every later one, too. So it is enough to check that, for each deadline, there are as many
+//! calls as there are needs up to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bytes, Revision};
 
-use super::{
-    super::{
-        Verdict,
-        history::{Call, Op},
-    },
-    effects::Effects,
-};
+use super::super::Verdict;
+use super::super::history::{Call, Op};
+use super::effects::Effects;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Change {
@@ -27,8 +24,8 @@ enum Change {
 #[derive(Debug, Default)]
 pub(super) struct Needs<'a> {
     deadlines: BTreeMap<(&'a Bytes, Change), Vec<Revision>>,
-    /// Puts of which only the revision is known. They may be the same as some of those above, so they are compared with the calls
-    /// separately.
+    /// Puts of which only the revision is known. They may be the same as some of those above, so
+    /// they are compared with the calls separately.
     named: BTreeMap<&'a Bytes, BTreeSet<Revision>>,
 }
 
@@ -46,7 +43,12 @@ impl<'a> Needs<'a> {
         self.deadlines.entry((key, Change::Delete)).or_default().push(deadline);
     }
 
-    pub(super) fn check(self, calls: &[Call], floors: &[Revision], effects: &Effects<'_>) -> Verdict {
+    pub(super) fn check(
+        self,
+        calls: &[Call],
+        floors: &[Revision],
+        effects: &Effects<'_>,
+    ) -> Verdict {
         let mut open: BTreeMap<(&Bytes, Change), Vec<Revision>> = BTreeMap::new();
         for (number, (call, floor)) in calls.iter().zip(floors).enumerate() {
             let is_open = call.answer().is_none() && effects.made(number).is_none();
@@ -57,8 +59,10 @@ impl<'a> Needs<'a> {
         for floors in open.values_mut() {
             floors.sort_unstable();
         }
-        let named =
-            self.named.into_iter().map(|(key, revisions)| ((key, Change::Put), Vec::from_iter(revisions)));
+        let named = self
+            .named
+            .into_iter()
+            .map(|(key, revisions)| ((key, Change::Put), Vec::from_iter(revisions)));
         for (what @ (key, change), deadlines) in self.deadlines.into_iter().chain(named) {
             let floors = open.get(&what).map_or(&[][..], Vec::as_slice);
             if let Some((deadline, count)) = first_unmet(deadlines, floors) {
@@ -80,7 +84,8 @@ fn may_make(op: &Op) -> Option<(&Bytes, Change)> {
     }
 }
 
-/// The first deadline that cannot be met, and the number of needs up to it. `floors` must be sorted.
+/// The first deadline that cannot be met, and the number of needs up to it. `floors` must be
+/// sorted.
 fn first_unmet(mut deadlines: Vec<Revision>, floors: &[Revision]) -> Option<(Revision, usize)> {
     deadlines.sort_unstable();
     let mut needs = deadlines.into_iter().zip(1..);

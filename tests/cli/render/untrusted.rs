@@ -1,11 +1,13 @@
 //! Stored data never changes the structure of a rendered file or of a command's output.
 
-use std::{fs, process::Command};
+use std::fs;
+use std::process::Command;
 
 use serde_json::json;
 
 use super::{Site, assert_has};
-use crate::support::{rounds::env_number, skip};
+use crate::support::rounds::env_number;
+use crate::support::skip;
 
 #[test]
 fn stored_line_breaks_within_a_line_are_rejected() {
@@ -34,13 +36,17 @@ fn stored_line_breaks_within_a_line_are_rejected() {
             let error = site.text(template).expect_err(&format!("{shown}: {template}"));
             assert_has(
                 &error,
-                &format!("the key \"{key}\" contains a line break or NUL that would land in the middle"),
+                &format!(
+                    "the key \"{key}\" contains a line break or NUL that would land in the middle"
+                ),
             );
         }
     }
     assert_has(&site.text("{{ get('piped') }};").expect_err("rejected"), "the key \"piped\"");
     site.put("names/a\nb=", "1");
-    let error = site.text("{% for name in keys('names/') %}{{ name }}=1{% endfor %}").expect_err("rejected");
+    let error = site
+        .text("{% for name in keys('names/') %}{{ name }}=1{% endfor %}")
+        .expect_err("rejected");
     assert_has(&error, r#"the key "names/a\nb=""#);
     site.put("services/web/hall", r#"{"addresses":["10.0.0.1"],"meta":{"path":"/\nc"}}"#);
     assert_has(
@@ -57,7 +63,9 @@ fn stored_line_breaks_within_a_line_are_rejected() {
 #[test]
 fn intended_line_breaks_are_kept() {
     let site = Site::new("");
-    for (key, value) in [("piped", "80\n"), ("windows", "81\r\n"), ("cert", "A\nB\n"), ("list", "a,b\n")] {
+    for (key, value) in
+        [("piped", "80\n"), ("windows", "81\r\n"), ("cert", "A\nB\n"), ("list", "a,b\n")]
+    {
         site.put(key, value);
     }
     site.put("rare", "a\rb\u{2028}c");
@@ -73,11 +81,17 @@ fn intended_line_breaks_are_kept() {
         ("x: |\n  {{ get('rare') | indent(width=2) }}", "x: |\n  a\r  b\u{2028}  c"),
         ("x={{ {'a': get('cert')} | json(indent=2) }}", "x={\n  \"a\": \"A\\nB\\n\"\n}"),
         ("x={{ [get('piped') | int, get('windows') | word] | join('\\n') }};", "x=80\n81;"),
-        ("{% for line in get('cert').split('\\n') if line %}\nx={{ line }};\n{% endfor %}", "x=A;\nx=B;\n"),
+        (
+            "{% for line in get('cert').split('\\n') if line %}\nx={{ line }};\n{% endfor %}",
+            "x=A;\nx=B;\n",
+        ),
         ("x={{ get('cert').splitlines() | join('\\n') }};", "x=A\nB;"),
         ("# {{ get('cert') | replace('\\n', '\\n# ') }}", "# A\n# B\n# "),
         ("x={{ get('list') | replace(',', '\\n') }}", "x=a\nb\n"),
-        ("{% macro m(v) %}\na={{ v }}\nb\n{% endmacro %}\n({{ m(get('piped')) | trim }})", "(a=80\n\nb)"),
+        (
+            "{% macro m(v) %}\na={{ v }}\nb\n{% endmacro %}\n({{ m(get('piped')) | trim }})",
+            "(a=80\n\nb)",
+        ),
         ("{% if '\\n' in get('cert') %}x={{ get('cert') | indent(1) }}{% endif %}", "x=A\n B"),
     ] {
         assert_eq!(site.text(template).as_deref(), Ok(text), "{template}");
@@ -112,27 +126,35 @@ fn validating_filters_name_the_key() {
                 &site.text(&format!("{{{{ get('v') | {filter} }}}}")).expect_err(value),
                 "in the key \"v\" is not a",
             );
-            assert_eq!(site.text(&format!("{{{{ 1 if get('v') is not {filter} }}}}")).as_deref(), Ok("1"));
+            assert_eq!(
+                site.text(&format!("{{{{ 1 if get('v') is not {filter} }}}}")).as_deref(),
+                Ok("1")
+            );
         }
     }
 }
 
 #[test]
 fn invalid_instances_are_skipped_and_add_no_lines() {
-    let site =
-        Site::new("{% for one in services('web') %}{{ one.board }};{% endfor %}{{ self.services | length }}");
+    let site = Site::new(
+        "{% for one in services('web') %}{{ one.board }};{% endfor %}{{ self.services | length }}",
+    );
     site.put("services/web/good", "10.0.0.1:80");
     site.put("services/web/a\nadded", "10.0.0.2:80");
     site.put("services/web/a 10.0.0.9:22 #", "10.0.0.2:80");
     site.put("services/web/tagged", r#"{"addresses":["10.0.0.3"],"tags":["a\nadded"]}"#);
     site.put("services/web/named", "example:80");
-    site.put("services/db/hall", r#"{"addresses":["10.0.0.3"],"healthy":false,"error":"a\nadded"}"#);
+    site.put(
+        "services/db/hall",
+        r#"{"addresses":["10.0.0.3"],"healthy":false,"error":"a\nadded"}"#,
+    );
     site.board
         .0
         .client()
         .put(b"services/web/latin1", b"{\"meta\":{\"room\":\"K\xfcche\"}}")
         .expect("it serves");
-    let (status, text, warnings) = site.board.run(&["render", &site.path("in.j2").to_string_lossy(), "-"]);
+    let (status, text, warnings) =
+        site.board.run(&["render", &site.path("in.j2").to_string_lossy(), "-"]);
     assert_eq!((status, text.as_str(), warnings.lines().count()), (0, "good;0", 5), "{warnings}");
     site.put("solder/trouble/hall/render", "a\nadded");
     for command in [&["status"][..], &["service", "list"]] {
@@ -158,10 +180,14 @@ fn git_reads_what_ini_writes() {
         assert_eq!(String::from_utf8_lossy(&read.expect("git runs").stdout), format!("{value}\0"));
     }
     site.put("v", "a\rb");
-    assert_has(&site.run(&["render", "in.j2", "-"]).expect_err("rejected"), r#"the key "v" contains '\r'"#);
+    assert_has(
+        &site.run(&["render", "in.j2", "-"]).expect_err("rejected"),
+        r#"the key "v" contains '\r'"#,
+    );
 }
 
-/// One key of a random store. `valid` holds its name and value without surrounding whitespace, if both are valid.
+/// One key of a random store. `valid` holds its name and value without surrounding whitespace, if
+/// both are valid.
 struct Item {
     name: String,
     value: String,
@@ -169,10 +195,12 @@ struct Item {
 }
 
 fn random_item(rng: &mut fastrand::Rng, name: &str, value: &str, is_name_fixed: bool) -> Item {
-    const SYNTAX: [&str; 14] =
-        ["\n", "\r", "\0", "\r\n", " ", "\t", ";", "#", "}", "\"", "\\", "/", "\u{2028}", "{{ 1 }}"];
+    const SYNTAX: [&str; 14] = [
+        "\n", "\r", "\0", "\r\n", " ", "\t", ";", "#", "}", "\"", "\\", "/", "\u{2028}", "{{ 1 }}",
+    ];
     let mut inject = |text: &str| {
-        let payload: String = (0..rng.usize(1..4)).map(|_| SYNTAX[rng.usize(..SYNTAX.len())]).collect();
+        let payload: String =
+            (0..rng.usize(1..4)).map(|_| SYNTAX[rng.usize(..SYNTAX.len())]).collect();
         let split = rng.usize(1..=text.len());
         format!("{}{payload}evil{}", &text[..split], &text[split..])
     };
@@ -198,7 +226,8 @@ fn expected(template: &str, port: &Item, hosts: &[Item], instances: &[Item]) -> 
         "nginx" => {
             let servers: String =
                 instances.map(|(_, endpoint)| format!("    server {endpoint};\n")).collect();
-            let servers = if servers.is_empty() { "    server 127.0.0.1:9 down;\n" } else { &servers };
+            let servers =
+                if servers.is_empty() { "    server 127.0.0.1:9 down;\n" } else { &servers };
             let port = &port.valid.as_ref()?.1;
             Some(format!(
                 "upstream web {{\n{servers}}}\nserver {{\n    listen {port};\n    location / {{ proxy_pass http://web; }}\n}}\n"
@@ -216,7 +245,11 @@ fn expected(template: &str, port: &Item, hosts: &[Item], instances: &[Item]) -> 
         }
         "dnsmasq" => hosts
             .iter()
-            .map(|host| host.valid.as_ref().map(|(name, address)| format!("address=/{name}.lan/{address}\n")))
+            .map(|host| {
+                host.valid
+                    .as_ref()
+                    .map(|(name, address)| format!("address=/{name}.lan/{address}\n"))
+            })
             .collect(),
         _ => panic!("the manual has a template {template} that this test does not know"),
     }
@@ -227,21 +260,21 @@ fn expected(template: &str, port: &Item, hosts: &[Item], instances: &[Item]) -> 
 fn the_manuals_templates_keep_their_structure() {
     let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/use/templates.md"))
         .expect("the manual");
-    let templates =
-        Vec::from_iter(manual.split("```jinja\n").skip(1).filter_map(|block| block.split("```").next()));
+    let templates = Vec::from_iter(
+        manual.split("```jinja\n").skip(1).filter_map(|block| block.split("```").next()),
+    );
     assert_eq!(templates.len(), 3);
     let (site, mut failures) = (Site::new(""), 0);
     let rounds = env_number("ROUNDS").unwrap_or(20);
     for seed in 0..rounds {
         let mut rng = fastrand::Rng::with_seed(seed);
         let port = random_item(&mut rng, "port", &(8000 + seed).to_string(), true);
-        let [hosts, instances] =
-            ["", ":80"].map(|port| {
-                let numbers = 0..rng.u8(..4);
-                Vec::from_iter(numbers.map(|n| {
-                    random_item(&mut rng, &format!("{n}-board"), &format!("10.0.0.{n}{port}"), false)
-                }))
-            });
+        let [hosts, instances] = ["", ":80"].map(|port| {
+            let numbers = 0..rng.u8(..4);
+            Vec::from_iter(numbers.map(|n| {
+                random_item(&mut rng, &format!("{n}-board"), &format!("10.0.0.{n}{port}"), false)
+            }))
+        });
         site.board.ok(&["del", "--prefix", ""]);
         let ports = [("site/", &port), ("balancer/", &port)].into_iter();
         for (prefix, item) in ports
@@ -257,7 +290,11 @@ fn the_manuals_templates_keep_their_structure() {
             let result = site.run(&["render", "in.j2", "out", "--once", "--strict"]);
             let expected = expected(name, &port, &hosts, &instances);
             assert_eq!(result.is_ok(), expected.is_some(), "seed {seed}, {name}: {result:?}");
-            assert_eq!(site.read("out"), expected.as_deref().unwrap_or("old"), "seed {seed}, {name}");
+            assert_eq!(
+                site.read("out"),
+                expected.as_deref().unwrap_or("old"),
+                "seed {seed}, {name}"
+            );
             failures += u64::from(result.is_err());
         }
     }

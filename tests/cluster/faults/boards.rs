@@ -1,18 +1,15 @@
 //! Creates clusters in network namespaces, and checks what must hold after any fault.
 
-use std::{
-    net::SocketAddr,
-    thread,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use super::knobs::Knobs;
-use crate::support::{
-    client::{Client, Trouble},
-    cluster::{Cluster, name},
-};
+use crate::support::client::{Client, Trouble};
+use crate::support::cluster::{Cluster, name};
 
-/// The memory limit of a member in a debug build: two log tails, unflushed changes, requests and responses.
+/// The memory limit of a member in a debug build: two log tails, unflushed changes, requests and
+/// responses.
 const MEMORY_MAX: u64 = 64 << 20;
 
 /// Starts a cluster and waits until it is healthy. `None` if the test must be skipped.
@@ -42,16 +39,25 @@ pub(crate) fn assert_small(cluster: &Cluster) {
 }
 
 /// Writes at any of these members until one acknowledges it. Returns how long that took.
-pub(crate) fn until_written(addresses: &[SocketAddr], patience: Duration) -> Result<Duration, String> {
+pub(crate) fn until_written(
+    addresses: &[SocketAddr],
+    patience: Duration,
+) -> Result<Duration, String> {
     let began = Instant::now();
     let mut last = String::new();
     for (attempt, address) in (0..).zip(addresses.iter().cycle()) {
-        // A member that waits for a leader would take long to say so, and a busy machine takes long to write.
-        let time = Duration::from_millis(500).saturating_mul(1 << (attempt / addresses.len()).min(6));
+        // A member that waits for a leader would take long to say so, and a busy machine takes long
+        // to write.
+        let time =
+            Duration::from_millis(500).saturating_mul(1 << (attempt / addresses.len()).min(6));
         let mut client = Client::new(*address).patient_for(time);
         match client.put(b"alive", b"") {
             Ok(_) => return Ok(began.elapsed()),
-            Err(Trouble::Refused { message: why, .. } | Trouble::Unknown(why) | Trouble::Unsent(why)) => {
+            Err(
+                Trouble::Refused { message: why, .. }
+                | Trouble::Unknown(why)
+                | Trouble::Unsent(why),
+            ) => {
                 last = why;
             }
         }

@@ -1,13 +1,13 @@
-//! A client that writes much at a time: transactions of many keys, large values, deletes of everything.
+//! A client that writes much at a time: transactions of many keys, large values, deletes of
+//! everything.
 //!
-//! Its answers are not checked. But with it, the comparisons of members and of watches cover large revisions, too.
+//! Its answers are not checked. But with it, the comparisons of members and of watches cover large
+//! revisions, too.
 
-use std::{
-    net::SocketAddr,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -25,8 +25,12 @@ pub(crate) struct Bulk {
 
 impl Bulk {
     pub(crate) fn new(addresses: &[SocketAddr], seed: u64) -> Bulk {
-        let client = |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
-        Bulk { clients: addresses.iter().map(client).collect(), rng: fastrand::Rng::with_seed(!seed) }
+        let client =
+            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
+        Bulk {
+            clients: addresses.iter().map(client).collect(),
+            rng: fastrand::Rng::with_seed(!seed),
+        }
     }
 
     pub(crate) fn run(&mut self, stop: &AtomicBool) {
@@ -46,7 +50,8 @@ impl Bulk {
     fn txn(&mut self) -> Value {
         let mut keys: Vec<usize> = (0..KEYS).collect();
         self.rng.shuffle(&mut keys);
-        let puts: Vec<Value> = keys[..self.rng.usize(1..OPS_MAX)].iter().map(|key| self.put(*key)).collect();
+        let puts: Vec<Value> =
+            keys[..self.rng.usize(1..OPS_MAX)].iter().map(|key| self.put(*key)).collect();
         json!({"success": puts})
     }
 

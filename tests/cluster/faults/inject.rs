@@ -1,20 +1,16 @@
 //! Faults of a cluster, and how to end them.
 
-use std::{
-    fs, thread,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::boards::until_written;
-use crate::support::{
-    client::{Client, Trouble},
-    cluster::{Cluster, name},
-    server::is_etcd,
-    wait::TIMEOUT,
-};
+use crate::support::client::{Client, Trouble};
+use crate::support::cluster::{Cluster, name};
+use crate::support::server::is_etcd;
+use crate::support::wait::TIMEOUT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -102,7 +98,8 @@ impl Fault {
 }
 
 impl Cluster {
-    /// Causes the fault. Lasting ones stay until `heal`. Returns false if this machine cannot do it.
+    /// Causes the fault. Lasting ones stay until `heal`. Returns false if this machine cannot do
+    /// it.
     pub(crate) fn inflict(&mut self, fault: Fault, rng: &mut fastrand::Rng) -> bool {
         let one = rng.usize(..self.size());
         match fault {
@@ -170,7 +167,8 @@ impl Cluster {
         let mut order: Vec<usize> = self.all();
         rng.shuffle(&mut order);
         let (left, right) = order.split_at(rng.usize(1..order.len()));
-        left.iter().for_each(|one| right.iter().for_each(|other| self.net().cut_both(*one, *other)));
+        left.iter()
+            .for_each(|one| right.iter().for_each(|other| self.net().cut_both(*one, *other)));
     }
 
     fn pairs(&self, mut each: impl FnMut(&crate::support::net::Net, usize, usize)) {
@@ -246,7 +244,12 @@ impl Cluster {
             if let Some(status) = self.status(member) {
                 break status.id;
             }
-            assert!(Instant::now() < deadline, "{} does not serve\n{}", name(member), self.log_tails());
+            assert!(
+                Instant::now() < deadline,
+                "{} does not serve\n{}",
+                name(member),
+                self.log_tails()
+            );
             thread::sleep(Duration::from_millis(20));
         };
         assert_ne!(id, before, "{} came back under its old id", name(member));
@@ -257,8 +260,8 @@ impl Cluster {
         self.launch_all();
     }
 
-    /// Asks members other than `member` until the request succeeds. `done` is the answer if an earlier attempt had succeeded
-    /// unnoticed.
+    /// Asks members other than `member` until the request succeeds. `done` is the answer if an
+    /// earlier attempt had succeeded unnoticed.
     fn ask_but(&self, member: usize, what: &str, ask: &Value, done: &str) {
         let addresses = self.addresses_but(member);
         let deadline = Instant::now() + TIMEOUT;
@@ -279,7 +282,8 @@ impl Cluster {
     /// If that member cannot take over, nothing happens.
     fn move_leader(&self, to: usize) {
         let Some(target) = self.status(to) else { return };
-        let mut client = self.boards[self.newest_leader()].client().patient_for(Duration::from_secs(2));
+        let mut client =
+            self.boards[self.newest_leader()].client().patient_for(Duration::from_secs(2));
         let ask = json!({"targetID": target.id.to_string()});
         let _ = client.call("/v3/maintenance/transfer-leadership", &ask);
     }

@@ -1,4 +1,5 @@
-//! Settings with which rare events happen often: flushes, full segments, pauses because of missing space.
+//! Settings with which rare events happen often: flushes, full segments, pauses because of missing
+//! space.
 
 /// The settings of all members of a cluster.
 #[derive(Clone, Debug)]

@@ -1,14 +1,14 @@
-//! Clients that keep leases alive for a while, and check when they end: not too early, and not never.
+//! Clients that keep leases alive for a while, and check when they end: not too early, and not
+//! never.
 //!
-//! After the client *sent* a keep-alive that was acknowledged, the lease must live for its whole time, whichever member leads by
-//! then. It may live longer, since each new leader grants it its whole time anew.
+//! After the client *sent* a keep-alive that was acknowledged, the lease must live for its whole
+//! time, whichever member leads by then. It may live longer, since each new leader grants it its
+//! whole time anew.
 
-use std::{
-    net::SocketAddr,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -16,7 +16,8 @@ use crate::support::client::{Client, Trouble, b64, number};
 
 pub(crate) const PREFIX: &[u8] = b"l/";
 
-/// How late a lease may end: the leader must notice the expiry, and propose and apply the revocation.
+/// How late a lease may end: the leader must notice the expiry, and propose and apply the
+/// revocation.
 const LATE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Keeper {
@@ -37,9 +38,15 @@ struct Lease {
 
 impl Keeper {
     pub(crate) fn new(number: u64, addresses: &[SocketAddr], seed: u64) -> Keeper {
-        let client = |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(1));
+        let client =
+            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(1));
         let clients = addresses.iter().map(client).collect();
-        Keeper { number, clients, rng: fastrand::Rng::with_seed(seed ^ (number + 101) << 32), leases: 0 }
+        Keeper {
+            number,
+            clients,
+            rng: fastrand::Rng::with_seed(seed ^ (number + 101) << 32),
+            leases: 0,
+        }
     }
 
     /// Handles one lease after the other. Returns the number of leases that ended in time.
@@ -52,12 +59,14 @@ impl Keeper {
         ended
     }
 
-    /// Uses the next client. A failed call leaves nothing behind but a lease that expires by itself.
+    /// Uses the next client. A failed call leaves nothing behind but a lease that expires by
+    /// itself.
     fn grant(&mut self) -> Option<Lease> {
         self.leases += 1;
         let asked = Instant::now();
         let ttl = self.rng.i64(2..5);
-        let answer = self.ask(|client| client.call("/v3/lease/grant", &json!({"TTL": ttl.to_string()})))?;
+        let answer =
+            self.ask(|client| client.call("/v3/lease/grant", &json!({"TTL": ttl.to_string()})))?;
         let id = number(&answer["ID"]).expect("an id");
         let ttl = Duration::from_secs(number(&answer["TTL"]).expect("a time").unsigned_abs());
         let key = format!("l/{}/{}", self.number, self.leases);
@@ -80,7 +89,10 @@ impl Keeper {
         while !stop.load(Ordering::Relaxed) {
             thread::sleep(Duration::from_millis(50));
             let key = format!("{}/a", lease.key);
-            if self.ask(|client| client.get(key.as_bytes())).is_some_and(|rows| rows.rows.is_empty()) {
+            if self
+                .ask(|client| client.get(key.as_bytes()))
+                .is_some_and(|rows| rows.rows.is_empty())
+            {
                 lease.must_have_ended("a read");
                 return true;
             }
@@ -130,7 +142,12 @@ pub(crate) fn all_end(client: &mut Client) {
             return;
         }
         let late = Instant::now() > deadline;
-        assert!(!late, "{leases} leases are forgotten, with {} keys: {:?}", keys.len(), keys.first());
+        assert!(
+            !late,
+            "{leases} leases are forgotten, with {} keys: {:?}",
+            keys.len(),
+            keys.first()
+        );
         thread::sleep(Duration::from_millis(100));
     }
 }

@@ -1,38 +1,30 @@
-//! Clients that take one lock in turn, while the leader is killed and paused again and again, and while leases expire: before the
-//! lock, and with it.
+//! Clients that take one lock in turn, while the leader is killed and paused again and again, and
+//! while leases expire: before the lock, and with it.
 //!
-//! The store itself is the witness. A holder writes only in transactions that hold if its lock key still has its create revision,
-//! the fencing revision. If two had the lock at a time, their writes would be mixed. And where a member says that a client has
-//! the lock, the client's key was the oldest at the revision that the answer names.
+//! The store itself is the witness. A holder writes only in transactions that hold if its lock key
+//! still has its create revision, the fencing revision. If two had the lock at a time, their writes
+//! would be mixed. And where a member says that a client has the lock, the client's key was the
+//! oldest at the revision that the answer names.
 
-use std::{
-    fs,
-    net::SocketAddr,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU32, Ordering},
-    },
-    thread,
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+use std::{fs, thread};
 
 use serde_json::json;
 
-use super::{
-    QUICK,
-    boards::start_cluster,
-    inject::{Fault, a_while},
-    knobs::Knobs,
-    story::Ending,
-};
-use crate::support::{
-    client::{Client, Trouble, b64, number, prefix_end, revision, unb64},
-    cluster::Cluster,
-    rounds::{rounds, seed},
-    runner,
-    skip::print_uncaptured,
-    wait::TIMEOUT,
-};
+use super::QUICK;
+use super::boards::start_cluster;
+use super::inject::{Fault, a_while};
+use super::knobs::Knobs;
+use super::story::Ending;
+use crate::support::client::{Client, Trouble, b64, number, prefix_end, revision, unb64};
+use crate::support::cluster::Cluster;
+use crate::support::rounds::{rounds, seed};
+use crate::support::runner;
+use crate::support::skip::print_uncaptured;
+use crate::support::wait::TIMEOUT;
 
 const CLIENTS: u64 = 5;
 const QUEUE: &[u8] = b"door/";
@@ -71,7 +63,8 @@ fn a_lock_has_one_holder_at_a_time() {
 #[test]
 fn commands_with_a_lock_do_not_overlap() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let script = "echo $SOLDER_LOCK_REVISION >> \"$0\"; sleep 0.1; echo $SOLDER_LOCK_REVISION >> \"$0\"";
+    let script =
+        "echo $SOLDER_LOCK_REVISION >> \"$0\"; sleep 0.1; echo $SOLDER_LOCK_REVISION >> \"$0\"";
     let contend = |addresses: &[SocketAddr], _: u64, stop: &AtomicBool| {
         let endpoints: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
         while !stop.load(Ordering::Relaxed) {
@@ -86,7 +79,8 @@ fn commands_with_a_lock_do_not_overlap() {
                 "--",
             ]);
             // The lock may be lost, or never got, while there is no leader.
-            let _ = command.args(["sh", "-c", script]).arg(file.path()).output().expect("it starts");
+            let _ =
+                command.args(["sh", "-c", script]).arg(file.path()).output().expect("it starts");
         }
     };
     if while_leaders_fail("commands_with_a_lock_do_not_overlap", contend).is_none() {
@@ -100,7 +94,8 @@ fn commands_with_a_lock_do_not_overlap() {
     assert!(revisions.len() > 10, "hardly any command got the lock");
 }
 
-/// Runs the clients while the leader is killed and paused in turn. `None`: this machine can run no cluster.
+/// Runs the clients while the leader is killed and paused in turn. `None`: this machine can run no
+/// cluster.
 fn while_leaders_fail(
     test: &str,
     client: impl Fn(&[SocketAddr], u64, &AtomicBool) + Sync,
@@ -128,8 +123,14 @@ fn while_leaders_fail(
 }
 
 impl Contender<'_> {
-    fn new<'a>(addresses: &[SocketAddr], seed: u64, seen: &'a Seen, stop: &'a AtomicBool) -> Contender<'a> {
-        let client = |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(3));
+    fn new<'a>(
+        addresses: &[SocketAddr],
+        seed: u64,
+        seen: &'a Seen,
+        stop: &'a AtomicBool,
+    ) -> Contender<'a> {
+        let client =
+            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(3));
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut clients: Vec<Client> = addresses.iter().map(client).collect();
         rng.shuffle(&mut clients);
@@ -142,10 +143,12 @@ impl Contender<'_> {
             if let Some(key) = self.lock(lease) {
                 self.hold(&key);
             }
-            // Otherwise the others wait until the lease ends: each new leader grants it its whole time anew.
+            // Otherwise the others wait until the lease ends: each new leader grants it its whole
+            // time anew.
             if self.rng.u8(..8) > 0 {
                 let ask = json!({"ID": lease.to_string()});
-                let _ = (0..5).find(|_| self.ask(|client| client.call("/v3/lease/revoke", &ask)).is_ok());
+                let _ = (0..5)
+                    .find(|_| self.ask(|client| client.call("/v3/lease/revoke", &ask)).is_ok());
             }
         }
     }
@@ -162,11 +165,13 @@ impl Contender<'_> {
 
     fn grant(&mut self) -> Option<i64> {
         let ttl = self.rng.i64(1..4);
-        let answer = self.ask(|client| client.call("/v3/lease/grant", &json!({"TTL": ttl}))).ok()?;
+        let answer =
+            self.ask(|client| client.call("/v3/lease/grant", &json!({"TTL": ttl}))).ok()?;
         number(&answer["ID"]).ok()
     }
 
-    /// Asks for the lock until there is an answer. Most clients keep their leases alive meanwhile, the others wait in vain.
+    /// Asks for the lock until there is an answer. Most clients keep their leases alive meanwhile,
+    /// the others wait in vain.
     fn lock(&mut self, lease: i64) -> Option<Vec<u8>> {
         let (is_kept, is_answered) = (self.rng.u8(..4) > 0, AtomicBool::new(false));
         let addresses: Vec<SocketAddr> = self.clients.iter().map(Client::address).collect();
@@ -182,7 +187,8 @@ impl Contender<'_> {
     fn wait(&mut self, lease: i64) -> Option<Vec<u8>> {
         let ask = json!({"name": b64(b"door"), "lease": lease.to_string()});
         while !self.stop.load(Ordering::Relaxed) {
-            // The client gives up after a while. Its place in the queue is lost then, unless it has the lock.
+            // The client gives up after a while. Its place in the queue is lost then, unless it has
+            // the lock.
             match self.ask(|client| client.call("/v3/lock/lock", &ask)) {
                 Ok(answer) => {
                     let key = unb64(&answer["key"]).expect("a key");
@@ -202,13 +208,16 @@ impl Contender<'_> {
         None
     }
 
-    /// Writes a few times. Some holders sleep meanwhile, and go on when their lease has ended long ago.
+    /// Writes a few times. Some holders sleep meanwhile, and go on when their lease has ended long
+    /// ago.
     fn hold(&mut self, key: &[u8]) {
         let Ok(rows) = self.ask(|client| client.get(key)) else { return };
         let Some(fence) = rows.rows.first().map(|row| row.created) else { return };
         let sleeps_at = self.rng.u32(..40);
         for write in 0..self.rng.u32(1..20) {
-            thread::sleep(Duration::from_millis(self.rng.u64(..if write == sleeps_at { 4000 } else { 50 })));
+            thread::sleep(Duration::from_millis(
+                self.rng.u64(..if write == sleeps_at { 4000 } else { 50 }),
+            ));
             let to = format!("{}{fence:012}/{write}", String::from_utf8_lossy(WRITES));
             let txn = json!({
                 "compare": [{"key": b64(key), "target": "CREATE", "create_revision": fence.to_string()}],

@@ -1,4 +1,5 @@
-//! Clusters of real processes, each member in a network namespace of its own, under load and with faults.
+//! Clusters of real processes, each member in a network namespace of its own, under load and with
+//! faults.
 //!
 //! ```text
 //!   clients at all members: put, get, txn, compact --> History --+
@@ -9,8 +10,9 @@
 //!   faults: links cut in one direction or both, cables pulled, kill -9, SIGSTOP, restarts, disks full or slow
 //! ```
 //!
-//! The tests need root and `ip`. Without them, they print a message and test nothing. `SEED=..` repeats the actions (not their
-//! results), and `ROUNDS=..` is for long runs. `SOLDER_UNDER_TEST=/usr/bin/etcd` checks the tests themselves.
+//! The tests need root and `ip`. Without them, they print a message and test nothing. `SEED=..`
+//! repeats the actions (not their results), and `ROUNDS=..` is for long runs.
+//! `SOLDER_UNDER_TEST=/usr/bin/etcd` checks the tests themselves.
 
 mod boards;
 mod bulk;
@@ -23,10 +25,8 @@ mod scenes;
 mod slow_disk;
 mod story;
 
-use crate::support::{
-    rounds::{rounds, seed},
-    skip::print_uncaptured,
-};
+use crate::support::rounds::{rounds, seed};
+use crate::support::skip::print_uncaptured;
 
 /// Short timeouts, so that a test has many elections.
 const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];

@@ -1,23 +1,25 @@
-//! Writers that note the times of their answers, to find the longest time without an acknowledged write.
+//! Writers that note the times of their answers, to find the longest time without an acknowledged
+//! write.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use super::story::Ending;
-use crate::support::{client::Client, cluster::Cluster};
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 
 const WRITERS: usize = 4;
 
-/// Clients write meanwhile, and change to another member when one fails. Returns the longest time between two acknowledgements, less
-/// what other programs on this machine make of it: 20 times the usual one.
-pub(crate) fn longest_pause(cluster: &mut Cluster, happenings: impl FnOnce(&mut Cluster)) -> Duration {
+/// Clients write meanwhile, and change to another member when one fails. Returns the longest time
+/// between two acknowledgements, less what other programs on this machine make of it: 20 times the
+/// usual one.
+pub(crate) fn longest_pause(
+    cluster: &mut Cluster,
+    happenings: impl FnOnce(&mut Cluster),
+) -> Duration {
     let (stop, answered) = (AtomicBool::new(false), Mutex::new(vec![Instant::now()]));
     let addresses = cluster.addresses();
     thread::scope(|scope| {
@@ -36,7 +38,12 @@ pub(crate) fn longest_pause(cluster: &mut Cluster, happenings: impl FnOnce(&mut 
     longest.saturating_sub(20 * usual)
 }
 
-fn write(addresses: &[SocketAddr], number: usize, stop: &AtomicBool, answered: &Mutex<Vec<Instant>>) {
+fn write(
+    addresses: &[SocketAddr],
+    number: usize,
+    stop: &AtomicBool,
+    answered: &Mutex<Vec<Instant>>,
+) {
     let key = format!("pause/{number}");
     for address in addresses.iter().cycle().skip(number) {
         let mut client = Client::new(*address).patient_for(Duration::from_secs(5));

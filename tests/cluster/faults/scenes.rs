@@ -1,28 +1,22 @@
 //! Single faults with a defined result.
 
-use std::{
-    fs, thread,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use serde_json::json;
 
-use super::{
-    QUICK,
-    boards::{start_cluster, stopped_cluster, until_written},
-    knobs::Knobs,
-    pauses::{longest_pause, median},
-    slow_disk::SlowDisk,
-    story::Story,
-};
-use crate::support::{
-    client::{Client, b64},
-    cluster::Cluster,
-    disk::SmallDisk,
-    rounds::env_number,
-    skip::print_uncaptured,
-    wait::TIMEOUT,
-};
+use super::QUICK;
+use super::boards::{start_cluster, stopped_cluster, until_written};
+use super::knobs::Knobs;
+use super::pauses::{longest_pause, median};
+use super::slow_disk::SlowDisk;
+use super::story::Story;
+use crate::support::client::{Client, b64};
+use crate::support::cluster::Cluster;
+use crate::support::disk::SmallDisk;
+use crate::support::rounds::env_number;
+use crate::support::skip::print_uncaptured;
+use crate::support::wait::TIMEOUT;
 
 /// The leader's kernel reports its end, so no timeout is needed.
 #[test]
@@ -61,13 +55,17 @@ fn writes_go_on(what: &str, time_max: Duration, lose: impl Fn(&mut Cluster, usiz
     }
     // On a busy machine an election may have to be repeated. A fault would delay all of them.
     let best = times.iter().min().copied().expect("some");
-    print_uncaptured(&format!("{what}: written again after {:?} (median), {best:?} (best)", median(times)));
+    print_uncaptured(&format!(
+        "{what}: written again after {:?} (median), {best:?} (best)",
+        median(times)
+    ));
     assert!(best < time_max, "{best:?}\n{}", cluster.log_tails());
 }
 
 #[test]
 fn a_rolling_restart_hardly_interrupts_writes() {
-    // A leader that stops hands over, which takes far less than this timeout, on a busy machine too.
+    // A leader that stops hands over, which takes far less than this timeout, on a busy machine
+    // too.
     let timeouts = ["--heartbeat-interval=500", "--election-timeout=5000"];
     let Some(mut cluster) = start_cluster(3, Knobs::plain(&timeouts)) else { return };
     let mut restart = || {
@@ -78,11 +76,13 @@ fn a_rolling_restart_hardly_interrupts_writes() {
         })
     };
     // A busy machine may cause a pause by itself, but hardly three times.
-    let pauses: Vec<Duration> = (0..3).map(|_| restart()).take_while(|pause| pause.as_secs() >= 4).collect();
+    let pauses: Vec<Duration> =
+        (0..3).map(|_| restart()).take_while(|pause| pause.as_secs() >= 4).collect();
     assert!(pauses.len() < 3, "{pauses:?}\n{}", cluster.log_tails());
 }
 
-/// The other logs no longer have what the member needs. It gets the leader's store, under load, and its watchers miss nothing.
+/// The other logs no longer have what the member needs. It gets the leader's store, under load, and
+/// its watchers miss nothing.
 #[test]
 fn a_member_far_behind_catches_up() {
     let Some(mut cluster) = start_cluster(3, Knobs::plain(&QUICK)) else { return };
@@ -105,8 +105,12 @@ fn a_member_far_behind_catches_up() {
 /// Any member may run out of space: the others continue, and so does it once it has space again.
 #[test]
 fn a_cluster_survives_a_full_disk_on_one_member() {
-    let hungry = ["--flush-interval=50ms", "--pending-bytes-max=262144", "--wal-segment-bytes=2097152"];
-    let Some(mut cluster) = stopped_cluster(3, Knobs::plain(&[&QUICK[..], &hungry].concat())) else { return };
+    let hungry =
+        ["--flush-interval=50ms", "--pending-bytes-max=262144", "--wal-segment-bytes=2097152"];
+    let Some(mut cluster) = stopped_cluster(3, Knobs::plain(&[&QUICK[..], &hungry].concat()))
+    else {
+        return;
+    };
     let Some(disk) = SmallDisk::mount(64 << 20) else { return };
     cluster.keep_data_on(0, disk.path());
     cluster.launch_all();
@@ -158,7 +162,8 @@ fn a_slow_disk_at_the_leader_loses_nothing() {
             let stutter = disk.stutter(Duration::from_millis(still));
             thread::sleep(Duration::from_secs(2));
             let others = &cluster.addresses()[1..];
-            until_written(others, TIMEOUT).unwrap_or_else(|why| panic!("{why}\n{}", cluster.log_tails()));
+            until_written(others, TIMEOUT)
+                .unwrap_or_else(|why| panic!("{why}\n{}", cluster.log_tails()));
             drop(stutter);
         }
     });
@@ -203,7 +208,9 @@ fn an_isolated_leader_serves_only_serializable_reads() {
     let may_be_stale = json!({"key": b64(b"k"), "serializable": true});
     // Before it has noticed its isolation, and afterwards.
     for _ in 0..10 {
-        let rows = patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
+        let rows = patient(60_000)
+            .range(&may_be_stale)
+            .expect("a serializable read needs no other member");
         assert_eq!(rows.rows[0].value, b"old");
         assert!(patient(100).put(b"k", b"nobody is told").is_err(), "acknowledged by a minority");
         assert!(patient(100).get(b"k").is_err(), "read at a minority");
@@ -211,7 +218,8 @@ fn an_isolated_leader_serves_only_serializable_reads() {
     until_written(&others, TIMEOUT).expect("there is a majority");
     let status = cluster.status_in_time(leader);
     assert_eq!(status.leader, 0, "the isolated leader still reports a leader");
-    let rows = patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
+    let rows =
+        patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
     assert_eq!(rows.rows[0].value, b"old");
     cluster.heal();
     let revision = cluster.boards[leader].client().get(b"k").expect("it serves").revision;

@@ -1,16 +1,12 @@
 //! A disk that hangs most of the time: a file system on a loop device, frozen and thawed in turn.
 
-use std::{
-    fs::File,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
-    time::Duration,
-};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -54,7 +50,10 @@ impl SlowDisk {
     pub(crate) fn stutter(&self, still: Duration) -> Stutter {
         let stop = Arc::new(AtomicBool::new(false));
         let (path, stopped) = (self.path(), stop.clone());
-        assert!(freeze(&path, "--freeze") && freeze(&path, "--unfreeze"), "a disk cannot be frozen");
+        assert!(
+            freeze(&path, "--freeze") && freeze(&path, "--unfreeze"),
+            "a disk cannot be frozen"
+        );
         let thread = thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 let is_frozen = freeze(&path, "--freeze");

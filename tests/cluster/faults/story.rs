@@ -1,46 +1,36 @@
 //! One cluster under load with random faults, and the check of everything that its clients saw.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    thread,
-    time::Duration,
-};
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::{
-    boards::{assert_small, start_cluster, until_written},
-    bulk::Bulk,
-    inject::{self, Fault},
-    knobs::Knobs,
-    leases::{self, Keeper},
-};
-use crate::{
-    checkers::{
-        linearizable::judge,
-        truth::{EMPTY, Event, Truth},
-    },
-    storage::history::clerk::{Book, Clerk, KEYS},
-    support::{
-        cluster::Cluster,
-        follower::{Change, Follower},
-        skip::{self, print_uncaptured},
-        wait::TIMEOUT,
-    },
-};
+use super::boards::{assert_small, start_cluster, until_written};
+use super::bulk::Bulk;
+use super::inject::{self, Fault};
+use super::knobs::Knobs;
+use super::leases::{self, Keeper};
+use crate::checkers::linearizable::judge;
+use crate::checkers::truth::{EMPTY, Event, Truth};
+use crate::storage::history::clerk::{Book, Clerk, KEYS};
+use crate::support::cluster::Cluster;
+use crate::support::follower::{Change, Follower};
+use crate::support::skip::{self, print_uncaptured};
+use crate::support::wait::TIMEOUT;
 
 /// Errors that are allowed from a cluster without a leader, or under too much load.
-const EXCUSED: &[&str] = &["future revision", "too many requests", "not leader", "database space exceeded"];
+const EXCUSED: &[&str] =
+    &["future revision", "too many requests", "not leader", "database space exceeded"];
 
 /// The number of clients that know all members; the others know only one.
 const ROVING: u64 = 3;
 const KEEPERS: u64 = 4;
 
-/// Clients change to another member after this time, like etcd's robustness tests. Then the outcome of the call is unknown.
+/// Clients change to another member after this time, like etcd's robustness tests. Then the outcome
+/// of the call is unknown.
 const HASTE: Duration = Duration::from_millis(200);
 
 /// Ends the clients, whatever happens to the test.
@@ -118,7 +108,8 @@ impl Story {
         }
     }
 
-    /// Once there are no faults and no writes any more, checks that all observations are consistent.
+    /// Once there are no faults and no writes any more, checks that all observations are
+    /// consistent.
     pub(crate) fn judge(mut self, cluster: &Cluster) {
         let addresses = cluster.addresses();
         leases::all_end(&mut cluster.boards[cluster.newest_leader()].client());
@@ -162,7 +153,8 @@ pub(crate) fn by_chance(members: usize, seed: u64, rounds: u64, args: &[&str]) {
     let (mut bag, mut skipped) = (Vec::new(), BTreeSet::new());
     story.under_load(&mut cluster, |cluster| {
         for round in 0..rounds {
-            let what: Vec<Fault> = (0..rng.usize(1..=4)).map(|_| draw(&mut bag, &mut rng)).collect();
+            let what: Vec<Fault> =
+                (0..rng.usize(1..=4)).map(|_| draw(&mut bag, &mut rng)).collect();
             println!("round {round}: {what:?}");
             for (place, fault) in what.iter().enumerate() {
                 // For later faults of a round, the cluster may have no leader any more.

@@ -1,12 +1,15 @@
 //! A cluster that chooses its voters by itself.
 
-use std::{thread, time::Duration};
+use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{commands::ok, post, until};
-use crate::support::{cluster::Cluster, server::skip_on_etcd};
+use super::commands::ok;
+use super::{post, until};
+use crate::support::cluster::Cluster;
+use crate::support::server::skip_on_etcd;
 
 /// The number of voters, as the member at this place knows it.
 fn voters(cluster: &Cluster, place: usize) -> usize {
@@ -125,19 +128,21 @@ fn a_new_leader_gives_learners_time_to_answer() {
                 let members = answer[list].as_array().map_or(&[][..], Vec::as_slice);
                 members.iter().find(|member| member["ID"] == *learner.to_string()).cloned()
             };
-            let role = find("roles").unwrap_or_default()["why"].as_str().unwrap_or_default().to_owned();
+            let role =
+                find("roles").unwrap_or_default()["why"].as_str().unwrap_or_default().to_owned();
             (role, find("unreached").is_some())
         });
-        let is_early = |(why, is_unreached): &(String, bool)| *is_unreached && why.contains("no answer yet");
+        let is_early =
+            |(why, is_unreached): &(String, bool)| *is_unreached && why.contains("no answer yet");
         assert!(!seen.iter().any(is_early), "{seen:?}");
-        seen.iter().all(|(why, is_unreached)| *is_unreached && why.starts_with("learner: not reached for"))
+        seen.iter()
+            .all(|(why, is_unreached)| *is_unreached && why.starts_with("learner: not reached for"))
     });
     cluster.signal(place, Signal::CONT);
 }
 
 fn commands_tell(cluster: &Cluster) {
-    let settings =
-        "heartbeat-interval 100 ms\nelection-timeout 1000 ms\nvoters 3\nreplace-after 5s\nmax-learners 100\n";
+    let settings = "heartbeat-interval 100 ms\nelection-timeout 1000 ms\nvoters 3\nreplace-after 5s\nmax-learners 100\n";
     assert_eq!(ok(cluster, &["cluster", "get"]), settings);
     let list = ok(cluster, &["member", "list"]);
     let ends = |end: &str| list.lines().filter(|line| line.ends_with(end)).count();
@@ -150,8 +155,13 @@ fn commands_tell(cluster: &Cluster) {
     assert_eq!((ends("Z, voter: one of 3"), ends(", , voter: one of 3")), (3, 0), "{list}");
     let table = ok(cluster, &["member", "list", "-w", "table"]);
     assert!(table.contains("│ IS LEARNER │") && table.contains("WHY"), "{table}");
-    let json: Value = serde_json::from_str(&ok(cluster, &["member", "list", "-w", "json"])).expect("JSON");
-    let whys = json["members"].as_array().expect("members").iter().filter(|member| member["why"].is_string());
+    let json: Value =
+        serde_json::from_str(&ok(cluster, &["member", "list", "-w", "json"])).expect("JSON");
+    let whys = json["members"]
+        .as_array()
+        .expect("members")
+        .iter()
+        .filter(|member| member["why"].is_string());
     assert_eq!(whys.count(), 4, "{json}");
     let fields = ok(cluster, &["member", "list", "-w", "fields"]);
     assert_eq!(fields.matches("\"Why\" : \"voter: one of 3\"").count(), 3, "{fields}");

@@ -6,10 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::{post, refusal, until};
-use crate::support::{
-    cluster::{Cluster, id},
-    server::{is_etcd, scaled, skip_on_etcd},
-};
+use crate::support::cluster::{Cluster, id};
+use crate::support::server::{is_etcd, scaled, skip_on_etcd};
 
 /// A member counts as healthy once it has been connected for this long, as in etcd.
 const STEADY: Duration = Duration::from_secs(6);
@@ -58,7 +56,10 @@ fn members_can_be_changed_at_any_member() {
         assert_eq!(early, (400, 9, text.to_owned()));
         let voter = json!({"ID": cluster.id(place).to_string()});
         let no_learner = refusal(change(&cluster, place, "promote", &voter));
-        assert_eq!(no_learner, (400, 9, "etcdserver: can only promote a learner member".to_owned()));
+        assert_eq!(
+            no_learner,
+            (400, 9, "etcdserver: can only promote a learner member".to_owned())
+        );
 
         let update = json!({"ID": added["member"]["ID"], "peerURLs": ["http://b:1", "http://a:1"]});
         if !is_etcd() {
@@ -86,7 +87,8 @@ fn adding_is_refused_until_the_members_have_been_connected_for_5_s() {
     let cluster = Cluster::of(3);
     let leader = cluster.leader();
     until("the member is added", || {
-        let answer = refusal(change(&cluster, leader, "add", &json!({"peerURLs": ["http://127.0.0.1:9"]})));
+        let answer =
+            refusal(change(&cluster, leader, "add", &json!({"peerURLs": ["http://127.0.0.1:9"]})));
         assert!(
             answer.0 == 200 || answer == (503, 14, "etcdserver: unhealthy cluster".to_owned()),
             "{answer:?}"

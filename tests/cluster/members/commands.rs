@@ -1,21 +1,27 @@
 //! The commands, with three endpoints.
 
-use std::{ops::Range, process::Stdio, thread, time::Duration};
+use std::ops::Range;
+use std::process::Stdio;
+use std::thread;
+use std::time::Duration;
 
 use super::{post, until};
-use crate::support::{
-    cluster::Cluster,
-    runner,
-    server::{is_etcd, skip_on_etcd},
-};
+use crate::support::cluster::Cluster;
+use crate::support::runner;
+use crate::support::server::{is_etcd, skip_on_etcd};
 
-/// Runs a command with the endpoints of all members. Returns status, standard output and standard error.
+/// Runs a command with the endpoints of all members. Returns status, standard output and standard
+/// error.
 fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, String, String) {
     run_at(cluster, 0..cluster.size().min(3), arguments)
 }
 
 /// The same with the endpoints of these members.
-pub(crate) fn run_at(cluster: &Cluster, places: Range<usize>, arguments: &[&str]) -> (i32, String, String) {
+pub(crate) fn run_at(
+    cluster: &Cluster,
+    places: Range<usize>,
+    arguments: &[&str],
+) -> (i32, String, String) {
     let endpoints: Vec<String> = places.map(|place| cluster.address(place).to_string()).collect();
     let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
@@ -34,15 +40,22 @@ pub(crate) fn ok(cluster: &Cluster, arguments: &[&str]) -> String {
 #[test]
 fn commands_ask_all_members() {
     let mut cluster = Cluster::of(3);
-    let addresses: Vec<String> = (0..3).map(|place| format!("http://{}", cluster.address(place))).collect();
+    let addresses: Vec<String> =
+        (0..3).map(|place| format!("http://{}", cluster.address(place))).collect();
     let list = ok(&cluster, &["member", "list"]);
-    let mut named: Vec<&str> = list.lines().map(|line| line.split(", ").nth(4).expect("a URL")).collect();
+    let mut named: Vec<&str> =
+        list.lines().map(|line| line.split(", ").nth(4).expect("a URL")).collect();
     named.sort_unstable();
     let mut sorted = addresses.clone();
     sorted.sort();
     assert_eq!(named, sorted, "{list}");
-    let health = ok(&cluster, &["endpoint", "health", "--cluster", "--endpoints", &addresses[0][7..]]);
-    assert_eq!(health.matches("is healthy: successfully committed proposal").count(), 3, "{health}");
+    let health =
+        ok(&cluster, &["endpoint", "health", "--cluster", "--endpoints", &addresses[0][7..]]);
+    assert_eq!(
+        health.matches("is healthy: successfully committed proposal").count(),
+        3,
+        "{health}"
+    );
     let status = ok(&cluster, &["endpoint", "status", "--cluster"]);
     let leaders = status.lines().filter(|line| line.split(", ").nth(4) == Some("true")).count();
     assert_eq!((status.lines().count(), leaders), (3, 1), "{status}");
@@ -79,13 +92,18 @@ fn commands_ask_all_members() {
     cluster.kill(lost);
     let (status, output, errors) = run(&cluster, &["endpoint", "health"]);
     assert_eq!((status, output.lines().count()), (1, 2), "{output}{errors}");
-    assert!(errors.contains("is unhealthy") && errors.ends_with("Error: unhealthy cluster\n"), "{errors}");
+    assert!(
+        errors.contains("is unhealthy") && errors.ends_with("Error: unhealthy cluster\n"),
+        "{errors}"
+    );
     assert_eq!(ok(&cluster, &["put", "a", "1"]), "OK\n", "the next endpoint is tried");
     if !is_etcd() {
         let state = |place: usize| {
             let list = ok(&cluster, &["member", "list"]);
-            let line =
-                list.lines().find(|line| line.contains(&format!(", m{place}, "))).expect("it is listed");
+            let line = list
+                .lines()
+                .find(|line| line.contains(&format!(", m{place}, ")))
+                .expect("it is listed");
             line.split(", ").nth(1).expect("a state").to_owned()
         };
         until("the others miss it", || state(lost) == "unreachable");
@@ -94,8 +112,10 @@ fn commands_ask_all_members() {
         assert!(log.contains(&format!("connection with member m{lost} (")), "{log}");
         // What cannot be done without it says so.
         let url = cluster.peer(lost);
-        let missing =
-            format!("not all voters are reached: m{lost} ({}, ", url.strip_prefix("http://").expect("a URL"));
+        let missing = format!(
+            "not all voters are reached: m{lost} ({}, ",
+            url.strip_prefix("http://").expect("a URL")
+        );
         let other = format!("m{follower}");
         for arguments in [
             &["move-leader", &format!("m{lost}")][..],
@@ -110,8 +130,12 @@ fn commands_ask_all_members() {
             errors.contains(&format!("cannot connect to m{lost} (")) && errors.contains(&missing),
             "{errors}"
         );
-        let (status, _, errors) = run(&cluster, &["member", "update", &other, &format!("--peer-urls={url}")]);
-        assert!(status == 1 && errors.contains(&format!("Peer URLs already exists: m{lost} (")), "{errors}");
+        let (status, _, errors) =
+            run(&cluster, &["member", "update", &other, &format!("--peer-urls={url}")]);
+        assert!(
+            status == 1 && errors.contains(&format!("Peer URLs already exists: m{lost} (")),
+            "{errors}"
+        );
     }
 }
 
@@ -119,12 +143,15 @@ fn commands_ask_all_members() {
 fn a_member_is_added_and_removed() {
     let cluster = Cluster::of(3);
     thread::sleep(Duration::from_secs(6));
-    let added = ok(&cluster, &["member", "add", "m3", "--peer-urls=http://127.0.0.1:9", "--learner"]);
+    let added =
+        ok(&cluster, &["member", "add", "m3", "--peer-urls=http://127.0.0.1:9", "--learner"]);
     let lines: Vec<&str> = added.lines().collect();
     assert!(lines[0].starts_with("Member ") && lines[0].contains(" added to cluster "), "{added}");
     assert_eq!((lines[1], lines[2]), ("", "SOLDER_NAME=\"m3\""));
-    let named = lines[3].strip_prefix("SOLDER_INITIAL_CLUSTER=\"").expect(lines[3]).trim_end_matches('"');
-    let mut names: Vec<&str> = named.split(',').map(|part| part.split('=').next().expect("a name")).collect();
+    let named =
+        lines[3].strip_prefix("SOLDER_INITIAL_CLUSTER=\"").expect(lines[3]).trim_end_matches('"');
+    let mut names: Vec<&str> =
+        named.split(',').map(|part| part.split('=').next().expect("a name")).collect();
     names.sort_unstable();
     assert_eq!(names, ["m0", "m1", "m2", "m3"], "{added}");
     assert_eq!(lines[4], "SOLDER_INITIAL_ADVERTISE_PEER_URLS=\"http://127.0.0.1:9\"");
@@ -146,8 +173,14 @@ fn timeouts_are_set_for_all_members() {
         return;
     }
     let mut cluster = Cluster::of(3);
-    assert_eq!(ok(&cluster, &["cluster", "get"]), "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n");
-    let set = ok(&cluster, &["cluster", "set", "--heartbeat-interval", "40", "--election-timeout", "400"]);
+    assert_eq!(
+        ok(&cluster, &["cluster", "get"]),
+        "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n"
+    );
+    let set = ok(
+        &cluster,
+        &["cluster", "set", "--heartbeat-interval", "40", "--election-timeout", "400"],
+    );
     assert_eq!(set, "heartbeat-interval 40 ms\nelection-timeout 400 ms\n");
     // A setting that is not given stays as it is.
     ok(&cluster, &["cluster", "set", "--election-timeout", "500"]);
@@ -160,8 +193,7 @@ fn timeouts_are_set_for_all_members() {
         assert!(body["header"]["cluster_id"].is_string(), "{body}");
     }
     let (status, _, errors) = run(&cluster, &["cluster", "set", "--heartbeat-interval", "101"]);
-    let words =
-        "Error: --election-timeout[500ms] should be at least as 5 times as --heartbeat-interval[101ms]\n";
+    let words = "Error: --election-timeout[500ms] should be at least as 5 times as --heartbeat-interval[101ms]\n";
     assert_eq!((status, errors.as_str()), (1, words));
     let (status, body) = post(cluster.address(0), "/v3/cluster/settings/set", "{}");
     assert_eq!((status, &body["code"]), (400, &3.into()), "{body}");

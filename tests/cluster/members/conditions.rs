@@ -1,23 +1,20 @@
-//! Injects each fault, expects its condition in `solder status -w json`, applies the fix, and expects the condition to clear.
+//! Injects each fault, expects its condition in `solder status -w json`, applies the fix, and
+//! expects the condition to clear.
 
-use std::{
-    fs,
-    process::{Child, Command, Stdio},
-};
+use std::fs;
+use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
 use super::{full_disks, get, post};
-use crate::support::{
-    cluster::Cluster,
-    disk::SmallDisk,
-    runner,
-    server::{free_address, skip_on_etcd},
-    skip,
-    wait::{TIMEOUT, until, until_ok},
-};
+use crate::support::cluster::Cluster;
+use crate::support::disk::SmallDisk;
+use crate::support::server::{free_address, skip_on_etcd};
+use crate::support::wait::{TIMEOUT, until, until_ok};
+use crate::support::{runner, skip};
 
-/// `solder status` runs at member 0. Most faults hit member 2, so the condition must travel between boards.
+/// `solder status` runs at member 0. Most faults hit member 2, so the condition must travel between
+/// boards.
 struct Rig {
     cluster: Cluster,
     helper: Option<Child>,
@@ -54,11 +51,15 @@ fn check(code: &str, subject: &str, inject: fn(&mut Rig) -> Option<()>, fix: Fix
         Fix::ByHand(repair) => repair(&mut rig),
         Fix::Suggested(start) => {
             let fix = condition["fix"].as_str().expect("a fix");
-            let command =
-                fix.split('`').find(|span| span.starts_with(start)).unwrap_or_else(|| panic!("{fix}"));
+            let command = fix
+                .split('`')
+                .find(|span| span.starts_with(start))
+                .unwrap_or_else(|| panic!("{fix}"));
             let arguments: Vec<&str> = command.split(' ').skip(1).collect();
             until_ok(TIMEOUT, || {
-                Some(rig.solder(0, &arguments)).filter(|(status, _)| *status != 0).map_or(Ok(()), Err)
+                Some(rig.solder(0, &arguments))
+                    .filter(|(status, _)| *status != 0)
+                    .map_or(Ok(()), Err)
             });
         }
     }
@@ -98,7 +99,10 @@ faults! {
 impl Rig {
     fn solder(&self, member: usize, arguments: &[&str]) -> (i32, String) {
         let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
-        command.env_clear().arg(format!("--endpoints={}", self.cluster.address(member))).args(arguments);
+        command
+            .env_clear()
+            .arg(format!("--endpoints={}", self.cluster.address(member)))
+            .args(arguments);
         let output = command.stdin(Stdio::null()).output().expect("it runs");
         let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
         (output.status.code().expect("a status"), String::from_utf8(text).expect("UTF-8"))
@@ -106,13 +110,16 @@ impl Rig {
 
     fn ok(&self, member: usize, arguments: &[&str]) {
         until_ok(TIMEOUT, || {
-            Some(self.solder(member, arguments)).filter(|(status, _)| *status != 0).map_or(Ok(()), Err)
+            Some(self.solder(member, arguments))
+                .filter(|(status, _)| *status != 0)
+                .map_or(Ok(()), Err)
         });
     }
 
     fn find(&self, code: &str) -> Option<Value> {
-        let status: Value =
-            until_ok(TIMEOUT, || serde_json::from_str(&self.solder(0, &["status", "-w", "json"]).1));
+        let status: Value = until_ok(TIMEOUT, || {
+            serde_json::from_str(&self.solder(0, &["status", "-w", "json"]).1)
+        });
         status["conditions"]
             .as_array()
             .expect("conditions")
@@ -160,19 +167,25 @@ impl Rig {
         self.cluster.stop(2);
         full_disks::move_to(&self.cluster, 2, disk.path());
         full_disks::fill(&mut self.cluster, 2, disk);
-        let is_true =
-            |rig: &Rig| rig.solder(0, &["status"]).1.contains("no failover: writes stop if m0 or m1 fails");
+        let is_true = |rig: &Rig| {
+            rig.solder(0, &["status"]).1.contains("no failover: writes stop if m0 or m1 fails")
+        };
         until("the full board is not counted as a spare", || is_true(self));
         let metric = "solder_condition{code=\"disk-full\",severity=\"error\",subject=\"m2\"} 1";
         until("the metric is there", || {
-            get(self.cluster.address(2), "/metrics").1.as_str().is_some_and(|page| page.contains(metric))
+            get(self.cluster.address(2), "/metrics")
+                .1
+                .as_str()
+                .is_some_and(|page| page.contains(metric))
         });
         Some(())
     }
 
     fn delay_syncs(&mut self, delay_ms: u32, puts: usize, bytes: usize) -> Option<()> {
-        (skip::require_root("to trace a server") && skip::require_programs(&["strace"])).then_some(())?;
-        let (id, inject) = (self.cluster.server(2).id(), format!("inject=fdatasync:delay_exit={delay_ms}ms"));
+        (skip::require_root("to trace a server") && skip::require_programs(&["strace"]))
+            .then_some(())?;
+        let (id, inject) =
+            (self.cluster.server(2).id(), format!("inject=fdatasync:delay_exit={delay_ms}ms"));
         let mut strace = Command::new("strace");
         strace.args([
             "-f",
@@ -213,9 +226,11 @@ impl Rig {
     }
 
     fn raise_alarm(&mut self) -> Option<()> {
-        let alarm =
-            json!({ "action": "ACTIVATE", "alarm": "NOSPACE", "memberID": self.cluster.id(2).to_string() });
-        assert_eq!(post(self.cluster.address(0), "/v3/maintenance/alarm", &alarm.to_string()).0, 200);
+        let alarm = json!({ "action": "ACTIVATE", "alarm": "NOSPACE", "memberID": self.cluster.id(2).to_string() });
+        assert_eq!(
+            post(self.cluster.address(0), "/v3/maintenance/alarm", &alarm.to_string()).0,
+            200
+        );
         Some(())
     }
 
@@ -248,7 +263,8 @@ impl Rig {
     fn lose_broker(&mut self) -> Option<()> {
         skip::require_programs(&["mosquitto"]).then_some(())?;
         let address = free_address();
-        let listener = format!("listener {} {}\nallow_anonymous true\n", address.port(), address.ip());
+        let listener =
+            format!("listener {} {}\nallow_anonymous true\n", address.port(), address.ip());
         fs::write(self.cluster.home(2).join("broker.conf"), listener).expect("space");
         self.configure(&format!("mqtt = \"mqtt://{address}\"\n"))
     }
@@ -328,7 +344,8 @@ fn without_a_quorum_only_instances_that_respond_are_resolved() {
     rig.cluster.put(0, "services/web/dead", &rig.cluster.address(2).to_string());
     rig.kill(&[1, 2]);
     until("the leader is gone", || {
-        rig.find("no-quorum").is_some_and(|one| one["fix"].to_string().contains("sudo solder recover"))
+        rig.find("no-quorum")
+            .is_some_and(|one| one["fix"].to_string().contains("sudo solder recover"))
     });
     assert_eq!(rig.solder(0, &["service", "resolve", "web"]), (0, format!("{alive}\n")));
     let (_, instances) = get(rig.cluster.address(0), "/services/web");
@@ -337,7 +354,10 @@ fn without_a_quorum_only_instances_that_respond_are_resolved() {
         (&json!(true), &json!(false))
     );
     let (_, error) = rig.solder(0, &["--command-timeout=1s", "put", "k", "v"]);
-    assert!(error.contains("no leader") && !error.contains("recover"), "errors wait ten minutes: {error}");
+    assert!(
+        error.contains("no leader") && !error.contains("recover"),
+        "errors wait ten minutes: {error}"
+    );
 }
 
 #[test]

@@ -1,15 +1,14 @@
 //! A member's store is modified while it is off, in a way that no row's checksum reveals.
 
-use std::{net::TcpStream, path::Path};
+use std::net::TcpStream;
+use std::path::Path;
 
 use serde_json::Value;
 use solder_core::store::{Backend, Lmdb, LmdbOptions, Table};
 
 use super::{get, post, refusal, until};
-use crate::support::{
-    cluster::Cluster,
-    http::{Connection, Request, Stream},
-};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request, Stream};
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
@@ -30,7 +29,8 @@ fn rest(stream: &mut Stream) -> Vec<String> {
 
 /// Removes one change from the history.
 fn forget_a_record(db: &Path) {
-    let backend = Lmdb::open(db, &LmdbOptions::default()).expect("no process has the database open");
+    let backend =
+        Lmdb::open(db, &LmdbOptions::default()).expect("no process has the database open");
     let row = {
         let snapshot = backend.read().expect("readable");
         let mut rows = snapshot.scan(Table::Revs, &[]).expect("readable");
@@ -60,7 +60,8 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
         post(cluster.address(place), "/v3/kv/range", body)
     };
     until("it serves", || range(&cluster, odd).0 == 200);
-    let (status, grant) = post(cluster.address(odd), "/v3/lease/grant", r#"{"ID":"7","TTL":"600"}"#);
+    let (status, grant) =
+        post(cluster.address(odd), "/v3/lease/grant", r#"{"ID":"7","TTL":"600"}"#);
     assert_eq!(status, 200, "{grant}");
     let create = Request::post("/v3/watch", br#"{"create_request":{"key":"YQ=="}}"#);
     let (mut watch, _) = open(&cluster, odd, &create);
@@ -78,7 +79,8 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
     assert_eq!(rest(&mut events), [format!(": {CORRUPT}")]);
     let again = Connection::open(cluster.address(odd)).expect("it listens");
     assert_eq!(Stream::open(again, &create).expect("an answer").status(), 500);
-    for (path, body) in [("/v3/lease/keepalive", r#"{"ID":"7"}"#), ("/v3/lease/timetolive", r#"{"ID":"7"}"#)]
+    for (path, body) in
+        [("/v3/lease/keepalive", r#"{"ID":"7"}"#), ("/v3/lease/timetolive", r#"{"ID":"7"}"#)]
     {
         let refused = refusal(post(cluster.address(odd), path, body));
         assert_eq!(refused, (500, 15, CORRUPT.to_owned()), "{path}");

@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use super::{ask, get, post, refusal, until};
-use crate::support::{
-    client::b64,
-    cluster::Cluster,
-    http::{Connection, Request, Stream},
-    server::is_etcd,
-};
+use crate::support::client::b64;
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request, Stream};
+use crate::support::server::is_etcd;
 
 /// Calls to an empty store, in this order. `a`, `b`, `c` are YQ==, Yg==, Yw==.
 const CALLS: &[(&str, &str)] = &[
@@ -32,7 +30,10 @@ const CALLS: &[(&str, &str)] = &[
         "/v3/kv/txn",
         r#"{"compare":[{"key":"YQ==","target":"VALUE","value":"MQ=="}],"failure":[{"request_delete_range":{"key":"Yg==","prev_kv":true}}]}"#,
     ),
-    ("/v3/kv/txn", r#"{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}"#),
+    (
+        "/v3/kv/txn",
+        r#"{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}"#,
+    ),
     ("/v3/lease/grant", r#"{"TTL":"1000","ID":"77"}"#),
     ("/v3/lease/grant", r#"{"TTL":"1000","ID":"77"}"#),
     ("/v3/lease/grant", r#"{"TTL":"9000000001"}"#),
@@ -69,12 +70,20 @@ const CALLS: &[(&str, &str)] = &[
     ("/v3/kv/nothing", "{}"),
 ];
 
-/// The answer without everything that may differ: ids, numbers of Raft and of the disk, and the leader.
+/// The answer without everything that may differ: ids, numbers of Raft and of the disk, and the
+/// leader.
 fn said(address: SocketAddr, path: &str, body: &str) -> (u16, Value) {
     let (status, mut answer) = post(address, path, body);
     if let Some(fields) = answer.as_object_mut() {
-        let varying =
-            ["leader", "raftIndex", "raftTerm", "raftAppliedIndex", "dbSize", "dbSizeInUse", "hash"];
+        let varying = [
+            "leader",
+            "raftIndex",
+            "raftTerm",
+            "raftAppliedIndex",
+            "dbSize",
+            "dbSizeInUse",
+            "hash",
+        ];
         for name in varying.into_iter().chain(["error"]) {
             fields.remove(name);
         }
@@ -132,10 +141,12 @@ fn a_watch_at_a_follower_continues_at_another_member() {
     let cluster = Cluster::of(3);
     let follower = cluster.follower();
     let watch = |place: usize, start: i64| {
-        let create = json!({"create_request": {"key": b64(b"k"), "start_revision": start.to_string()}});
+        let create =
+            json!({"create_request": {"key": b64(b"k"), "start_revision": start.to_string()}});
         let connection = Connection::open(cluster.address(place)).expect("it serves");
-        let mut stream = Stream::open(connection, &Request::post("/v3/watch", create.to_string().as_bytes()))
-            .expect("an answer");
+        let mut stream =
+            Stream::open(connection, &Request::post("/v3/watch", create.to_string().as_bytes()))
+                .expect("an answer");
         let created = stream.message().expect("a message").expect("the watch begins");
         assert!(String::from_utf8_lossy(&created).contains("created"));
         stream
@@ -145,8 +156,11 @@ fn a_watch_at_a_follower_continues_at_another_member() {
         let message: Value = serde_json::from_slice(&message).expect("JSON");
         let events = message["result"]["events"].as_array().expect("events").clone();
         let event = |event: &Value| {
-            let revision: i64 =
-                event["kv"]["mod_revision"].as_str().expect("a revision").parse().expect("a number");
+            let revision: i64 = event["kv"]["mod_revision"]
+                .as_str()
+                .expect("a revision")
+                .parse()
+                .expect("a number");
             (revision, event["kv"]["value"].as_str().unwrap_or_default().to_owned())
         };
         events.iter().map(event).collect()
@@ -178,7 +192,10 @@ fn the_leader_is_moved() {
     for to in [id, to, 1] {
         assert_eq!(refusal(transfer(follower, to)), (400, 9, "etcdserver: not leader".to_owned()));
     }
-    assert_eq!(refusal(transfer(leader, 1)), (400, 9, "etcdserver: bad leader transferee".to_owned()));
+    assert_eq!(
+        refusal(transfer(leader, 1)),
+        (400, 9, "etcdserver: bad leader transferee".to_owned())
+    );
     assert_eq!(transfer(leader, id), (200, json!({})));
     assert_eq!(transfer(leader, to), (200, json!({})));
     let (_, status) = post(cluster.address(leader), "/v3/maintenance/status", "{}");
@@ -223,8 +240,10 @@ fn pages_of_a_follower() {
         format!("etcd_network_peer_sent_bytes_total{{To=\"{id:x}\"}}"),
         format!("etcd_network_peer_received_bytes_total{{From=\"{id:x}\"}}"),
     ] {
-        let line =
-            text.lines().find(|line| line.starts_with(&name)).unwrap_or_else(|| panic!("{name} in\n{text}"));
+        let line = text
+            .lines()
+            .find(|line| line.starts_with(&name))
+            .unwrap_or_else(|| panic!("{name} in\n{text}"));
         assert!(line[name.len()..].trim().parse::<f64>().expect("a number") > 0.0, "{line}");
     }
     assert!(page(cluster.address(leader)).contains("\netcd_server_is_leader 1\n"));

@@ -54,7 +54,10 @@ fn a_leader_and_a_follower_report_frozen_voters() {
             cluster.signal(member, Signal::STOP);
         }
         let status = wait_for_offline(&cluster, survivor, &others);
-        assert!(status.contains("1 of 3 voters reachable") && status.contains("not responding"), "{status}");
+        assert!(
+            status.contains("1 of 3 voters reachable") && status.contains("not responding"),
+            "{status}"
+        );
 
         for &member in &others {
             cluster.signal(member, Signal::CONT);

@@ -1,18 +1,23 @@
-//! Members without disk space: the others go on without them, and an alarm names those that are needed.
+//! Members without disk space: the others go on without them, and an alarm names those that are
+//! needed.
 
-use std::{fs, net::TcpStream, os::unix::fs::symlink, path::Path, process::Command, thread, time::Duration};
+use std::net::TcpStream;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, thread};
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::{get, post, refusal, until};
+use crate::support::cluster::{Cluster, id};
+use crate::support::disk::SmallDisk;
+use crate::support::http::Connection;
+use crate::support::server::{free_address, skip_on_etcd};
 use crate::support::wait::TIMEOUT;
-use crate::support::{
-    cluster::{Cluster, id},
-    disk::SmallDisk,
-    http::Connection,
-    server::{free_address, skip_on_etcd},
-};
 
 const MIB: u64 = 1 << 20;
 
@@ -40,14 +45,21 @@ fn take_headroom(cluster: &Cluster, place: usize) {
 fn alarms(cluster: &Cluster, place: usize) -> Vec<(String, u64)> {
     let (status, answer) = post(cluster.address(place), "/v3/maintenance/alarm", "{}");
     assert_eq!(status, 200, "{answer}");
-    let alarm = |alarm: &Value| (alarm["alarm"].as_str().expect("a kind").to_owned(), id(&alarm["memberID"]));
+    let alarm = |alarm: &Value| {
+        (alarm["alarm"].as_str().expect("a kind").to_owned(), id(&alarm["memberID"]))
+    };
     answer["alarms"].as_array().into_iter().flatten().map(alarm).collect()
 }
 
-/// Whether `member` reports that the disk of another member is full. The cluster then continues without that member.
+/// Whether `member` reports that the disk of another member is full. The cluster then continues
+/// without that member.
 fn reports_full_disk(cluster: &Cluster, member: usize, full: usize) -> bool {
     let name = format!("m{full}");
-    cluster.server(member).conditions("disk-full").iter().any(|condition| condition["subject"] == name)
+    cluster
+        .server(member)
+        .conditions("disk-full")
+        .iter()
+        .any(|condition| condition["subject"] == name)
 }
 
 fn put(cluster: &Cluster, place: usize) -> (u16, Value) {
@@ -90,15 +102,19 @@ fn the_others_go_on_without_a_member_whose_disk_is_full() {
     cluster.stop(full);
     move_to(&cluster, full, disk.path());
     fill(&mut cluster, full, &disk);
-    let is_spared =
-        |cluster: &Cluster| [other, third].iter().any(|member| reports_full_disk(cluster, *member, full));
+    let is_spared = |cluster: &Cluster| {
+        [other, third].iter().any(|member| reports_full_disk(cluster, *member, full))
+    };
     until("it is spared", || is_spared(&cluster));
     for _ in 0..100 {
         assert_eq!(put(&cluster, other).0, 200);
     }
     assert_eq!(alarms(&cluster, other), []);
     let why = refused(&cluster, full);
-    assert!(why.contains(&format!("(m{full}) is full")) && why.contains("use another member"), "{why}");
+    assert!(
+        why.contains(&format!("(m{full}) is full")) && why.contains("use another member"),
+        "{why}"
+    );
 
     // Without the third one it is needed.
     let raised = [("NOSPACE".to_owned(), full_id)];
@@ -111,14 +127,19 @@ fn the_others_go_on_without_a_member_whose_disk_is_full() {
     );
     let (_, status) = post(cluster.address(other), "/v3/maintenance/status", "{}");
     assert_eq!(status["errors"][0], format!("memberID:{full_id} alarm:NOSPACE "));
-    assert_eq!(post(cluster.address(full), "/v3/kv/deleterange", r#"{"key":"YQ=="}"#).1["deleted"], "1");
+    assert_eq!(
+        post(cluster.address(full), "/v3/kv/deleterange", r#"{"key":"YQ=="}"#).1["deleted"],
+        "1"
+    );
     cluster.start(third);
     until("it is lifted", || alarms(&cluster, other).is_empty());
     assert_eq!(put(&cluster, other).0, 200);
 
     disk.free();
     let here = r#"{"key":"YQ==","serializable":true,"count_only":true}"#;
-    until("it has what it lacked", || post(cluster.address(full), "/v3/kv/range", here).1["count"] == "1");
+    until("it has what it lacked", || {
+        post(cluster.address(full), "/v3/kv/range", here).1["count"] == "1"
+    });
     until("it takes puts", || put(&cluster, full).0 == 200);
     until("it is no longer spared", || !is_spared(&cluster));
 }
@@ -173,7 +194,8 @@ fn deletes_and_compactions_always_have_room() {
     let mut fits = |number: &i32| client.put(format!("large{number}").as_bytes(), &large).is_ok();
     assert!((0..).take_while(|number| fits(number)).count() > 5);
     let delete = |key: &str, end: &str| {
-        let body = json!({"key": STANDARD.encode(key), "range_end": STANDARD.encode(end)}).to_string();
+        let body =
+            json!({"key": STANDARD.encode(key), "range_end": STANDARD.encode(end)}).to_string();
         let (status, answer) = post(cluster.address(0), "/v3/kv/deleterange", &body);
         assert_eq!(status, 200, "{key}: {answer}");
     };
@@ -216,7 +238,9 @@ fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
     assert_eq!(put(&cluster, 0).0, 200, "a learner without space does not affect the others");
     disk.free();
     let last = r#"{"key":"azE5OQ==","serializable":true,"count_only":true}"#;
-    until("it is filled", || post(cluster.address(learner), "/v3/kv/range", last).1["count"] == "1");
+    until("it is filled", || {
+        post(cluster.address(learner), "/v3/kv/range", last).1["count"] == "1"
+    });
     assert!(!is_blocked());
 }
 
@@ -289,9 +313,12 @@ fn delete_when_needed(missed_mb: usize) {
     // No writes are needed to fill it, so the member misses only those below.
     fill(&mut cluster, 2, &disk);
     until("it is spared", || reports_full_disk(&cluster, 0, 2));
-    (0..2 * missed_mb).for_each(|number| cluster.put(0, &format!("k{number}"), &"v".repeat(500_000)));
+    (0..2 * missed_mb)
+        .for_each(|number| cluster.put(0, &format!("k{number}"), &"v".repeat(500_000)));
     cluster.kill(1);
-    until("the alarm is reported", || alarms(&cluster, 0) == [("NOSPACE".to_owned(), cluster.id(2))]);
+    until("the alarm is reported", || {
+        alarms(&cluster, 0) == [("NOSPACE".to_owned(), cluster.id(2))]
+    });
     assert!(refused(&cluster, 0).contains("(m2)"));
     let deleted = post(cluster.address(0), "/v3/kv/deleterange", r#"{"key":"azA="}"#);
     assert_eq!(deleted.0, if missed_mb < 8 { 200 } else { 429 }, "{}", deleted.1);

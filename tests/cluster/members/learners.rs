@@ -1,16 +1,15 @@
 //! A learner answers requests that accept old data, and refuses the others.
 
-use std::{thread, time::Duration};
+use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{get, post, refusal, until};
-use crate::support::{
-    cluster::Cluster,
-    http::{Connection, Request, Stream},
-    server::skip_on_etcd,
-};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request, Stream};
+use crate::support::server::skip_on_etcd;
 
 const REFUSED: &str = "etcdserver: rpc not supported for learner";
 
@@ -48,7 +47,8 @@ fn what_a_learner_answers() {
         assert_eq!(refusal(post(address, path, body)), (503, 14, REFUSED.to_owned()), "{path}");
     }
     until("the learner has the earlier puts", || {
-        let (status, range) = post(address, "/v3/kv/range", r#"{"key":"YQ==","serializable":true}"#);
+        let (status, range) =
+            post(address, "/v3/kv/range", r#"{"key":"YQ==","serializable":true}"#);
         status == 200 && range["kvs"][0]["value"] == "MQ=="
     });
     let (status, told) = post(address, "/v3/maintenance/status", "{}");
@@ -58,8 +58,8 @@ fn what_a_learner_answers() {
     let failed = "[-]non_learner failed: not supported for learner\n\n";
     assert_eq!(get(address, "/readyz/non_learner"), (503, Value::from(failed)));
     let connection = Connection::open(address).expect("it serves");
-    let mut snapshot =
-        Stream::open(connection, &Request::post("/v3/maintenance/snapshot", b"{}")).expect("an answer");
+    let mut snapshot = Stream::open(connection, &Request::post("/v3/maintenance/snapshot", b"{}"))
+        .expect("an answer");
     assert_eq!(snapshot.status(), 200);
     assert!(snapshot.message().expect("a piece").is_some());
 }
@@ -70,16 +70,24 @@ fn a_learner_becomes_a_voter() {
     let (learner, id) = cluster.join_learner();
     let leader = cluster.leader();
     let promote = |place: usize| {
-        post(cluster.address(place), "/v3/cluster/member/promote", &json!({"ID": id.to_string()}).to_string())
+        post(
+            cluster.address(place),
+            "/v3/cluster/member/promote",
+            &json!({"ID": id.to_string()}).to_string(),
+        )
     };
     let transfer = json!({"targetID": id.to_string()}).to_string();
     let transfer = post(cluster.address(leader), "/v3/maintenance/transfer-leadership", &transfer);
     assert_eq!(refusal(transfer), (400, 9, "etcdserver: bad leader transferee".to_owned()));
     let follower = (0..3).find(|place| *place != leader).expect("three");
     until("it keeps up", || promote(follower).0 == 200);
-    let (_, list) = post(cluster.address(leader), "/v3/cluster/member/list", r#"{"linearizable":true}"#);
+    let (_, list) =
+        post(cluster.address(leader), "/v3/cluster/member/list", r#"{"linearizable":true}"#);
     let members = list["members"].as_array().expect("members");
-    assert!(members.len() == 4 && members.iter().all(|member| member.get("isLearner").is_none()), "{list}");
+    assert!(
+        members.len() == 4 && members.iter().all(|member| member.get("isLearner").is_none()),
+        "{list}"
+    );
     let again = "etcdserver: can only promote a learner member";
     assert_eq!(refusal(promote(follower)), (400, 9, again.to_owned()));
     until("the promoted member accepts writes", || {
@@ -96,8 +104,9 @@ fn a_learner_becomes_a_voter() {
     assert!(metrics.contains(&failure), "{metrics}");
 }
 
-/// The board has joined, but does not know yet that it is a learner. So it accepts the request, and must wait for the leader.
-/// That is the only voter, so a second voter could not learn of it from here.
+/// The board has joined, but does not know yet that it is a learner. So it accepts the request, and
+/// must wait for the leader. That is the only voter, so a second voter could not learn of it from
+/// here.
 #[test]
 fn a_new_learner_that_does_not_know_its_role_yet() {
     if skip_on_etcd() {

@@ -1,19 +1,16 @@
 //! One of three members, without the others.
 
-use std::{
-    io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    time::Duration,
-};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{ask, commands::run_at, get, post, refusal, until};
-use crate::support::{
-    cluster::Cluster,
-    http::{Connection, Request, Stream},
-    server::is_etcd,
-};
+use super::commands::run_at;
+use super::{ask, get, post, refusal, until};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request, Stream};
+use crate::support::server::is_etcd;
 
 #[test]
 fn what_a_member_without_a_majority_answers() {
@@ -48,7 +45,10 @@ fn what_a_member_without_a_majority_answers() {
     assert_eq!(get(address, "/health?serializable=true").0, 200);
     assert_eq!(text(get(address, "/livez")), (200, "ok\n".to_owned()));
     let (status, ready) = text(get(address, "/readyz"));
-    assert!(status == 503 && ready.contains("[-]linearizable_read failed: etcdserver: "), "{status} {ready}");
+    assert!(
+        status == 503 && ready.contains("[-]linearizable_read failed: etcdserver: "),
+        "{status} {ready}"
+    );
     if !is_etcd() {
         explains(&cluster, &ready);
     }
@@ -63,7 +63,8 @@ fn what_a_member_without_a_majority_answers() {
 
     let read = |body| post(address, "/v3/kv/range", body);
     assert_eq!(read(r#"{"key":"YQ==","serializable":true}"#).1["kvs"][0]["value"], "MQ==");
-    // etcd says this after seven seconds, as a timeout. An outcome that is certain may be reported at once.
+    // etcd says this after seven seconds, as a timeout. An outcome that is certain may be reported
+    // at once.
     let late = |(status, code, text): (u16, i64, String)| {
         let known = ["etcdserver: request timed out", "etcdserver: no leader"].contains(&&*text);
         assert!(status == 503 && code == 14 && known, "{status} {code} {text}");
@@ -79,7 +80,11 @@ fn what_a_member_without_a_majority_answers() {
     let (status, list) = post(address, "/v3/cluster/member/list", "{}");
     assert_eq!((status, list["members"].as_array().map(Vec::len)), (200, Some(3)));
     for (path, body, expected) in [
-        ("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:9"]}"#, "etcdserver: unhealthy cluster"),
+        (
+            "/v3/cluster/member/add",
+            r#"{"peerURLs":["http://127.0.0.1:9"]}"#,
+            "etcdserver: unhealthy cluster",
+        ),
         ("/v3/cluster/member/promote", r#"{"ID":"1"}"#, "etcdserver: no leader"),
     ] {
         assert_eq!(refusal(post(address, path, body)), (503, 14, expected.to_owned()), "{path}");
@@ -87,7 +92,8 @@ fn what_a_member_without_a_majority_answers() {
     let transfer = refusal(post(address, "/v3/maintenance/transfer-leadership", "{}"));
     assert_eq!(transfer, (400, 9, "etcdserver: not leader".to_owned()));
 
-    // A watch that requires a leader ends with an error, so that its client can try another member. Other watches wait.
+    // A watch that requires a leader ends with an error, so that its client can try another member.
+    // Other watches wait.
     let last = choosy.message().expect("a message").expect("a last one");
     let last: Value = serde_json::from_slice(&last).expect("JSON");
     assert_eq!(
@@ -99,7 +105,10 @@ fn what_a_member_without_a_majority_answers() {
     assert_eq!(refused.expect("an answer").status(), 503);
     let unary = ask(
         address,
-        &Request { headers, ..Request::post("/v3/kv/range", br#"{"key":"YQ==","serializable":true}"#) },
+        &Request {
+            headers,
+            ..Request::post("/v3/kv/range", br#"{"key":"YQ==","serializable":true}"#)
+        },
     );
     assert_eq!(refusal(unary), (503, 14, "etcdserver: no leader".to_owned()));
 
@@ -107,10 +116,14 @@ fn what_a_member_without_a_majority_answers() {
     cluster.leader();
     cluster.client(0).put(b"a", b"2").expect("a put, now that there are two");
     let told = patient.message().expect("a message").expect("the watch goes on");
-    assert!(String::from_utf8_lossy(&told).contains("\"Mg==\""), "the watch that waited tells of it");
+    assert!(
+        String::from_utf8_lossy(&told).contains("\"Mg==\""),
+        "the watch that waited tells of it"
+    );
 }
 
-/// Opens a WebSocket watch that requires a leader, and returns the response. It does not ask for any key.
+/// Opens a WebSocket watch that requires a leader, and returns the response. It does not ask for
+/// any key.
 fn refused_by_socket(address: SocketAddr) -> String {
     let mut socket = TcpStream::connect(address).expect("it serves");
     socket.set_read_timeout(Some(Duration::from_secs(20))).expect("open");
@@ -127,15 +140,19 @@ fn refused_by_socket(address: SocketAddr) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-/// Checks that `text` names the reachable and the missing members, the size of the quorum, and what still works.
+/// Checks that `text` names the reachable and the missing members, the size of the quorum, and what
+/// still works.
 fn explains(cluster: &Cluster, text: &str) {
     let missing = |name: &str, place: usize| {
         let peer = cluster.peer(place).strip_prefix("http://").expect("a URL");
         format!("{name} ({peer}, connection refused, for ")
     };
     assert_eq!(cluster.server(0).conditions("no-quorum").len(), 1);
-    let parts =
-        ["no leader: 1 of 3 voters reachable (m0)", "quorum of 2", "`solder get --consistency=s KEY`"];
+    let parts = [
+        "no leader: 1 of 3 voters reachable (m0)",
+        "quorum of 2",
+        "`solder get --consistency=s KEY`",
+    ];
     for part in parts.map(str::to_owned).into_iter().chain([missing("m1", 1), missing("m2", 2)]) {
         assert!(text.contains(&part), "{part:?} is missing in {text}");
     }
@@ -151,11 +168,13 @@ fn commands_explain(cluster: &Cluster) {
         &["member", "remove", "1"],
         &["discovery", "new"],
     ] {
-        // The timeout also limits the request for the explanation, which a busy machine must answer in time.
+        // The timeout also limits the request for the explanation, which a busy machine must answer
+        // in time.
         let (status, _, errors) = run(&[&["--command-timeout=2s"], arguments].concat());
         assert_eq!((status, errors.lines().count()), (1, 1), "{arguments:?}: {errors}");
         // These commands first look up the member's name, which fails without waiting.
-        let words = if arguments[0] == "member" { "etcdserver" } else { "context deadline exceeded" };
+        let words =
+            if arguments[0] == "member" { "etcdserver" } else { "context deadline exceeded" };
         assert!(errors.starts_with(&format!("Error: {words}: no leader: ")), "{errors}");
         explains(cluster, &errors);
     }
@@ -165,7 +184,10 @@ fn commands_explain(cluster: &Cluster) {
     assert_eq!(run(&["lease", "list"]).0, 0);
     let (status, list, errors) = run(&["member", "list"]);
     assert_eq!((status, list.lines().count()), (0, 3), "{errors}");
-    assert!(errors.starts_with("Warning: showing this board's local view of the members"), "{errors}");
+    assert!(
+        errors.starts_with("Warning: showing this board's local view of the members"),
+        "{errors}"
+    );
     explains(cluster, &errors);
     let (status, alarms, errors) = run(&["alarm", "list"]);
     assert_eq!((status, &*alarms), (0, ""), "{errors}");

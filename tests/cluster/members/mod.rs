@@ -1,7 +1,8 @@
-//! The API and the commands on three members, each a process of its own: the answers of followers and learners, changes of the
-//! members, and the answers without a majority.
+//! The API and the commands on three members, each a process of its own: the answers of followers
+//! and learners, changes of the members, and the answers without a majority.
 //!
-//! `SOLDER_UNDER_TEST=/usr/bin/etcd` runs these tests against etcd, as far as it has the same functions.
+//! `SOLDER_UNDER_TEST=/usr/bin/etcd` runs these tests against etcd, as far as it has the same
+//! functions.
 
 mod autopilot;
 mod changes;
@@ -20,14 +21,13 @@ mod timeouts;
 mod upgrade;
 mod users;
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{
-    http::{Connection, Request},
-    wait::until,
-};
+use crate::support::http::{Connection, Request};
+use crate::support::wait::until;
 
 /// Longer than a call without a majority takes to fail.
 const PATIENCE: Duration = Duration::from_secs(20);

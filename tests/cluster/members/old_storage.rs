@@ -1,9 +1,13 @@
 //! A member's card is replaced by an older copy of it.
 
-use std::{fs, path::Path, process::Command};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 
-use super::{commands::run_at, get, post, until};
-use crate::support::{cluster::Cluster, server::skip_on_etcd};
+use super::commands::run_at;
+use super::{get, post, until};
+use crate::support::cluster::Cluster;
+use crate::support::server::skip_on_etcd;
 
 fn copy(from: &Path, to: &Path) {
     let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs");
@@ -46,7 +50,8 @@ fn an_older_card_is_refilled_and_counts_again() {
 
 /// The value in this board's own data.
 fn value(cluster: &Cluster, place: usize) -> String {
-    let (_, answer) = post(cluster.address(place), "/v3/kv/range", r#"{"key":"YQ==","serializable":true}"#);
+    let (_, answer) =
+        post(cluster.address(place), "/v3/kv/range", r#"{"key":"YQ==","serializable":true}"#);
     answer["kvs"][0]["value"].as_str().map_or_else(String::new, str::to_owned)
 }
 
@@ -97,7 +102,8 @@ fn a_majority_of_older_cards_needs_an_operator() {
     assert_eq!(value(&cluster, 0), "MQ==", "nothing is lost");
 }
 
-/// After a power cut, no board remembers another one. The longest log is elected, without an operator.
+/// After a power cut, no board remembers another one. The longest log is elected, without an
+/// operator.
 #[test]
 fn after_a_power_cut_the_newest_card_wins() {
     let mut cluster = Cluster::of(3);
@@ -107,7 +113,8 @@ fn after_a_power_cut_the_newest_card_wins() {
         let leader = cluster.leader();
         cluster.client(leader).put(b"a", b"1").expect("a put");
         until("all have it", || (0..3).all(|place| value(cluster, place) == "MQ=="));
-        // A member can apply an entry before its WAL has it. Without member 2, a put waits for member 0 to sync.
+        // A member can apply an entry before its WAL has it. Without member 2, a put waits for
+        // member 0 to sync.
         cluster.kill(2);
         cluster.put(0, "b", "1");
     });
@@ -133,7 +140,8 @@ fn an_only_voter_that_is_older_than_its_learner_takes_no_writes() {
         until("the learner has it", || value(cluster, learner) == "Mg==");
     });
     cluster.start(0);
-    // On a busy machine, the learner connects later than the board waits for it, and until then the board takes writes.
+    // On a busy machine, the learner connects later than the board waits for it, and until then the
+    // board takes writes.
     until("the error names the member with newer data", || {
         let (_, _, text) = run_at(&cluster, 0..1, &["put", "b", "1", "--command-timeout=1s"]);
         text.contains("only voter, m0, rejects writes") && text.contains(" has newer data")
@@ -143,7 +151,8 @@ fn an_only_voter_that_is_older_than_its_learner_takes_no_writes() {
 
 /// The message of the command for a put that is refused.
 fn refused_put(cluster: &Cluster, place: usize) -> String {
-    let (status, _, errors) = run_at(cluster, place..place + 1, &["put", "b", "1", "--command-timeout=1s"]);
+    let (status, _, errors) =
+        run_at(cluster, place..place + 1, &["put", "b", "1", "--command-timeout=1s"]);
     assert_ne!(status, 0, "a board with older data has taken a write");
     errors
 }

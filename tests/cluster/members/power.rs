@@ -1,11 +1,14 @@
 //! All members lose their power, and only one comes back.
 
-use std::{fs, net::TcpStream};
+use std::fs;
+use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
 use super::{PATIENCE, get, until};
-use crate::support::{client::number, cluster::Cluster, server::skip_on_etcd};
+use crate::support::client::number;
+use crate::support::cluster::Cluster;
+use crate::support::server::skip_on_etcd;
 
 const KEYS: u64 = 20;
 
@@ -15,8 +18,7 @@ fn put(cluster: &Cluster, at: usize, number: u64) {
 
 /// The number of keys in its own data, and the revision.
 fn shown(cluster: &Cluster, at: usize) -> (i64, i64) {
-    let request =
-        json!({"key": "a2V5Lw==", "range_end": "a2V5MA==", "count_only": true, "serializable": true});
+    let request = json!({"key": "a2V5Lw==", "range_end": "a2V5MA==", "count_only": true, "serializable": true});
     let answer = cluster.client(at).until(PATIENCE, |client| client.call("/v3/kv/range", &request));
     let count = answer.get("count").map_or(0, |count| number(count).expect("a number"));
     (count, number(&answer["header"]["revision"]).expect("a number"))
@@ -48,8 +50,8 @@ fn a_lone_member_shows_acknowledged_writes() {
     until("all is there", || (0..3).all(|place| shown(&cluster, place).0 == KEYS as i64));
 }
 
-/// Without a majority, a board serves at once everything that it knows to be committed. Reads wait until that is applied, and the
-/// log says why.
+/// Without a majority, a board serves at once everything that it knows to be committed. Reads wait
+/// until that is applied, and the log says why.
 #[test]
 fn the_progress_of_a_start_is_reported() {
     if skip_on_etcd() {

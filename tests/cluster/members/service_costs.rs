@@ -1,25 +1,21 @@
-//! Measures what 100 boards with ten services each cost a board that answers DNS. Run by hand, because it prints figures and checks
-//! nothing:
+//! Measures what 100 boards with ten services each cost a board that answers DNS. Run by hand,
+//! because it prints figures and checks nothing:
 //!
 //! ```text
 //! cargo build --release
 //! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_services_cost -- --ignored --nocapture
 //! ```
 
-use std::{
-    net::{SocketAddr, UdpSocket},
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::{Duration, Instant},
-};
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use domain::base::{MessageBuilder, Name, Rtype};
 
 use super::PATIENCE;
-use crate::support::{
-    http::{Connection, Request},
-    server::{Server, free_address},
-};
+use crate::support::http::{Connection, Request};
+use crate::support::server::{Server, free_address};
 
 const BOARDS: usize = 100;
 const SERVICES: usize = 10;
@@ -48,7 +44,9 @@ fn asker(dns: SocketAddr) -> UdpSocket {
 fn puts(client: &mut Connection) -> u32 {
     let (begun, mut count) = (Instant::now(), 0);
     while begun.elapsed() < ROUND {
-        client.write_request(&Request { method: "PUT", ..Request::post("/kv/a", b"1") }).expect("it listens");
+        client
+            .write_request(&Request { method: "PUT", ..Request::post("/kv/a", b"1") })
+            .expect("it listens");
         assert_eq!(client.receive().status, 200);
         count += 1;
     }
@@ -65,7 +63,8 @@ fn what_services_cost() {
     for board in 0..BOARDS {
         for service in 0..SERVICES {
             let path = format!("/kv/services/s{service}/b{board}");
-            let value = format!(r#"{{"addresses":["10.0.{board}.{service}"],"port":8080,"healthy":true}}"#);
+            let value =
+                format!(r#"{{"addresses":["10.0.{board}.{service}"],"port":8080,"healthy":true}}"#);
             client
                 .write_request(&Request { method: "PUT", ..Request::post(&path, value.as_bytes()) })
                 .expect("it listens");

@@ -1,7 +1,9 @@
 //! The cluster's timeouts follow the voters' board profiles, unless an operator has set them.
 
-use super::{commands::ok, post, until};
-use crate::support::{cluster::Cluster, server::skip_on_etcd};
+use super::commands::ok;
+use super::{post, until};
+use crate::support::cluster::Cluster;
+use crate::support::server::skip_on_etcd;
 
 const PI_5: (u64, u64) = (100, 1000);
 const PI_ZERO: (u64, u64) = (500, 5000);
@@ -26,7 +28,10 @@ fn join(cluster: &mut Cluster, profile: &str) -> usize {
 
 fn suggests_zero_timeouts(cluster: &Cluster, place: usize) {
     let condition = cluster.server(place).wait_for_condition("timeouts-below-profile");
-    assert_eq!(condition["fix"], "run `solder cluster set --heartbeat-interval 500 --election-timeout 5000`");
+    assert_eq!(
+        condition["fix"],
+        "run `solder cluster set --heartbeat-interval 500 --election-timeout 5000`"
+    );
 }
 
 #[test]
@@ -42,7 +47,8 @@ fn a_slow_board_raises_the_timeouts_once_it_votes() {
     all_use(&cluster, PI_ZERO);
     assert!(cluster.server(zero).conditions("timeouts-below-profile").is_empty());
 
-    // An operator's choice lasts, even if the slow board replays the entries from before that choice.
+    // An operator's choice lasts, even if the slow board replays the entries from before that
+    // choice.
     ok(&cluster, &["cluster", "set", "--heartbeat-interval=100", "--election-timeout=1000"]);
     suggests_zero_timeouts(&cluster, zero);
     cluster.kill(zero);

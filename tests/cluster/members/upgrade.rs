@@ -1,17 +1,18 @@
-//! A rolling upgrade under load to a build that knows one more kind of command, and back before that was used. And an older build
-//! among members that have agreed on the newer kind.
+//! A rolling upgrade under load to a build that knows one more kind of command, and back before
+//! that was used. And an older build among members that have agreed on the newer kind.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    process::Stdio,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use super::until;
-use crate::support::{client::Client, cluster::Cluster, runner, server::skip_on_etcd};
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
+use crate::support::runner;
+use crate::support::server::skip_on_etcd;
 
 const WRITERS: usize = 4;
 
@@ -61,12 +62,17 @@ fn under_load(cluster: &mut Cluster, meanwhile: impl FnOnce(&mut Cluster)) {
     });
     for (key, value) in books.iter().flatten() {
         let rows = cluster.client(0).get(key.as_bytes()).expect("it serves");
-        assert_eq!(rows.rows.first().map(|row| row.value.as_slice()), Some(value.as_bytes()), "{key}");
+        assert_eq!(
+            rows.rows.first().map(|row| row.value.as_slice()),
+            Some(value.as_bytes()),
+            "{key}"
+        );
     }
     assert!(books.iter().all(|book| !book.is_empty()), "a client got no acknowledgement");
 }
 
-/// Restarts a member as a build of this level, and waits until all running members agree on a leader.
+/// Restarts a member as a build of this level, and waits until all running members agree on a
+/// leader.
 fn restart(cluster: &mut Cluster, place: usize, level: &str) {
     cluster.terminate(place);
     cluster.set_environment(place, "SOLDER_TEST_LEVEL", level);
@@ -119,7 +125,9 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
     cluster.client(0).put(b"x", b"2").expect("the others go on");
     cluster.set_environment(2, "SOLDER_TEST_LEVEL", "3");
     cluster.start(2);
-    until("it is back", || cluster.client(2).get(b"x").is_ok_and(|rows| rows.rows[0].value == b"2"));
+    until("it is back", || {
+        cluster.client(2).get(b"x").is_ok_and(|rows| rows.rows[0].value == b"2")
+    });
 }
 
 /// The cluster agrees on the new level while the member that was replaced by an older build is off.

@@ -5,7 +5,10 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use super::{ask, post, until};
-use crate::support::{client::b64, cluster::Cluster, http::Request, server::skip_on_etcd};
+use crate::support::client::b64;
+use crate::support::cluster::Cluster;
+use crate::support::http::Request;
+use crate::support::server::skip_on_etcd;
 
 fn call(address: SocketAddr, token: &str, path: &str, body: &Value) -> (u16, Value) {
     let (body, headers) = (body.to_string(), ["Authorization", token].map(str::to_owned));
@@ -26,7 +29,10 @@ fn a_login_counts_at_all_members() {
         ("user/grant", json!({"user": "root", "role": "root"})),
         ("user/add", json!({"name": "alice", "password": "a"})),
         ("role/add", json!({"name": "lamp"})),
-        ("role/grant", json!({"name": "lamp", "perm": {"permType": "READWRITE", "key": b64(b"lamp")}})),
+        (
+            "role/grant",
+            json!({"name": "lamp", "perm": {"permType": "READWRITE", "key": b64(b"lamp")}}),
+        ),
         ("user/grant", json!({"user": "alice", "role": "lamp"})),
         ("enable", json!({})),
     ];
@@ -45,7 +51,8 @@ fn a_login_counts_at_all_members() {
         token
     };
     let (root, alice) = (log_in(leader, "root", "r"), log_in(follower, "alice", "a"));
-    let (put, get) = (json!({"key": b64(b"lamp"), "value": b64(b"on")}), json!({"key": b64(b"lamp")}));
+    let (put, get) =
+        (json!({"key": b64(b"lamp"), "value": b64(b"on")}), json!({"key": b64(b"lamp")}));
     for address in [leader, follower] {
         assert_eq!(call(address, &alice, "/v3/kv/put", &put).0, 200);
         assert_eq!(
@@ -53,8 +60,12 @@ fn a_login_counts_at_all_members() {
             json!(["alice", "root"])
         );
     }
-    // A linearizable read comes after everything that was acknowledged before it, also what took the right to it away.
-    assert_eq!(call(leader, &root, "/v3/auth/user/revoke", &json!({"name": "alice", "role": "lamp"})).0, 200);
+    // A linearizable read comes after everything that was acknowledged before it, also what took
+    // the right to it away.
+    assert_eq!(
+        call(leader, &root, "/v3/auth/user/revoke", &json!({"name": "alice", "role": "lamp"})).0,
+        200
+    );
     for address in [follower, leader] {
         let (status, answer) = call(address, &alice, "/v3/kv/range", &get);
         assert!(matches!(status, 401 | 403), "{status} {answer}");

@@ -4,19 +4,22 @@ use std::time::{Duration, SystemTime};
 
 use solder_base::types::{ClusterId, MemberRow, NodeId};
 use solder_node::peer::{
-    Frame, Greeting, ListedMember, MemberList, MemberListClient, PeerRejection, PeerTable, PeerUrl, Purpose,
+    Frame, Greeting, ListedMember, MemberList, MemberListClient, PeerRejection, PeerTable, PeerUrl,
+    Purpose,
 };
 
-use super::{
-    fixture::{Board, CLUSTER, pause, run},
-    raw::{Raw, RawListener, greeting},
-};
+use super::fixture::{Board, CLUSTER, pause, run};
+use super::raw::{Raw, RawListener, greeting};
 use crate::support::wait::until;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn peer_table() -> PeerTable {
-    let row = MemberRow { name: "a".into(), peer_urls: vec!["http://a:1".into()], ..MemberRow::default() };
+    let row = MemberRow {
+        name: "a".into(),
+        peer_urls: vec!["http://a:1".into()],
+        ..MemberRow::default()
+    };
     let entry = |id, is_learner| ListedMember { id: NodeId(id), is_learner, row: row.encode() };
     let member_list = vec![entry(1, false), entry(2, true)];
     PeerTable { removed: [NodeId(9)].into(), member_list, ..PeerTable::default() }
@@ -35,15 +38,26 @@ fn ask_greeting() -> Greeting {
 fn a_member_sends_the_list_of_members() {
     run(|executor| async move {
         let one = Board::start(&executor, 1);
-        let asked = asker().fetch(std::slice::from_ref(&one.url), PATIENCE).await.expect("an answer");
-        assert_eq!((asked.cluster, asked.member, asked.members), (CLUSTER, one.id, vec![]), "not told yet");
+        let asked =
+            asker().fetch(std::slice::from_ref(&one.url), PATIENCE).await.expect("an answer");
+        assert_eq!(
+            (asked.cluster, asked.member, asked.members),
+            (CLUSTER, one.id, vec![]),
+            "not told yet"
+        );
         let PeerTable { removed, member_list, .. } = peer_table();
         one.peers.set_members(peer_table());
         // No board answers at the first URL.
         let urls = [RawListener::bind().url(), one.url.clone()];
         let asked = asker().fetch(&urls, PATIENCE).await.expect("an answer");
-        assert_eq!(asked, MemberList { cluster: CLUSTER, member: one.id, members: member_list, removed });
-        assert!(one.peers.metrics().is_empty(), "asking for the member list does not create a peer");
+        assert_eq!(
+            asked,
+            MemberList { cluster: CLUSTER, member: one.id, members: member_list, removed }
+        );
+        assert!(
+            one.peers.metrics().is_empty(),
+            "asking for the member list does not create a peer"
+        );
     });
 }
 
@@ -59,9 +73,13 @@ fn askers_count_as_strangers_to_the_end() {
         assert!(matches!(slow.next().await, Some(Frame::MemberList(_))));
         assert!(slow.next().await.is_none(), "nothing follows");
         let mut newer = Raw::dial(&one.url).await;
-        let answer = newer.greet(Greeting { min_version: 2, max_version: 3, ..ask_greeting() }).await;
+        let answer =
+            newer.greet(Greeting { min_version: 2, max_version: 3, ..ask_greeting() }).await;
         assert_eq!(answer.refusal, Some(PeerRejection::VersionMismatch));
-        assert!(newer.next().await.is_none(), "a caller with an unsupported version gets no member list");
+        assert!(
+            newer.next().await.is_none(),
+            "a caller with an unsupported version gets no member list"
+        );
     });
 }
 
@@ -77,7 +95,9 @@ fn each_kind_of_failure_is_reported() {
         let silent = trouble(url.clone(), Duration::from_millis(50)).await;
         assert_eq!(silent, format!("{url}: no response within 50ms"));
         drop(listener);
-        until("the port is closed", || std::net::TcpStream::connect(("127.0.0.7", url.port)).is_err());
+        until("the port is closed", || {
+            std::net::TcpStream::connect(("127.0.0.7", url.port)).is_err()
+        });
         let gone = trouble(url.clone(), PATIENCE).await;
         assert!(gone.starts_with(&format!("{url}: Connection refused")), "{gone}");
         let one = Board::start(&executor, 1);
@@ -117,7 +137,9 @@ fn the_size_of_answers_is_limited() {
         let listener = RawListener::bind();
         let url = listener.url();
         let play = executor.spawn(async move {
-            for answer in [&[0xff; 8][..], &crate::cluster::peer::raw::bytes_of(&Frame::Ping { number: 1 })] {
+            for answer in
+                [&[0xff; 8][..], &crate::cluster::peer::raw::bytes_of(&Frame::Ping { number: 1 })]
+            {
                 let mut raw = listener.accept_silently().await;
                 let theirs = raw.read_greeting().await;
                 raw.write(&theirs.encode()).await;

@@ -1,34 +1,30 @@
 //! Boards that are identified by keys, and peers that a test plays for them.
 
-use std::{
-    net::{TcpListener, TcpStream},
-    path::{Path, PathBuf},
-    rc::Rc,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_io::Async;
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt};
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    sign::{CertifiedKey, SingleCertAndKey},
-};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_node::peer::{
-    Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls, TlsIdentity,
+    Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls,
+    TlsIdentity,
 };
 use tempfile::TempDir;
 
-use super::{
-    fixture::{Board, options},
-    raw::{FRAME_BYTES_MAX, bytes_of, greeting},
-};
+use super::fixture::{Board, options};
+use super::raw::{FRAME_BYTES_MAX, bytes_of, greeting};
 
 pub(crate) const URL: &str = "https://127.0.0.1:0";
 
@@ -63,8 +59,10 @@ impl Homes {
     pub(crate) fn member(&self, name: &str) -> TlsIdentity {
         let mut board = TlsIdentity::open_or_create(&self.path(name)).expect("room");
         if !board.has_certificate() {
-            let certificate =
-                self.founder.issue_certificate(&board.public_key(), id_of(name)).expect("it has the key");
+            let certificate = self
+                .founder
+                .issue_certificate(&board.public_key(), id_of(name))
+                .expect("it has the key");
             board
                 .install_certificates(&self.founder.ca().expect("it has founded"), &certificate)
                 .expect("it is good");
@@ -169,18 +167,25 @@ impl RawTls {
             Some((chain, key)) => config.with_client_auth_cert(chain, key).expect("they fit"),
             None => config.with_no_client_auth(),
         };
-        let socket = Async::<TcpStream>::connect(([127, 0, 0, 1], url.port)).await.expect("it listens");
+        let socket =
+            Async::<TcpStream>::connect(([127, 0, 0, 1], url.port)).await.expect("it listens");
         let name = ServerName::try_from("anybody").expect("a name");
-        let stream =
-            TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("anybody is good");
+        let stream = TlsConnector::from(Arc::new(config))
+            .connect(name, socket)
+            .await
+            .expect("anybody is good");
         RawTls { stream: TlsStream::Client(stream), input: Vec::new() }
     }
 
     pub(crate) fn exporter(&self) -> [u8; 32] {
         let label = b"EXPORTER-solder-join";
         let exported = match &self.stream {
-            TlsStream::Client(stream) => stream.get_ref().1.export_keying_material([0; 32], label, None),
-            TlsStream::Server(stream) => stream.get_ref().1.export_keying_material([0; 32], label, None),
+            TlsStream::Client(stream) => {
+                stream.get_ref().1.export_keying_material([0; 32], label, None)
+            }
+            TlsStream::Server(stream) => {
+                stream.get_ref().1.export_keying_material([0; 32], label, None)
+            }
         };
         exported.expect("the handshake is done")
     }
@@ -208,7 +213,9 @@ impl RawTls {
 
     pub(crate) async fn next(&mut self) -> Option<Frame> {
         loop {
-            if let Some((frame, length)) = Frame::decode(&self.input, FRAME_BYTES_MAX).expect("good frames") {
+            if let Some((frame, length)) =
+                Frame::decode(&self.input, FRAME_BYTES_MAX).expect("good frames")
+            {
                 self.input.drain(..length);
                 return Some(frame);
             }
@@ -269,5 +276,12 @@ impl RawTlsListener {
 /// A greeting of a board that is no member.
 pub(crate) fn nobodys(purpose: Purpose) -> Greeting {
     let nobody = NodeId(0);
-    Greeting { purpose, cluster: ClusterId(0), from: nobody, to: nobody, incarnation: 0, ..greeting(0, 0) }
+    Greeting {
+        purpose,
+        cluster: ClusterId(0),
+        from: nobody,
+        to: nobody,
+        incarnation: 0,
+        ..greeting(0, 0)
+    }
 }

@@ -1,6 +1,7 @@
 //! The CA in a file of its own.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use solder_base::types::{ClusterId, NodeId};
 use solder_node::peer::{CaBackup, TlsIdentity};
@@ -39,7 +40,9 @@ fn a_copy_of_the_ca_founds_a_cluster_with_that_ca() {
 fn an_invalid_copy_is_explained() {
     let homes = Homes::new();
     let file = homes.path("copy");
-    CaBackup::from_key_dir(&homes.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
+    CaBackup::from_key_dir(&homes.path("1"), CLUSTER)
+        .and_then(|(copy, _)| copy.write(&file))
+        .expect("room");
     let good = fs::read_to_string(&file).expect("text");
     let told = |text: &str| {
         fs::write(&file, text).expect("room");
@@ -52,7 +55,9 @@ fn an_invalid_copy_is_explained() {
     assert!(told(&good[..good.len() / 4]).contains("invalid certificate"));
     assert!(told(&good[..good.len() - 40]).contains("invalid key"));
     let other = Homes::new();
-    CaBackup::from_key_dir(&other.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
+    CaBackup::from_key_dir(&other.path("1"), CLUSTER)
+        .and_then(|(copy, _)| copy.write(&file))
+        .expect("room");
     let other = fs::read_to_string(&file).expect("text");
     let key = "-----BEGIN PRIVATE KEY-----";
     let (certificate, _) = good.split_once(key).expect("PEM");

@@ -1,19 +1,21 @@
 //! The boards of a test, on one thread.
 
-use std::{cell::RefCell, future::Future, rc::Rc, task::Waker, time::Duration};
+use std::cell::RefCell;
+use std::future::Future;
+use std::rc::Rc;
+use std::task::Waker;
+use std::time::Duration;
 
 use async_io::Timer;
 use smol::LocalExecutor;
 use solder_base::types::{
     Bytes, ClusterId, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term,
 };
-use solder_core::{
-    raft::{Envelope, Message, PeerMemory},
-    replica::{PeerMessage, TransferMessage, TransferSession},
-};
+use solder_core::raft::{Envelope, Message, PeerMemory};
+use solder_core::replica::{PeerMessage, TransferMessage, TransferSession};
 use solder_node::peer::{
-    Limits, MemberAddress, Options, PeerEvent, PeerListener, PeerMetrics, PeerRejection, PeerTable, PeerUrl,
-    Peers,
+    Limits, MemberAddress, Options, PeerEvent, PeerListener, PeerMetrics, PeerRejection, PeerTable,
+    PeerUrl, Peers,
 };
 
 use crate::support::wait::{TIMEOUT, until_async, until_ok};
@@ -57,17 +59,24 @@ impl Board {
         Board::start_at(executor, options(id), "http://127.0.0.1:0")
     }
 
-    pub(crate) fn start_at(executor: &Rc<LocalExecutor<'static>>, options: Options, url: &str) -> Board {
+    pub(crate) fn start_at(
+        executor: &Rc<LocalExecutor<'static>>,
+        options: Options,
+        url: &str,
+    ) -> Board {
         let mut url = PeerUrl::parse(url).expect("a URL");
-        // Tests restart boards on the same port. If the kernel chose it, another test could take it in between.
+        // Tests restart boards on the same port. If the kernel chose it, another test could take it
+        // in between.
         if url.port == 0 {
             url.port = crate::support::server::free_address().port();
         }
-        // A process that another test is starting can hold a copy of the previous listener for a moment.
+        // A process that another test is starting can hold a copy of the previous listener for a
+        // moment.
         let listener = until_ok(TIMEOUT, || PeerListener::bind(&url));
         let id = options.member;
         let rng = fastrand::Rng::with_seed(id.0);
-        let peers = Peers::start(options, vec![listener], executor.clone(), rng).expect("good options");
+        let peers =
+            Peers::start(options, vec![listener], executor.clone(), rng).expect("good options");
         Board {
             id,
             url,
@@ -113,7 +122,9 @@ impl Board {
         for event in events {
             match event {
                 PeerEvent::Received(message) => self.messages.borrow_mut().push(message),
-                PeerEvent::MemoryReport { by, memory } => self.greeted.borrow_mut().push((by, memory)),
+                PeerEvent::MemoryReport { by, memory } => {
+                    self.greeted.borrow_mut().push((by, memory))
+                }
                 PeerEvent::Connected(id) => self.met.borrow_mut().push(id),
                 PeerEvent::Disconnected(id) => self.lost.borrow_mut().push(id),
                 PeerEvent::Rejected { by, reason } => self.refusals.borrow_mut().push((by, reason)),
@@ -121,7 +132,9 @@ impl Board {
                     self.disowned.borrow_mut().push((by, has_leader))
                 }
                 // `members::conditions` tests these with whole servers.
-                PeerEvent::LeftCluster(_) | PeerEvent::Restored(_) | PeerEvent::FormerPeer { .. } => {}
+                PeerEvent::LeftCluster(_)
+                | PeerEvent::Restored(_)
+                | PeerEvent::FormerPeer { .. } => {}
             }
         }
     }
@@ -200,7 +213,11 @@ pub(crate) fn heartbeat(from: u64, to: u64, round: u64) -> PeerMessage {
 
 /// A request that no later one replaces.
 pub(crate) fn vote(from: u64, to: u64, index: u64) -> PeerMessage {
-    raft(from, to, Message::VoteRequest { pre: true, last: EntryId::new(1, index), transfer: false })
+    raft(
+        from,
+        to,
+        Message::VoteRequest { pre: true, last: EntryId::new(1, index), transfer: false },
+    )
 }
 
 pub(crate) fn append(from: u64, to: u64, prev: u64, bytes: usize) -> PeerMessage {
@@ -211,5 +228,10 @@ pub(crate) fn append(from: u64, to: u64, prev: u64, bytes: usize) -> PeerMessage
 
 pub(crate) fn transfer(from: u64, to: u64, session: u64) -> PeerMessage {
     let message = TransferMessage::Want { after: KeyRev::new(1, 0), committed: EntryId::default() };
-    PeerMessage::Transfer { from: NodeId(from), to: NodeId(to), session: TransferSession(session), message }
+    PeerMessage::Transfer {
+        from: NodeId(from),
+        to: NodeId(to),
+        session: TransferSession(session),
+        message,
+    }
 }

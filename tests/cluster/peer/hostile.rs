@@ -1,16 +1,16 @@
 //! Invalid bytes, and connections that send nothing.
 
-use std::{fs, time::Duration};
+use std::fs;
+use std::time::Duration;
 
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt as _};
 use solder_core::raft::PeerMemory;
 use solder_node::peer::{CloseReason, Frame, Greeting, PeerTable};
 
-use super::{
-    fixture::{Board, heartbeat, limits, options, pause, run},
-    raw::{FRAME_BYTES_MAX, Raw, bytes_of, greeting},
-};
-use crate::support::{runner, wait::until_async};
+use super::fixture::{Board, heartbeat, limits, options, pause, run};
+use super::raw::{FRAME_BYTES_MAX, Raw, bytes_of, greeting};
+use crate::support::runner;
+use crate::support::wait::until_async;
 
 /// A board that accepts every valid greeting.
 fn open_board(executor: &std::rc::Rc<smol::LocalExecutor<'static>>) -> Board {
@@ -23,7 +23,10 @@ async fn serves(board: &Board) {
     let mut good = Raw::join(&board.url, greeting(2, 1)).await;
     let round = fastrand::u64(..);
     good.send(Frame::Message(heartbeat(2, 1, round))).await;
-    until_async("a good peer is heard", || board.messages().contains(&format!("heartbeat {round}"))).await;
+    until_async("a good peer is heard", || {
+        board.messages().contains(&format!("heartbeat {round}"))
+    })
+    .await;
 }
 
 #[test]
@@ -35,8 +38,13 @@ fn invalid_greetings() {
         bad_sum[47] ^= 1;
         let mut too_long = good;
         too_long[8..10].copy_from_slice(&u16::MAX.to_le_bytes());
-        let inputs: [&[u8]; 5] =
-            [b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", &[0xff; 4096], &bad_sum, &too_long, b"SolderPe\0\0"];
+        let inputs: [&[u8]; 5] = [
+            b"GET / HTTP/1.1\r\nHost: a\r\n\r\n",
+            &[0xff; 4096],
+            &bad_sum,
+            &too_long,
+            b"SolderPe\0\0",
+        ];
         for (count, input) in (1..).zip(inputs) {
             let mut raw = Raw::dial(&board.url).await;
             raw.write(input).await;
@@ -61,17 +69,21 @@ fn invalid_frames() {
         let mut bad_sum = good.clone();
         bad_sum[10] ^= 1;
         let too_long = [(FRAME_BYTES_MAX + 1).to_le_bytes(), [0; 4]].concat();
-        let unknown_kind = [&[1, 0, 0, 0][..], &crc32fast::hash(&[77]).to_le_bytes(), &[77]].concat();
+        let unknown_kind =
+            [&[1, 0, 0, 0][..], &crc32fast::hash(&[77]).to_le_bytes(), &[77]].concat();
         let of_another = bytes_of(&Frame::Message(heartbeat(4, 1, 1)));
         let for_another = bytes_of(&Frame::Message(heartbeat(3, 5, 1)));
-        for input in [bad_sum, too_long, unknown_kind, of_another, for_another, vec![0xff; 20_000]] {
+        for input in [bad_sum, too_long, unknown_kind, of_another, for_another, vec![0xff; 20_000]]
+        {
             let mut raw = Raw::join(&board.url, greeting(3, 1)).await;
             // The other side ends the connection while something is still on its way.
             raw.write(&input).await;
             assert_eq!(board.figures(3).malformed, 0);
             assert_eq!(raw.bye().await, Some(CloseReason::Malformed));
-            until_async("counted", || board.peers.metrics().iter().all(|figures| figures.malformed == 1))
-                .await;
+            until_async("counted", || {
+                board.peers.metrics().iter().all(|figures| figures.malformed == 1)
+            })
+            .await;
             drop(raw);
             until_async("gone", || board.peers.metrics().is_empty()).await;
         }
@@ -129,7 +141,10 @@ fn endless_reminders() {
             let reminders = bytes_of(&Frame::Reminder(PeerMemory::NONE)).repeat(10_000);
             while raw.socket.write_all(&reminders).await.is_ok() {}
         });
-        until_async("the board has as much as it takes", || board.figures(3).bytes_received >= most).await;
+        until_async("the board has as much as it takes", || {
+            board.figures(3).bytes_received >= most
+        })
+        .await;
         for _ in 0..20 {
             pause(Duration::from_millis(5)).await;
             let read = board.figures(3).bytes_received;

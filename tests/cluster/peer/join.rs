@@ -1,25 +1,21 @@
 //! Boards that join, and attackers between them and the cluster.
 
-use std::{
-    cell::{Cell, RefCell},
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use ring::hmac;
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_node::peer::{
     Frame, Greeting, JoinClient, JoinCredentials, JoinError, JoinFrame, JoinHandler, JoinRequest,
-    JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList, Options, PeerRejection,
-    PeerTable, PeerUrl, ProofRejection, Purpose,
+    JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList, Options,
+    PeerRejection, PeerTable, PeerUrl, ProofRejection, Purpose,
 };
 
-use super::{
-    boards::{Homes, RawTls, RawTlsListener, URL, nobodys},
-    fixture::{Board, limits, pause, run},
-    raw::{Raw, bytes_of, greeting},
-};
+use super::boards::{Homes, RawTls, RawTlsListener, URL, nobodys};
+use super::fixture::{Board, limits, pause, run};
+use super::raw::{Raw, bytes_of, greeting};
 use crate::support::wait::until_async;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -143,7 +139,8 @@ fn a_board_is_admitted() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = homes.start(&executor, 1);
-        let mut two = solder_node::peer::TlsIdentity::open_or_create(&homes.path("2")).expect("room");
+        let mut two =
+            solder_node::peer::TlsIdentity::open_or_create(&homes.path("2")).expect("room");
         let request = request(two.public_key());
         let desk = desk(welcome(&homes, &request));
         one.peers.set_join_handler(desk.clone());
@@ -153,18 +150,26 @@ fn a_board_is_admitted() {
             assert_eq!(answer, Ok(desk.answer.clone()));
         }
         assert_eq!(*desk.requests.borrow(), [request.clone(), request]);
-        let JoinResponse::Welcome { ca, certificate, .. } = &desk.answer else { panic!("it is one") };
+        let JoinResponse::Welcome { ca, certificate, .. } = &desk.answer else {
+            panic!("it is one")
+        };
         two.install_certificates(ca, certificate).expect("good");
         let two = homes.start(&executor, 2);
-        one.peers.set_members(PeerTable { members: vec![homes.address(&two, true)], ..PeerTable::default() });
-        two.peers.set_members(PeerTable { members: vec![homes.address(&one, true)], ..PeerTable::default() });
+        one.peers.set_members(PeerTable {
+            members: vec![homes.address(&two, true)],
+            ..PeerTable::default()
+        });
+        two.peers.set_members(PeerTable {
+            members: vec![homes.address(&one, true)],
+            ..PeerTable::default()
+        });
         one.reaches(&two).await;
         assert_eq!(one.peers.accept_metrics().refused, 0);
     });
 }
 
-/// Members that keep only the public half of a secret admit boards that know the secret, and tell boards of older builds why they
-/// cannot.
+/// Members that keep only the public half of a secret admit boards that know the secret, and tell
+/// boards of older builds why they cannot.
 #[test]
 fn members_need_only_the_public_half_of_a_secret() {
     run(|executor| async move {
@@ -358,7 +363,8 @@ fn a_joining_board_sends_nothing_before_the_members_proof() {
                 let mut raw = fake.accept().await.expect("it believes the certificate");
                 let theirs = raw.read_greeting().await.expect("a greeting");
                 raw.write(&theirs.encode()).await;
-                let Some(JoinFrame::Proof { mac: newcomers, .. }) = raw.next_of_joining().await else {
+                let Some(JoinFrame::Proof { mac: newcomers, .. }) = raw.next_of_joining().await
+                else {
                     panic!("it begins with a proof")
                 };
                 raw.send(match attempt {
@@ -399,7 +405,8 @@ fn a_fingerprint_belongs_to_one_cluster() {
         );
         assert!(desk.requests.borrow().is_empty());
         // A member that would make the joining board trust another CA from then on.
-        one.peers.set_join_handler(self::desk(welcome(&other, &request(other.founder().public_key()))));
+        one.peers
+            .set_join_handler(self::desk(welcome(&other, &request(other.founder().public_key()))));
         let told = join(&one.url, &pass(Some(homes.pin()))).await;
         assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}");
         // A server that shows the right CA certificate with its own chain is no member.
@@ -412,8 +419,8 @@ fn a_fingerprint_belongs_to_one_cluster() {
         ];
         for fake in fakes {
             let url = fake.url();
-            let playing =
-                executor.spawn(async move { assert!(fake.accept().await.is_none(), "not believed") });
+            let playing = executor
+                .spawn(async move { assert!(fake.accept().await.is_none(), "not believed") });
             let told = join(&url, &pass(Some(homes.pin()))).await;
             assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}");
             playing.await;
@@ -428,9 +435,15 @@ fn joining_needs_tls() {
         let one = Board::start_at(&executor, homes.options(1), "http://127.0.0.1:0");
         one.peers.set_join_handler(desk(elsewhere()));
         let told = join(&one.url, &pass(None)).await;
-        assert!(matches!(&told, Err(JoinError::Refused(text)) if text.contains("https://")), "{told:?}");
+        assert!(
+            matches!(&told, Err(JoinError::Refused(text)) if text.contains("https://")),
+            "{told:?}"
+        );
         let mut raw = Raw::dial(&one.url).await;
-        assert_eq!(raw.greet(nobodys(Purpose::Join)).await.refusal, Some(PeerRejection::TlsRequired));
+        assert_eq!(
+            raw.greet(nobodys(Purpose::Join)).await.refusal,
+            Some(PeerRejection::TlsRequired)
+        );
         assert!(raw.next().await.is_none(), "it closes");
         let secure = PeerUrl { is_tls: true, ..one.url.clone() };
         let told = join(&secure, &pass(None)).await;
@@ -445,7 +458,10 @@ fn other_versions_are_reported() {
         let (one, _) = open(&executor, &homes, limits());
         let mut raw = RawTls::dial(&one.url, None).await;
         let newer = Greeting { min_version: 2, max_version: 3, ..nobodys(Purpose::Join) };
-        assert_eq!(raw.greet(newer).await.expect("an answer").refusal, Some(PeerRejection::VersionMismatch));
+        assert_eq!(
+            raw.greet(newer).await.expect("an answer").refusal,
+            Some(PeerRejection::VersionMismatch)
+        );
         assert!(raw.next().await.is_none(), "it closes");
     });
 }
@@ -471,7 +487,10 @@ fn the_size_of_join_requests_is_limited() {
         let mut raw = RawTls::dial(&one.url, None).await;
         raw.greet(nobodys(Purpose::Join)).await.expect("an answer");
         raw.write(&[&(17u32 << 10).to_le_bytes()[..], &[0; 4]].concat()).await;
-        assert!(raw.next().await.is_none(), "a frame with too great a length must close the connection");
+        assert!(
+            raw.next().await.is_none(),
+            "a frame with too great a length must close the connection"
+        );
         let mut raw = RawTls::dial(&one.url, None).await;
         raw.greet(nobodys(Purpose::Join)).await.expect("an answer");
         let mac = mac(&SECRET, "newcomer", &raw.exporter());
@@ -503,12 +522,18 @@ fn slow_joining_boards_are_disconnected() {
         proven.greet(nobodys(Purpose::Join)).await.expect("an answer");
         proven.send(proof(mac(&SECRET, "newcomer", &proven.exporter()))).await;
         proven.next_of_joining().await.expect("its proof");
-        assert!(proven.next().await.is_none(), "a client that sends no request must be disconnected");
+        assert!(
+            proven.next().await.is_none(),
+            "a client that sends no request must be disconnected"
+        );
         assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
         // If the cluster itself is slow, the board is told so in time.
         desk.takes.set(PATIENCE);
         let told = join(&one.url, &pass(None)).await;
-        assert!(matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("timed out")), "{told:?}");
+        assert!(
+            matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("timed out")),
+            "{told:?}"
+        );
         let late = ask(&one.url, &pass(None), &any_request(), quick / 2).await;
         assert!(
             matches!(&late, Err(JoinError::Unreachable(text)) if text.contains("no response within")),
@@ -517,7 +542,8 @@ fn slow_joining_boards_are_disconnected() {
     });
 }
 
-/// Boards that wait for admission have their own places, so they displace neither strangers nor members.
+/// Boards that wait for admission have their own places, so they displace neither strangers nor
+/// members.
 #[test]
 fn waiting_boards_displace_no_other_connections() {
     run(|executor| async move {
@@ -538,8 +564,14 @@ fn waiting_boards_displace_no_other_connections() {
             );
         }
         let two = homes.start(&executor, 2);
-        two.peers.set_members(PeerTable { members: vec![homes.address(&one, true)], ..PeerTable::default() });
-        one.peers.set_members(PeerTable { members: vec![homes.address(&two, true)], ..PeerTable::default() });
+        two.peers.set_members(PeerTable {
+            members: vec![homes.address(&one, true)],
+            ..PeerTable::default()
+        });
+        one.peers.set_members(PeerTable {
+            members: vec![homes.address(&two, true)],
+            ..PeerTable::default()
+        });
         two.reaches(&one).await;
         assert_eq!((one.peers.accept_metrics().evicted, desk.requests.borrow().len()), (0, 16));
         desk.takes.set(Duration::ZERO);

@@ -1,27 +1,23 @@
 //! Boards that are identified by keys: what each may do, whatever clocks and URLs say.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::PathBuf,
-    rc::Rc,
-    time::{Duration, SystemTime},
-};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
 
 use futures_lite::future::or;
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, NodeId};
 use solder_node::peer::{
-    CloseReason, Frame, Greeting, MemberAddress, MemberListClient, Options, PeerListener, PeerRejection,
-    PeerTable, PeerUrl, Purpose, Tls, TlsIdentity,
+    CloseReason, Frame, Greeting, MemberAddress, MemberListClient, Options, PeerListener,
+    PeerRejection, PeerTable, PeerUrl, Purpose, Tls, TlsIdentity,
 };
 use tempfile::TempDir;
 
-use super::{
-    boards::{Homes, RawTls, RawTlsListener, URL, in_1970, in_2090, nobodys},
-    fixture::{Board, options, pause, run},
-    raw::{Raw, greeting},
-};
+use super::boards::{Homes, RawTls, RawTlsListener, URL, in_1970, in_2090, nobodys};
+use super::fixture::{Board, options, pause, run};
+use super::raw::{Raw, greeting};
 use crate::support::wait::{TIMEOUT, until_async, until_ok};
 
 /// Each board has the others' keys in its table, and keeps connections to them.
@@ -60,13 +56,19 @@ fn no_clock_is_needed() {
         let stranger = Board::start_at(&executor, options, URL);
         knows(&stranger, vec![homes.address(&one, true)]);
         knows(&one, vec![strangers.address(&stranger, true)]);
-        until_async("both fail", || stranger.figures(1).dials_failed > 2 && one.figures(4).dials_failed > 2)
-            .await;
-        assert!(stranger.refusals().is_empty() && stranger.messages().is_empty(), "not even a greeting");
+        until_async("both fail", || {
+            stranger.figures(1).dials_failed > 2 && one.figures(4).dials_failed > 2
+        })
+        .await;
+        assert!(
+            stranger.refusals().is_empty() && stranger.messages().is_empty(),
+            "not even a greeting"
+        );
     });
 }
 
-/// Another board of the cluster uses a member's id: its certificate is from the right CA, but its key is wrong.
+/// Another board of the cluster uses a member's id: its certificate is from the right CA, but its
+/// key is wrong.
 #[test]
 fn a_member_is_identified_by_its_key() {
     run(|executor| async move {
@@ -78,10 +80,14 @@ fn a_member_is_identified_by_its_key() {
         homes.member("2");
         knows(&one, vec![homes.address(&impostor, true)]);
         knows(&impostor, vec![homes.address(&one, true)]);
-        until_async("the impostor is refused once", || impostor.refusals() == [(1, PeerRejection::WrongKey)])
-            .await;
+        until_async("the impostor is refused once", || {
+            impostor.refusals() == [(1, PeerRejection::WrongKey)]
+        })
+        .await;
         until_async("connections to the impostor fail", || one.figures(2).dials_failed > 2).await;
-        assert!(one.messages().is_empty() && impostor.messages().is_empty() && !one.is_connected(2));
+        assert!(
+            one.messages().is_empty() && impostor.messages().is_empty() && !one.is_connected(2)
+        );
         assert_eq!(one.refusals(), [], "refusals from an impostor are ignored");
         // With the new key in the member table, both connect again.
         let renewed = MemberAddress { key: homes.member("9").key_hash(), ..impostor.address(true) };
@@ -99,8 +105,11 @@ fn only_members_can_report_a_wiped_disk() {
         let one = homes.start(&executor, 1);
         homes.member("2");
         homes.member("9");
-        let member =
-            MemberAddress { id: NodeId(2), key: homes.member("2").key_hash(), ..MemberAddress::default() };
+        let member = MemberAddress {
+            id: NodeId(2),
+            key: homes.member("2").key_hash(),
+            ..MemberAddress::default()
+        };
         one.peers.set_members(PeerTable {
             members: vec![member],
             accepts_guests: true,
@@ -174,7 +183,8 @@ fn a_connection_without_a_certificate_can_only_join() {
         let mut stranger = RawTls::dial(&one.url, Some(&strangers.path("1"))).await;
         assert_eq!(stranger.greet(nobodys(Purpose::Join)).await, None);
         assert!(one.peers.metrics().is_empty());
-        // With a certificate of this cluster it is a guest. (A founder makes its own before it has an id.)
+        // With a certificate of this cluster it is a guest. (A founder makes its own before it has
+        // an id.)
         let two = homes.start(&executor, 2);
         two.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         let mut guest = RawTls::dial(&two.url, Some(&homes.path("1"))).await;
@@ -238,9 +248,16 @@ fn a_removed_member_is_disconnected_and_stays_out() {
         let connections = one.figures(3).connections;
         let members = vec![homes.address(&three, true)];
         let removed = BTreeSet::from([NodeId(2)]);
-        one.peers.set_members(PeerTable { members, removed, accepts_guests: true, ..PeerTable::default() });
-        until_async("the removed member is refused", || two.refusals() == [(1, PeerRejection::Removed)])
-            .await;
+        one.peers.set_members(PeerTable {
+            members,
+            removed,
+            accepts_guests: true,
+            ..PeerTable::default()
+        });
+        until_async("the removed member is refused", || {
+            two.refusals() == [(1, PeerRejection::Removed)]
+        })
+        .await;
         until_async("its attempts are refused", || two.figures(1).dials_failed > 2).await;
         one.reaches(&three).await;
         assert_eq!(one.figures(3).connections, connections, "other connections are not affected");
@@ -340,15 +357,17 @@ fn members_can_ask_for_the_list_of_members() {
         let homes = Homes::new();
         let one = homes.start(&executor, 1);
         homes.member("2");
-        let asker = MemberListClient::new(Some(Tls::Board(homes.path("2"))), in_1970).expect("good files");
+        let asker =
+            MemberListClient::new(Some(Tls::Board(homes.path("2"))), in_1970).expect("good files");
         let patience = Duration::from_secs(20);
         let told = asker.fetch(std::slice::from_ref(&one.url), patience).await.expect("an answer");
         assert_eq!(told.member, one.id);
         // A board with a key but without a certificate cannot ask.
         let nobody = TlsIdentity::open_or_create(&homes.path("3")).expect("room");
         assert!(!nobody.has_certificate());
-        let told =
-            MemberListClient::new(Some(Tls::Board(homes.path("3"))), in_1970).err().expect("it has none");
+        let told = MemberListClient::new(Some(Tls::Board(homes.path("3"))), in_1970)
+            .err()
+            .expect("it has none");
         assert!(told.contains("member.crt"), "{told}");
     });
 }
@@ -364,8 +383,11 @@ async fn asks_for_the_key(
     one.peers.set_members(PeerTable { members, accepts_guests: true, ..PeerTable::default() });
     knows(&two, vec![homes.address(&one, false)]);
     // There is no other CA for https.
-    let told =
-        two.peers.request_ca_key(None).await.map(|(key, for_https)| for_https.map_or(key, |_| Bytes::new()));
+    let told = two
+        .peers
+        .request_ca_key(None)
+        .await
+        .map(|(key, for_https)| for_https.map_or(key, |_| Bytes::new()));
     assert!(told.as_ref().ok().is_none_or(|key| Some(key) == homes.founder().ca_key().as_ref()));
     told
 }
@@ -373,7 +395,8 @@ async fn asks_for_the_key(
 #[test]
 fn only_voters_get_the_ca_key() {
     run(|executor| async move {
-        let told = asks_for_the_key(&executor, Some).await.expect("it votes, and has shown its key");
+        let told =
+            asks_for_the_key(&executor, Some).await.expect("it votes, and has shown its key");
         assert!(!told.is_empty());
         let refused = async |listed: fn(MemberAddress) -> Option<MemberAddress>| {
             asks_for_the_key(&executor, listed).await.expect_err("it must not have it")
@@ -397,23 +420,32 @@ fn voters_are_asked_in_turn() {
             (homes.start(&executor, 1), homes.start(&executor, 2), homes.start(&executor, 3));
         let told = three.peers.request_ca_key(None).await.expect_err("no other voter is known");
         assert!(told.contains("no other voter"), "{told}");
-        // Only the founder has the key. The second member is a voter without it, and the last one is gone.
+        // Only the founder has the key. The second member is a voter without it, and the last one
+        // is gone.
         let (one_is, two_is) = (homes.address(&one, false), homes.address(&two, false));
         all_know_each_other(&homes, &[&one, &two, &three]);
         knows(&three, vec![two_is.clone()]);
         let told = three.peers.request_ca_key(None).await.expect_err("it has none");
         assert!(told.contains("member 2 does not have the CA key"), "{told}");
         let gone = PeerUrl::parse("https://127.0.0.1:1").expect("a URL");
-        let first =
-            MemberAddress { id: NodeId(0), urls: vec![gone], is_voter: true, ..MemberAddress::default() };
-        knows(&three, vec![first, MemberAddress { id: NodeId(9), ..one_is.clone() }, two_is, one_is]);
+        let first = MemberAddress {
+            id: NodeId(0),
+            urls: vec![gone],
+            is_voter: true,
+            ..MemberAddress::default()
+        };
+        knows(
+            &three,
+            vec![first, MemberAddress { id: NodeId(9), ..one_is.clone() }, two_is, one_is],
+        );
         let (key, _) = three.peers.request_ca_key(None).await.expect("one of them has it");
         homes.member("3").install_ca_key(&key).expect("the right one");
         assert_eq!(homes.member("3").ca_key(), homes.founder().ca_key());
     });
 }
 
-/// A board that ran alone without TLS must admit others. It needs no restart, and existing connections stay.
+/// A board that ran alone without TLS must admit others. It needs no restart, and existing
+/// connections stay.
 #[test]
 fn a_board_starts_to_use_its_key() {
     run(|executor| async move {
@@ -460,11 +492,13 @@ fn missing_files_are_reported() {
         let dir = TempDir::new().expect("room");
         TlsIdentity::open_or_create(dir.path()).expect("room").found_cluster().expect("room");
         fs::remove_file(dir.path().join("ca.crt")).expect("there");
-        let listener = PeerListener::bind(&PeerUrl::parse(URL).expect("a URL")).expect("a free port");
+        let listener =
+            PeerListener::bind(&PeerUrl::parse(URL).expect("a URL")).expect("a free port");
         let options = Options { tls: Some(Tls::Board(dir.path().to_owned())), ..options(1) };
         let rng = fastrand::Rng::with_seed(1);
-        let told =
-            solder_node::peer::Peers::start(options, vec![listener], executor, rng).err().expect("damaged");
+        let told = solder_node::peer::Peers::start(options, vec![listener], executor, rng)
+            .err()
+            .expect("damaged");
         assert!(told.contains("ca.crt"), "{told}");
     });
 }

@@ -5,10 +5,8 @@ use std::time::Duration;
 use solder_base::types::NodeId;
 use solder_node::peer::{Frame, MemberAddress, PeerTable, Purpose};
 
-use super::{
-    fixture::{Board, append, describe, heartbeat, limits, pause, run},
-    raw::{Raw, RawListener},
-};
+use super::fixture::{Board, append, describe, heartbeat, limits, pause, run};
+use super::raw::{Raw, RawListener};
 use crate::support::wait::until_async;
 
 /// Larger than a message of the urgent lane.
@@ -72,7 +70,9 @@ fn heartbeats_overtake_large_messages() {
 
 /// Answers the last ping in bulk.
 async fn pongs(bulk: &mut Raw, board: &Board) {
-    let Some(Frame::Ping { number }) = bulk.next().await else { panic!("bulk is empty: a ping follows") };
+    let Some(Frame::Ping { number }) = bulk.next().await else {
+        panic!("bulk is empty: a ping follows")
+    };
     let before = board.figures(2).bytes_received;
     bulk.send(Frame::Pong { number }).await;
     until_async("the pong came", || board.figures(2).bytes_received > before).await;
@@ -92,8 +92,8 @@ fn appends_stay_in_order_over_both_lanes() {
                 one.peers.send(append(1, 2, prev, bytes));
                 wanted.push(format!("append {prev}"));
             }
-            // A large Append may overtake an urgent one that was sent just before. It is then rejected and probed. That is rare,
-            // and not tested here.
+            // A large Append may overtake an urgent one that was sent just before. It is then
+            // rejected and probed. That is rare, and not tested here.
             until_async("all came", || two.messages().len() == wanted.len()).await;
             let mut got = two.messages();
             got[wanted.len() - 6..].sort();
@@ -144,7 +144,10 @@ fn a_slow_reader_delays_no_other_peer() {
         while next_message(&mut slow).await != "heartbeat 7" {
             before += 1;
         }
-        assert!(before < sent - 5, "{before} of {sent} were before it: it did not pass those that waited");
+        assert!(
+            before < sent - 5,
+            "{before} of {sent} were before it: it did not pass those that waited"
+        );
     });
 }
 
@@ -190,7 +193,8 @@ fn the_queue_of_an_unreachable_peer() {
             one.peers.send(append(1, 2, round, 10));
             pause(Duration::from_millis(1)).await;
         }
-        let two = Board::start_at(&executor, crate::cluster::peer::fixture::options(2), &url.to_string());
+        let two =
+            Board::start_at(&executor, crate::cluster::peer::fixture::options(2), &url.to_string());
         until_async("the first message arrives", || !two.messages().is_empty()).await;
         assert_eq!(two.messages()[0], "heartbeat 500");
         assert!(one.figures(2).dropped >= 400, "{:?}", one.figures(2));

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::{EntryId, Index, NodeId, ProcessStart, Term};
-use solder_core::{
-    raft::{Envelope, Message},
-    replica::PeerMessage,
-};
+use solder_core::raft::{Envelope, Message};
+use solder_core::replica::PeerMessage;
 use solder_node::peer::{Options, PeerRejection, PeerTable};
 
 use super::fixture::{Board, options, run};
@@ -33,7 +31,8 @@ fn a_removed_member_is_told_and_stays_out() {
         };
         one.peers.set_members(peer_table);
         one.heartbeat(2, 1);
-        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::Removed)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::Removed)])
+            .await;
         assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
         until_async("its attempts are refused", || two.figures(1).dials_failed > 2).await;
         assert!(one.peers.accept_metrics().refused > 2);
@@ -51,7 +50,8 @@ fn a_member_that_is_no_longer_in_the_table_is_told() {
         two.keeps(&[&one]);
         one.reaches(&two).await;
         one.knows(&[]);
-        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::NotMember)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::NotMember)])
+            .await;
         one.knows(&[&two]);
         one.reaches(&two).await;
         two.reaches(&one).await;
@@ -75,7 +75,8 @@ fn a_member_changes_its_address() {
     });
 }
 
-/// Its address in the table is wrong, or it is in no table yet. It gets answers on the connection that it made itself.
+/// Its address in the table is wrong, or it is in no table yet. It gets answers on the connection
+/// that it made itself.
 #[test]
 fn an_unreachable_member_is_answered_on_its_own_connection() {
     run(|executor| async move {
@@ -91,7 +92,8 @@ fn an_unreachable_member_is_answered_on_its_own_connection() {
         assert_eq!(one.figures(2).connections, [1, 0]);
         // A leader whose table lacks it ends the connection.
         one.knows(&[]);
-        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::NotMember)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::NotMember)])
+            .await;
     });
 }
 
@@ -106,8 +108,9 @@ fn changes_of_voters_and_older_storage_are_sent_at_once() {
         one.keeps(&[&two]);
         two.keeps(&[&one]);
         until_async("connected", || one.is_connected(2) && two.is_connected(1)).await;
-        let told =
-            |board: &Board| board.last_memory(1).map(|memory| (memory.is_one_of_two, memory.is_rolled_back));
+        let told = |board: &Board| {
+            board.last_memory(1).map(|memory| (memory.is_one_of_two, memory.is_rolled_back))
+        };
         until_async("greeted", || told(&two) == Some((false, false))).await;
         let log_end = EntryId::new(3, 7);
         one.peers.set_raft_status(log_end, Some([NodeId(1), NodeId(2)]), false);

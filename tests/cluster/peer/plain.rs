@@ -5,10 +5,8 @@ use std::time::Duration;
 use solder_base::types::NodeId;
 use solder_node::peer::{CloseReason, Frame, MemberAddress, Options, PeerTable, PeerUrl, Purpose};
 
-use super::{
-    fixture::{Board, options, pause, run, vote},
-    raw::RawListener,
-};
+use super::fixture::{Board, options, pause, run, vote};
+use super::raw::RawListener;
 use crate::support::wait::until_async;
 
 #[test]
@@ -20,7 +18,11 @@ fn messages_go_both_ways() {
         assert!(!one.is_connected(2), "without messages, no connection is made");
         one.reaches(&two).await;
         two.reaches(&one).await;
-        assert_eq!(two.figures(1).connections, [1, 0], "the answer goes back on the same connection");
+        assert_eq!(
+            two.figures(1).connections,
+            [1, 0],
+            "the answer goes back on the same connection"
+        );
         assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
         until_async("a round trip", || {
             one.figures(2).round_trip.is_some() && two.figures(1).round_trip.is_some()
@@ -90,7 +92,8 @@ fn the_end_of_a_peer_is_reported_and_it_is_found_again() {
     });
 }
 
-/// A board says goodbye before it ends. Other ends of a connection do not count as the end of a board.
+/// A board says goodbye before it ends. Other ends of a connection do not count as the end of a
+/// board.
 #[test]
 fn only_the_end_of_a_process_counts_as_lost() {
     run(|executor| async move {
@@ -127,13 +130,22 @@ fn names_are_resolved_and_all_urls_tried() {
         let one = Board::start(&executor, 1);
         let url = |url: String| PeerUrl::parse(&url).expect("a URL");
         let port = two.url.port;
-        let urls = vec![url("http://board.invalid:1".into()), url(format!("http://localhost:{port}"))];
-        let members =
-            vec![MemberAddress { id: NodeId(2), urls, keep_alive: true, ..MemberAddress::default() }];
+        let urls =
+            vec![url("http://board.invalid:1".into()), url(format!("http://localhost:{port}"))];
+        let members = vec![MemberAddress {
+            id: NodeId(2),
+            urls,
+            keep_alive: true,
+            ..MemberAddress::default()
+        }];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
         until_async("connected", || one.is_connected(2)).await;
         assert_eq!(one.figures(2).dials_failed, 1);
-        assert_eq!(two.figures(1).connections, [1, 0], "a member that is not in the table yet is accepted");
+        assert_eq!(
+            two.figures(1).connections,
+            [1, 0],
+            "a member that is not in the table yet is accepted"
+        );
     });
 }
 
@@ -152,7 +164,8 @@ fn an_unneeded_connection_is_closed() {
         one.peers.send(crate::cluster::peer::fixture::transfer(1, 2, 9));
         until_async("the transfer came", || two.messages() == ["transfer 9"]).await;
         let listener = RawListener::bind();
-        let three = MemberAddress { id: NodeId(3), urls: vec![listener.url()], ..MemberAddress::default() };
+        let three =
+            MemberAddress { id: NodeId(3), urls: vec![listener.url()], ..MemberAddress::default() };
         let members = vec![two.address(true), three];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
         one.heartbeat(3, 1);

@@ -1,9 +1,7 @@
 //! A peer that the test plays, byte by byte.
 
-use std::{
-    io,
-    net::{TcpListener, TcpStream},
-};
+use std::io;
+use std::net::{TcpListener, TcpStream};
 
 use async_io::Async;
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt};
@@ -47,8 +45,9 @@ impl Raw {
     }
 
     pub(crate) async fn dial(url: &PeerUrl) -> Raw {
-        let address =
-            format!("{}:{}", url.host, url.port).parse::<std::net::SocketAddr>().expect("an address");
+        let address = format!("{}:{}", url.host, url.port)
+            .parse::<std::net::SocketAddr>()
+            .expect("an address");
         Raw::new(Async::<TcpStream>::connect(address).await.expect("it listens"))
     }
 
@@ -82,7 +81,9 @@ impl Raw {
     /// The next frame. `None`: the other side has closed the connection.
     pub(crate) async fn next(&mut self) -> Option<Frame> {
         loop {
-            if let Some((frame, length)) = Frame::decode(&self.input, FRAME_BYTES_MAX).expect("good frames") {
+            if let Some((frame, length)) =
+                Frame::decode(&self.input, FRAME_BYTES_MAX).expect("good frames")
+            {
                 self.input.drain(..length);
                 return Some(frame);
             }

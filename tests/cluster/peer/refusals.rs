@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use solder_base::types::{ClusterId, NodeId};
 use solder_node::peer::{CloseReason, Greeting, MemberAddress, Options, PeerRejection, PeerTable};
 
-use super::{
-    fixture::{Board, CLUSTER, limits, run},
-    raw::{Raw, greeting},
-};
+use super::fixture::{Board, CLUSTER, limits, run};
+use super::raw::{Raw, greeting};
 use crate::support::wait::until_async;
 
 async fn verdict(board: &Board, greeting: Greeting) -> Option<PeerRejection> {
@@ -31,7 +29,8 @@ fn each_reason_for_a_refusal() {
         let one = Board::start(&executor, 1);
         let removed = BTreeSet::from([NodeId(9)]);
         let members = vec![MemberAddress { id: NodeId(2), ..MemberAddress::default() }];
-        let peer_table = PeerTable { members, removed, accepts_guests: false, ..PeerTable::default() };
+        let peer_table =
+            PeerTable { members, removed, accepts_guests: false, ..PeerTable::default() };
         one.peers.set_members(peer_table.clone());
         let good = greeting(2, 1);
         assert_eq!(verdict(&one, good).await, None);
@@ -54,7 +53,10 @@ fn each_reason_for_a_refusal() {
         );
         one.peers.set_members(PeerTable { accepts_guests: true, ..peer_table });
         assert_eq!(verdict(&one, Greeting { from: NodeId(4), ..good }).await, None);
-        assert_eq!(verdict(&one, Greeting { from: NodeId(9), ..good }).await, Some(PeerRejection::Removed));
+        assert_eq!(
+            verdict(&one, Greeting { from: NodeId(9), ..good }).await,
+            Some(PeerRejection::Removed)
+        );
     });
 }
 
@@ -104,7 +106,11 @@ fn a_wrong_url() {
         one.peers.set_members(PeerTable { members: vec![three], ..PeerTable::default() });
         until_async("refused", || one.figures(3).dials_failed > 1).await;
         assert!(two.peers.accept_metrics().refused > 0 && !one.is_connected(3));
-        assert_eq!(one.refusals(), [], "a wrong URL is not reported, because it may be corrected soon");
+        assert_eq!(
+            one.refusals(),
+            [],
+            "a wrong URL is not reported, because it may be corrected soon"
+        );
     });
 }
 
@@ -122,7 +128,8 @@ fn a_newer_build_is_also_refused_by_the_connecting_side() {
         one.peers.set_members(PeerTable { members: vec![two], ..PeerTable::default() });
         let mut raw = listener.accept_silently().await;
         let theirs = raw.read_greeting().await;
-        let answer = Greeting { min_version: 2, max_version: 3, from: theirs.to, to: theirs.from, ..theirs };
+        let answer =
+            Greeting { min_version: 2, max_version: 3, from: theirs.to, to: theirs.from, ..theirs };
         raw.write(&answer.encode()).await;
         until_async("refused", || one.refusals() == [(2, PeerRejection::VersionMismatch)]).await;
     });
@@ -133,9 +140,13 @@ fn a_newer_build_is_also_refused_by_the_connecting_side() {
 fn a_wiped_disk() {
     run(|executor| async move {
         let one = Board::start(&executor, 1);
-        let member = |incarnation| MemberAddress { id: NodeId(2), incarnation, ..MemberAddress::default() };
+        let member =
+            |incarnation| MemberAddress { id: NodeId(2), incarnation, ..MemberAddress::default() };
         let list = |incarnation| {
-            one.peers.set_members(PeerTable { members: vec![member(incarnation)], ..PeerTable::default() });
+            one.peers.set_members(PeerTable {
+                members: vec![member(incarnation)],
+                ..PeerTable::default()
+            });
         };
         let of = |incarnation| Greeting { incarnation, ..greeting(2, 1) };
         // The incarnation is in the table.

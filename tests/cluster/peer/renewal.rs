@@ -1,10 +1,9 @@
-//! A member renews its key. Some peers know the new key and some do not, and a thief has the old one.
+//! A member renews its key. Some peers know the new key and some do not, and a thief has the old
+//! one.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    rc::Rc,
-};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, NodeId};
@@ -12,11 +11,9 @@ use solder_node::peer::{
     Frame, Greeting, MemberAddress, Options, PeerRejection, PeerTable, Purpose, TlsIdentity,
 };
 
-use super::{
-    boards::{Homes, RawTls, URL, in_1970, in_2090},
-    fixture::{Board, pause, run},
-    raw::{bytes_of, greeting},
-};
+use super::boards::{Homes, RawTls, URL, in_1970, in_2090};
+use super::fixture::{Board, pause, run};
+use super::raw::{bytes_of, greeting};
 use crate::support::wait::until_async;
 
 fn knows(board: &Board, members: Vec<MemberAddress>) {
@@ -27,7 +24,8 @@ fn knows(board: &Board, members: Vec<MemberAddress>) {
 fn renew(homes: &Homes, name: &str) -> Bytes {
     let (mut board, next) = TlsIdentity::begin_renewal(&homes.path(name)).expect("it has a key");
     let member = NodeId(name.parse().expect("a number"));
-    let certificate = homes.founder().issue_certificate(&next.public_key(), member).expect("a P-256 key");
+    let certificate =
+        homes.founder().issue_certificate(&next.public_key(), member).expect("a P-256 key");
     board.finish_renewal(next, &certificate).expect("room");
     board.key_hash()
 }
@@ -51,7 +49,8 @@ fn listed(id: u64, key: &Bytes) -> Vec<MemberAddress> {
     vec![MemberAddress { id: NodeId(id), key: key.clone(), ..MemberAddress::default() }]
 }
 
-/// Some members know the new key and some do not. They can connect whichever side begins, with any clock.
+/// Some members know the new key and some do not. They can connect whichever side begins, with any
+/// clock.
 #[test]
 fn members_connect_whether_they_know_the_new_key_or_not() {
     run(|executor| async move {
@@ -72,7 +71,8 @@ fn members_connect_whether_they_know_the_new_key_or_not() {
         knows(&three, before[2].clone());
         two.reaches(&one).await;
         one.reaches(&two).await;
-        // Two has a new key that no other member knows. Existing connections stay, and new ones are accepted.
+        // Two has a new key that no other member knows. Existing connections stay, and new ones are
+        // accepted.
         let key = renew(&homes, "2");
         assert_eq!(homes.address(&two, true).key, key);
         one.reaches(&two).await;
@@ -85,7 +85,8 @@ fn members_connect_whether_they_know_the_new_key_or_not() {
         knows(&three, before[2].clone());
         one.reaches(&two).await;
         two.reaches(&three).await;
-        // One learns the new key, and three does not. Connections that were made with the new key stay.
+        // One learns the new key, and three does not. Connections that were made with the new key
+        // stay.
         let lost = one.lost();
         knows(&one, all(&old, &one));
         one.reaches(&two).await;
@@ -97,7 +98,8 @@ fn members_connect_whether_they_know_the_new_key_or_not() {
         renew(&homes, "2");
         knows(&one, vec![]);
         knows(&three, vec![]);
-        until_async("the connection is closed", || !one.is_connected(2) && !three.is_connected(2)).await;
+        until_async("the connection is closed", || !one.is_connected(2) && !three.is_connected(2))
+            .await;
         knows(&three, before[2].clone());
         three.reaches(&two).await;
         knows(&one, all(&old, &one));
@@ -105,7 +107,8 @@ fn members_connect_whether_they_know_the_new_key_or_not() {
     });
 }
 
-/// A thief may show any certificates with the old key: once the table has the new key, it is refused.
+/// A thief may show any certificates with the old key: once the table has the new key, it is
+/// refused.
 #[test]
 fn a_stolen_key_is_refused_after_the_renewal() {
     run(|executor| async move {
@@ -114,15 +117,25 @@ fn a_stolen_key_is_refused_after_the_renewal() {
         let old = homes.member("2").key_hash();
         let stolen = copy(&homes, "2", "stolen");
         knows(&one, listed(2, &old));
-        assert_eq!(verdict(&one, &stolen, 2).await, None, "a copied key is accepted before the renewal");
+        assert_eq!(
+            verdict(&one, &stolen, 2).await,
+            None,
+            "a copied key is accepted before the renewal"
+        );
         let new = renew(&homes, "2");
-        assert_eq!(verdict(&one, &homes.path("2"), 2).await, None, "the old key has announced the new one");
+        assert_eq!(
+            verdict(&one, &homes.path("2"), 2).await,
+            None,
+            "the old key has announced the new one"
+        );
         knows(&one, listed(2, &new));
         assert_eq!(verdict(&one, &homes.path("2"), 2).await, None);
         assert_eq!(verdict(&one, &stolen, 2).await, Some(PeerRejection::WrongKey));
-        // The thief had another key certified earlier, and lets the stolen key name that one as its successor.
+        // The thief had another key certified earlier, and lets the stolen key name that one as its
+        // successor.
         let (mut thief, next) = TlsIdentity::begin_renewal(&stolen).expect("it has a key");
-        let certificate = homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("good");
+        let certificate =
+            homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("good");
         thief.finish_renewal(next, &certificate).expect("room");
         assert_eq!(verdict(&one, &stolen, 2).await, Some(PeerRejection::WrongKey));
         // It shows the certificates that the member shows to all, but does not have its key.
@@ -135,7 +148,8 @@ fn a_stolen_key_is_refused_after_the_renewal() {
     });
 }
 
-/// A removed member still has the CA key. A certificate made with that must not be enough to replace a key.
+/// A removed member still has the CA key. A certificate made with that must not be enough to
+/// replace a key.
 #[test]
 fn the_ca_alone_cannot_renew_a_key() {
     run(|executor| async move {
@@ -145,14 +159,17 @@ fn the_ca_alone_cannot_renew_a_key() {
         knows(&one, listed(2, &two));
         // It has certified a key for member 2, with a handover by a key of its own.
         homes.member("9");
-        let (mut forged, next) = TlsIdentity::begin_renewal(&homes.path("9")).expect("it has a key");
-        let certificate = homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("it can");
+        let (mut forged, next) =
+            TlsIdentity::begin_renewal(&homes.path("9")).expect("it has a key");
+        let certificate =
+            homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("it can");
         forged.finish_renewal(next, &certificate).expect("room");
         assert_eq!(verdict(&one, &homes.path("9"), 2).await, Some(PeerRejection::WrongKey));
     });
 }
 
-/// `one` can issue certificates, and `two` asks for one. What does it get if this is its row in the table?
+/// `one` can issue certificates, and `two` asks for one. What does it get if this is its row in the
+/// table?
 async fn asks(
     executor: &Rc<LocalExecutor<'static>>,
     listed: impl FnOnce(MemberAddress) -> Option<MemberAddress>,
@@ -177,7 +194,11 @@ fn a_learner_has_its_new_key_certified_by_a_voter() {
     run(|executor| async move {
         let learner = |address| Some(MemberAddress { is_voter: false, ..address });
         assert_eq!(asks(&executor, learner).await, Ok(()));
-        assert_eq!(asks(&executor, Some).await, Ok(()), "a voter without the CA key gets a certificate, too");
+        assert_eq!(
+            asks(&executor, Some).await,
+            Ok(()),
+            "a voter without the CA key gets a certificate, too"
+        );
         let refused = async |listed: fn(MemberAddress) -> Option<MemberAddress>| {
             asks(&executor, listed).await.expect_err("it gets none")
         };
@@ -185,7 +206,8 @@ fn a_learner_has_its_new_key_certified_by_a_voter() {
         assert!(told.contains("not in the cluster's member list"), "{told}");
         let told = refused(|address| Some(MemberAddress { key: Bytes::new(), ..address })).await;
         assert!(told.contains("neither that member's key"), "{told}");
-        let told = refused(|address| Some(MemberAddress { key: Bytes::from(&[7; 32]), ..address })).await;
+        let told =
+            refused(|address| Some(MemberAddress { key: Bytes::from(&[7; 32]), ..address })).await;
         assert!(told.contains("neither that member's key"), "{told}");
     });
 }
@@ -206,7 +228,8 @@ fn certificates_are_issued_only_with_the_ca_key_and_for_valid_keys() {
         assert!(told.contains("does not have the CA key"), "{told}");
         knows(&three, vec![homes.address(&two, false), homes.address(&one, false)]);
         assert!(three.peers.request_certificate(key.clone()).await.is_ok());
-        let told = three.peers.request_certificate(Bytes::from(&key[1..])).await.expect_err("no key");
+        let told =
+            three.peers.request_certificate(Bytes::from(&key[1..])).await.expect_err("no key");
         assert!(told.lines().count() == 1, "{told}");
         // A key with a byte too many, and another frame.
         let ask = Greeting { purpose: Purpose::Certificate, ..greeting(3, 1) };
@@ -256,7 +279,11 @@ fn an_interrupted_renewal_leaves_one_valid_key() {
         let folder = build(&format!("2{}", "x".repeat(number + 1)));
         let open = || TlsIdentity::open(&folder).expect("good files").expect("a key");
         let board = open();
-        assert_eq!((board.key_hash(), board.has_certificate()), (expected.clone(), true), "state {number}");
+        assert_eq!(
+            (board.key_hash(), board.has_certificate()),
+            (expected.clone(), true),
+            "state {number}"
+        );
         // Twice, because settling may be interrupted, too.
         for _ in 0..2 {
             TlsIdentity::recover_renewal(&folder).expect("room");
@@ -270,10 +297,15 @@ fn an_interrupted_renewal_leaves_one_valid_key() {
         let folder = build(&format!("2{}", "y".repeat(number + 1)));
         let (mut board, next) = TlsIdentity::begin_renewal(&folder).expect("it has a key");
         assert_eq!(board.key_hash(), *expected, "state {number}");
-        let certificate = homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("good");
+        let certificate =
+            homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("good");
         board.finish_renewal(next, &certificate).expect("room");
         let chain = fs::read_to_string(folder.join("member.crt")).expect("a chain");
-        assert_eq!(chain.matches("BEGIN").count(), 2 + usize::from(*expected == new), "state {number}");
+        assert_eq!(
+            chain.matches("BEGIN").count(),
+            2 + usize::from(*expected == new),
+            "state {number}"
+        );
     }
     assert_eq!(TlsIdentity::open(&before).expect("good files").expect("a key").key_hash(), old);
 }
@@ -291,7 +323,8 @@ fn an_invalid_renewal_changes_nothing() {
     };
     let other = Homes::new();
     let two = NodeId(2);
-    let certify = |by: &TlsIdentity, key: &[u8]| by.issue_certificate(key, two).expect("a P-256 key");
+    let certify =
+        |by: &TlsIdentity, key: &[u8]| by.issue_certificate(key, two).expect("a P-256 key");
     fails(&|key| certify(other.founder(), key), "was not signed by the CA");
     fails(&|_| certify(homes.founder(), &homes.member("3").public_key()), "is for another key");
     fails(&|_| Bytes::from(b"x"), "cannot be read");

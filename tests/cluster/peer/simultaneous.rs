@@ -22,10 +22,15 @@ fn simultaneous_connections_are_reduced_to_one() {
             two.reaches(&one).await;
             duels += u64::from(one.figures(2).connections[0] == 2);
             let sent = one.figures(2).connections;
-            // The superfluous connection ends. No peer counts as lost, and no new connection replaces it.
+            // The superfluous connection ends. No peer counts as lost, and no new connection
+            // replaces it.
             goes_on(&one, &two).await;
             assert_eq!(one.figures(2).connections, sent);
-            assert_eq!((one.met(), two.met()), (vec![2], vec![1]), "each side reports one connection");
+            assert_eq!(
+                (one.met(), two.met()),
+                (vec![2], vec![1]),
+                "each side reports one connection"
+            );
             assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
         }
         println!("{duels} of 10 rounds were duels");

@@ -1,33 +1,26 @@
 //! TLS: which boards are trusted at which time, and what happens when files and clocks change.
 
-use std::{
-    fs,
-    net::TcpStream,
-    path::{Path, PathBuf},
-    rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::fs;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_io::Async;
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt};
 use futures_rustls::TlsConnector;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, ServerName, pem::PemObject},
-};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
 use smol::LocalExecutor;
 use solder_node::peer::{Options, PeerTable, Peers, Tls, TlsFiles};
 use tempfile::TempDir;
 
-use super::{
-    fixture::{Board, options, run},
-    raw::{Raw, greeting},
-};
+use super::fixture::{Board, options, run};
+use super::raw::{Raw, greeting};
 use crate::support::wait::until_async;
 
 const URL: &str = "https://127.0.0.1:0";
@@ -83,7 +76,12 @@ fn with(id: u64, files: [PathBuf; 3]) -> Options {
 }
 
 /// A board that belongs to the cluster of `authority`.
-fn board(executor: &Rc<LocalExecutor<'static>>, id: u64, authority: &Authority, dir: &Path) -> Board {
+fn board(
+    executor: &Rc<LocalExecutor<'static>>,
+    id: u64,
+    authority: &Authority,
+    dir: &Path,
+) -> Board {
     Board::start_at(executor, with(id, authority.issue(dir, id, GOOD)), URL)
 }
 
@@ -110,7 +108,8 @@ fn messages_go_both_ways() {
         two.reaches(&one).await;
         let large = crate::cluster::peer::fixture::append(1, 2, 0, 1_400_000);
         one.peers.send(large);
-        until_async("a large one comes whole", || two.messages().contains(&"append 0".to_owned())).await;
+        until_async("a large one comes whole", || two.messages().contains(&"append 0".to_owned()))
+            .await;
         let url = two.url.to_string();
         drop(two);
         until_async("its end is noticed as without TLS", || one.lost() == [2]).await;
@@ -168,11 +167,14 @@ fn a_caller_without_a_certificate_is_refused() {
             .expect("TLS 1.3")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let socket = Async::<TcpStream>::connect(([127, 0, 0, 1], one.url.port)).await.expect("it listens");
+        let socket =
+            Async::<TcpStream>::connect(([127, 0, 0, 1], one.url.port)).await.expect("it listens");
         let name = ServerName::try_from("127.0.0.1").expect("an address");
         // In TLS 1.3 the caller finishes its handshake before its certificate is checked.
-        let mut stream =
-            TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("the board is trusted");
+        let mut stream = TlsConnector::from(Arc::new(config))
+            .connect(name, socket)
+            .await
+            .expect("the board is trusted");
         let _ = stream.write_all(&greeting(2, 1).encode()).await;
         let mut answer = Vec::new();
         assert!(stream.read_to_end(&mut answer).await.is_err() && answer.is_empty());
@@ -195,7 +197,9 @@ fn https_needs_certificate_files() {
             let url = solder_node::peer::PeerUrl::parse(URL).expect("a URL");
             let listener = solder_node::peer::PeerListener::bind(&url).expect("a free port");
             let rng = fastrand::Rng::with_seed(1);
-            Peers::start(options, vec![listener], executor.clone(), rng).err().expect("it cannot work")
+            Peers::start(options, vec![listener], executor.clone(), rng)
+                .err()
+                .expect("it cannot work")
         };
         assert!(refused(options(1)).contains("--peer-cert-file"));
         let good = authority.issue(dir.path(), 1, GOOD);
@@ -246,7 +250,11 @@ fn files_are_read_again_when_they_change() {
         new.issue(dir.path(), 1, GOOD);
         one.reaches(&two).await;
         one.reaches(&three).await;
-        assert_eq!(one.figures(3).connections[0], connections[0] + 1, "existing connections remain");
+        assert_eq!(
+            one.figures(3).connections[0],
+            connections[0] + 1,
+            "existing connections remain"
+        );
     });
 }
 
@@ -323,7 +331,8 @@ fn a_flood_of_unfinished_handshakes() {
         for number in 0..200 {
             let mut raw = Raw::dial(&one.url).await;
             // The header of a record of 16 KB, and some of its bytes.
-            let hello = [&[0x16, 3, 1, 0x40, 0, 1, 0, 0x3f, 0xfc][..], &vec![3; number * 20]].concat();
+            let hello =
+                [&[0x16, 3, 1, 0x40, 0, 1, 0, 0x3f, 0xfc][..], &vec![3; number * 20]].concat();
             let _ = raw.socket.write_all(&hello).await;
             flood.push(raw);
         }

@@ -1,20 +1,16 @@
 //! `solder demo`.
 
-use std::{
-    fs,
-    io::{BufRead as _, BufReader},
-    net::{SocketAddr, TcpStream},
-    process::{Child, ChildStdout, Stdio},
-    time::Duration,
-};
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Child, ChildStdout, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::commands::command;
-use crate::support::{
-    client::{Client, Trouble},
-    wait::until,
-};
+use crate::support::client::{Client, Trouble};
+use crate::support::wait::until;
 
 struct Demo {
     child: Child,
@@ -26,7 +22,11 @@ impl Demo {
     fn start(arguments: &[&str]) -> Demo {
         let temporary = tempfile::tempdir().expect("a directory");
         let mut command = command();
-        command.arg("demo").args(arguments).env("TMPDIR", temporary.path()).env("SOLDER_NAME", "another");
+        command
+            .arg("demo")
+            .args(arguments)
+            .env("TMPDIR", temporary.path())
+            .env("SOLDER_NAME", "another");
         let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
         let lines = BufReader::new(child.stdout.take().expect("an output"));
         Demo { child, lines, temporary }
@@ -47,7 +47,9 @@ impl Demo {
     fn endpoints(&mut self) -> Vec<SocketAddr> {
         let lines = self.until("export SOLDER_ENDPOINTS=");
         let (_, urls) = lines.last().and_then(|line| line.split_once('=')).expect("endpoints");
-        urls.split(',').map(|url| url.trim_start_matches("http://").parse().expect("an address")).collect()
+        urls.split(',')
+            .map(|url| url.trim_start_matches("http://").parse().expect("an address"))
+            .collect()
     }
 
     fn end(mut self, signal: Signal) -> usize {
@@ -114,7 +116,10 @@ fn a_board_loses_its_power_and_gets_it_back() {
             Ok(())
         }
     });
-    assert_eq!(first.until(patience, |client| client.get(b"thermostat/target")).rows[0].value, b"21.5");
+    assert_eq!(
+        first.until(patience, |client| client.get(b"thermostat/target")).rows[0].value,
+        b"21.5"
+    );
     first.until(patience, |client| client.put(b"demo/cut-off", b"n3"));
     demo.until("n3 has lost power");
     assert!(TcpStream::connect(endpoints[2]).is_err(), "it still serves");
@@ -167,7 +172,9 @@ fn members_end_when_their_demo_is_killed() {
 fn a_member_without_its_demo_does_not_start() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut member = command();
-    member.args(["serve", "--data-dir", dir.path().to_str().expect("text")]).env("SOLDER_DEMO_PROCESS", "1");
+    member
+        .args(["serve", "--data-dir", dir.path().to_str().expect("text")])
+        .env("SOLDER_DEMO_PROCESS", "1");
     let mut member = member.stderr(Stdio::piped()).spawn().expect("it runs");
     let mut status = None;
     until("it ends", || {

@@ -2,11 +2,17 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{server::Server, wait::until};
+use crate::support::server::Server;
+use crate::support::wait::until;
 
 /// An invitation with a host that refuses connections.
 fn invitation() -> String {
-    format!("--discovery=https://127.0.0.1:1/join/{}#{}.{}", "8".repeat(16), "9".repeat(32), "a".repeat(64))
+    format!(
+        "--discovery=https://127.0.0.1:1/join/{}#{}.{}",
+        "8".repeat(16),
+        "9".repeat(32),
+        "a".repeat(64)
+    )
 }
 
 /// Checks that both the condition and the log contain `fact`.
@@ -26,7 +32,9 @@ fn an_unused_store_gives_way_to_a_cluster() {
     until("the board gives up its empty store", || {
         board.log_text().contains("deleted the single-board store")
     });
-    until("the empty store is removed", || !member.exists() && !board.data_dir().join("db").exists());
+    until("the empty store is removed", || {
+        !member.exists() && !board.data_dir().join("db").exists()
+    });
     // Without the URL it serves its old store again.
     board.kill();
     board.set_args(&[]);
@@ -76,7 +84,11 @@ fn a_new_store_beside_one_with_data() {
 #[test]
 fn a_missing_listen_address_delays_nothing() {
     let board = Server::with(&["--listen-metrics-urls=http://192.0.2.20:2381"]);
-    assert_reports(&board, &board.wait_for_condition("address-missing"), "not serving at 192.0.2.20:2381");
+    assert_reports(
+        &board,
+        &board.wait_for_condition("address-missing"),
+        "not serving at 192.0.2.20:2381",
+    );
 }
 
 #[test]

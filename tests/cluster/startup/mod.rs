@@ -1,5 +1,5 @@
-//! How boards start: as a new cluster, as a further member, after a lost majority, from a snapshot. And which boards are refused,
-//! with which messages.
+//! How boards start: as a new cluster, as a further member, after a lost majority, from a snapshot.
+//! And which boards are refused, with which messages.
 
 mod commands;
 mod demo;
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use self::commands::solder;
-use crate::support::{cluster::Cluster, wait::until};
+use crate::support::cluster::Cluster;
+use crate::support::wait::until;
 
 const EXISTING: &str = "--initial-cluster-state=existing";
 
@@ -61,15 +62,18 @@ fn a_fourth_board_joins_votes_and_is_removed() {
 
     boards.call("a", "/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
     let text = boards.exit_message("d");
-    assert!(text.contains("was removed from the cluster") && text.contains(EXISTING_WORDS), "{text}");
+    assert!(
+        text.contains("was removed from the cluster") && text.contains(EXISTING_WORDS),
+        "{text}"
+    );
     boards.launch("d", &all, &[]);
     let text = boards.exit_message("d");
     assert!(text.contains("was removed from the cluster"), "{text}");
     boards.put("a", "without", "3");
 }
 
-/// If the first leader needed an election timeout, that would be most of a minute here. But a new cluster, and one after a power
-/// cut, has a leader as soon as a majority is there.
+/// If the first leader needed an election timeout, that would be most of a minute here. But a new
+/// cluster, and one after a power cut, has a leader as soon as a majority is there.
 #[test]
 fn the_first_leader_needs_no_timeout() {
     let all = ["a", "b", "c"];
@@ -80,7 +84,11 @@ fn the_first_leader_needs_no_timeout() {
         all.iter().for_each(|name| boards.launch(name, &all, &slow));
         all.iter().for_each(|name| boards.wait_until_serving(name));
         let took = begun.elapsed();
-        assert!(took < Duration::from_secs(30), "round {round}: after {took:?}\n{}", boards.log("a"));
+        assert!(
+            took < Duration::from_secs(30),
+            "round {round}: after {took:?}\n{}",
+            boards.log("a")
+        );
         all.iter().for_each(|name| boards.kill(name));
     }
 }
@@ -129,7 +137,8 @@ fn a_wiped_disk_is_refused_by_the_asked_members() {
     until("c serves", || boards.member_ids("a").contains_key("c"));
 }
 
-/// The wiped board starts first, so it can ask no member. Its peers still recognize that it has other data than before.
+/// The wiped board starts first, so it can ask no member. Its peers still recognize that it has
+/// other data than before.
 #[test]
 fn a_wiped_disk_is_refused_by_its_peers() {
     let all = ["a", "b", "c"];
@@ -148,7 +157,8 @@ fn a_wiped_disk_is_refused_by_its_peers() {
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
 }
 
-/// This board asked no member when it formed its cluster, and asks none now. The others, which it no longer knows, tell it.
+/// This board asked no member when it formed its cluster, and asks none now. The others, which it
+/// no longer knows, tell it.
 #[test]
 fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     let all = ["a", "b", "c"];
@@ -193,7 +203,8 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
 }
 
-/// A single other board may be wrong about an address or the cluster, so it must not end a board that has data to lose.
+/// A single other board may be wrong about an address or the cluster, so it must not end a board
+/// that has data to lose.
 #[test]
 fn a_first_board_is_not_ended_by_a_peer_without_majority() {
     let mut boards = Cluster::named(&["a", "b"]);
@@ -202,7 +213,8 @@ fn a_first_board_is_not_ended_by_a_peer_without_majority() {
     boards.add("a", "b", false);
     boards.launch("b", &["a", "b"], &[EXISTING]);
     until("both members are in the member list", || boards.member_ids("b").keys().eq(["a", "b"]));
-    // A killed board does not know which entries of its log are committed, until there is a majority again.
+    // A killed board does not know which entries of its log are committed, until there is a
+    // majority again.
     boards.stop("b");
     boards.kill("a");
     boards.wipe("a");
@@ -233,7 +245,10 @@ fn a_joining_board_asks_over_tls() {
     boards.use_tls();
     boards.launch("d", &all, &[EXISTING]);
     until("it says why", || boards.log("d").contains("certificates from the same CA"));
-    assert!(!boards.data_dir("d").exists(), "the board made a data directory without knowing its id");
+    assert!(
+        !boards.data_dir("d").exists(),
+        "the board made a data directory without knowing its id"
+    );
     boards.kill("d");
     boards.flags = flags;
     boards.launch("d", &all, &[EXISTING]);
@@ -245,7 +260,10 @@ fn a_joining_board_asks_over_tls() {
     boards.wipe("d");
     boards.launch("d", &all, &["--initial-cluster-state=new"]);
     let text = boards.exit_message("d");
-    assert!(text.contains("cluster ID mismatch") || text.contains("already been bootstrapped"), "{text}");
+    assert!(
+        text.contains("cluster ID mismatch") || text.contains("already been bootstrapped"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -267,7 +285,8 @@ fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
     boards.put("a", "k", "v");
     boards.stop("a");
     let url = "http://127.0.0.1:1";
-    boards.launch_with("a", &["--name=b", &format!("--initial-advertise-peer-urls={url}"), EXISTING]);
+    boards
+        .launch_with("a", &["--name=b", &format!("--initial-advertise-peer-urls={url}"), EXISTING]);
     assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
     until("the cluster knows its new name", || boards.member_ids("a").contains_key("b"));
     let log = boards.log("a");

@@ -1,14 +1,11 @@
-//! Automations, gestures and counters on two boards. These cover what the simulated year does not generate.
+//! Automations, gestures and counters on two boards. These cover what the simulated year does not
+//! generate.
 
-use solder_control::device::{
-    Bias, Failsafe, Interlock, Level, OutputRules,
-    controller::{CounterSpec, Role},
-};
+use solder_control::device::controller::{CounterSpec, Role};
+use solder_control::device::{Bias, Failsafe, Interlock, Level, OutputRules};
 
-use super::{
-    pair::{HALL, LEASE_TTL, Pair, SHED, calendar, sensor, unix_s},
-    world::{ms, s},
-};
+use super::pair::{HALL, LEASE_TTL, Pair, SHED, calendar, sensor, unix_s};
+use super::world::{ms, s};
 
 const THERMOSTAT: &str = "shed/heater/wire/hall/temp";
 const HOUR: std::time::Duration = s(3600);
@@ -67,7 +64,10 @@ fn a_threshold_switches_exactly_at_its_limits_and_names_its_cause() {
         [false, true, true, false, false, true]
     );
     let report = pair.report("shed/heater");
-    assert_eq!((&*report.by, &*report.progress["hall/temp"].until), ("threshold on hall/temp", "21"));
+    assert_eq!(
+        (&*report.by, &*report.progress["hall/temp"].until),
+        ("threshold on hall/temp", "21")
+    );
     assert!(pair.heats_at(20.5));
     pair.put(THERMOSTAT, "below 20 until 22");
     assert!(pair.heats_at(21.5), "an edit keeps the hysteresis");
@@ -116,7 +116,9 @@ fn an_output_goes_off_when_its_automation_no_longer_runs() {
         |pair, _, _| pair.stop(SHED),
         |pair, _, _| pair.crash(SHED),
     ];
-    for (key, value) in [(THERMOSTAT, "below 30 until 31"), ("shed/heater/schedule", "11:00 to 13:00")] {
+    for (key, value) in
+        [(THERMOSTAT, "below 30 until 31"), ("shed/heater/schedule", "11:00 to 13:00")]
+    {
         for (number, end) in ends.iter().enumerate() {
             let mut pair = pair(OutputRules::default());
             pair.put(key, value);
@@ -158,7 +160,10 @@ fn a_timed_command_outlasts_the_hour_and_then_hands_back() {
         pair.heats_at(degrees);
         pair.command(SHED, "heater", command);
         pair.wait(3 * HOUR - s(1));
-        assert_eq!((pair.is_on("heater"), &*pair.note("hall/temp")), (is_on, "overridden by a test"));
+        assert_eq!(
+            (pair.is_on("heater"), &*pair.note("hall/temp")),
+            (is_on, "overridden by a test")
+        );
         pair.wait(s(1));
         assert_eq!(pair.is_on("heater"), !is_on, "{command}");
     }
@@ -194,7 +199,9 @@ fn a_sensor_is_unknown_while_the_keys_cannot_be_read() {
 
 #[test]
 fn longest_on_is_not_undone_by_automations() {
-    for (key, value) in [(THERMOSTAT, "below 30 until 31"), ("shed/heater/schedule", "11:00 to 23:00")] {
+    for (key, value) in
+        [(THERMOSTAT, "below 30 until 31"), ("shed/heater/schedule", "11:00 to 23:00")]
+    {
         let mut pair = pair(OutputRules { longest_on: Some(s(600)), ..OutputRules::default() });
         pair.put(key, value);
         assert!(pair.heats_at(22.0), "{value}: a new automation applies immediately");
@@ -210,7 +217,10 @@ fn longest_on_is_not_undone_by_automations() {
         assert!(!pair.is_on("heater"), "{value}");
         pair.heats_at(31.0);
         pair.wait(21 * HOUR - s(60));
-        assert!(pair.heats_at(22.0) && pair.starts["heater"] == 3, "{value}: the next change counts");
+        assert!(
+            pair.heats_at(22.0) && pair.starts["heater"] == 3,
+            "{value}: the next change counts"
+        );
     }
 }
 
@@ -230,7 +240,10 @@ fn a_schedule_does_not_end_a_failsafe() {
 #[test]
 fn a_schedule_pulses_only_on_time() {
     let mut pair = pair(OutputRules { pulse: Some(ms(500)), ..OutputRules::default() });
-    pair.put("shed/heater/schedule", "11:00 to 12:30; 13:00 to 13:30; 14:00 to 14:30; 15:00 to 15:30");
+    pair.put(
+        "shed/heater/schedule",
+        "11:00 to 12:30; 13:00 to 13:30; 14:00 to 14:30; 15:00 to 15:30",
+    );
     pair.wait(HOUR + s(60));
     assert_eq!(pair.starts["heater"], 1);
     pair.cut_power(SHED);
@@ -279,7 +292,9 @@ fn a_schedule_without_clock_or_location_says_why_it_is_off() {
 #[test]
 fn each_gesture_toggles_only_its_own_output() {
     let mut pair = pair(OutputRules::default());
-    for (output, gesture) in [("hall/chime", "short"), ("shed/heater", "long"), ("shed/fan", "double")] {
+    for (output, gesture) in
+        [("hall/chime", "short"), ("shed/heater", "long"), ("shed/fan", "double")]
+    {
         pair.put(&format!("{output}/wire/hall/button"), &format!("toggle on {gesture}-press"));
     }
     for (presses, expected) in [
@@ -290,7 +305,11 @@ fn each_gesture_toggles_only_its_own_output() {
         (&[(100, 390), (2000, 1000)], [true, true, false]),
     ] {
         presses.iter().for_each(|(held_ms, pause_ms)| pair.hold_button(*held_ms, *pause_ms));
-        assert_eq!(["chime", "heater", "fan"].map(|output| pair.is_on(output)), expected, "{presses:?}");
+        assert_eq!(
+            ["chime", "heater", "fan"].map(|output| pair.is_on(output)),
+            expected,
+            "{presses:?}"
+        );
     }
     pair.connect(HALL, false);
     pair.hold_button(1000, 20_000);
@@ -334,7 +353,11 @@ fn a_counter_is_written_once_a_minute_and_survives_restarts() {
     pair.set_input(HALL, "meter", false);
     pair.connect(HALL, false);
     pair.pulse_meter(18_000);
-    assert!((3..=4).contains(&pair.boards[HALL].durable_writes), "{}", pair.boards[HALL].durable_writes);
+    assert!(
+        (3..=4).contains(&pair.boards[HALL].durable_writes),
+        "{}",
+        pair.boards[HALL].durable_writes
+    );
     pair.stop(HALL);
     pair.cut_power(HALL);
     pair.start(HALL);
@@ -344,8 +367,9 @@ fn a_counter_is_written_once_a_minute_and_survives_restarts() {
 #[test]
 fn an_idle_board_with_twenty_automations_neither_writes_nor_wakes() {
     let names = Vec::from_iter((0..10).map(|number| format!("lamp{number}")));
-    let mut devices =
-        Vec::from_iter(names.iter().map(|name| (SHED, &**name, Role::Output(OutputRules::default()))));
+    let mut devices = Vec::from_iter(
+        names.iter().map(|name| (SHED, &**name, Role::Output(OutputRules::default()))),
+    );
     devices.push((HALL, "temp", sensor(24 * HOUR, 0)));
     let mut pair = Pair::new(calendar("UTC0", "51, 0"), unix_s("2026-01-05T01:00Z"), devices);
     pair.values.insert("temp".into(), 22.0);

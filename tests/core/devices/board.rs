@@ -1,15 +1,15 @@
 //! One simulated board: its hardware, its files, and the process that runs the controller.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_base::collections::VecMap;
+use solder_control::device::controller::{
+    Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, is_relevant,
+    remote_inputs_of,
+};
 use solder_control::device::{
     Bias, BoardList, DeviceName, Failsafe, Interlock, KeyPart, Level, OutputRules, Trigger,
-    controller::{
-        Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, is_relevant,
-        remote_inputs_of,
-    },
 };
 use solder_core::store::RevRecord;
 
@@ -38,7 +38,8 @@ pub(super) struct Output {
     pub(super) level: Level,
     /// When the first call for "on" ended, since the start or since "off" last succeeded.
     pub(super) on_since: Duration,
-    /// The level of the last call to the driver by this process, and whether that call is still running.
+    /// The level of the last call to the driver by this process, and whether that call is still
+    /// running.
     pub(super) last_call: Option<(Level, bool)>,
     pub(super) switches: u64,
     /// The last command that was given on this board.
@@ -54,12 +55,13 @@ pub(super) struct Input {
 
 #[derive(Default)]
 pub(super) struct Board {
-    pub(super) outputs: VecMap<&'static str, Output>,
-    pub(super) inputs: VecMap<&'static str, Input>,
+    pub(super) outputs: BTreeMap<&'static str, Output>,
+    pub(super) inputs: BTreeMap<&'static str, Input>,
     /// When each sensor was last read successfully.
-    pub(super) sensors: VecMap<&'static str, Duration>,
+    pub(super) sensors: BTreeMap<&'static str, Duration>,
     pub(super) process: Option<Process>,
-    /// Counts the starts and ends of the process, so that events for an earlier process are dropped.
+    /// Counts the starts and ends of the process, so that events for an earlier process are
+    /// dropped.
     pub(super) run: u64,
     pub(super) last_end: Option<End>,
     /// How many revisions this board's own store has.
@@ -91,10 +93,15 @@ pub(super) struct Process {
 impl Board {
     pub(super) fn draw(boards: usize, rng: &mut Rng) -> Board {
         let plain = OutputRules::default;
-        let failsafe =
-            || OutputRules { failsafe: Some(Failsafe { level: Level::OFF, after: s(4) }), ..plain() };
+        let failsafe = || OutputRules {
+            failsafe: Some(Failsafe { level: Level::OFF, after: s(4) }),
+            ..plain()
+        };
         let pause = ms(rng.u64(..2) * 500);
-        let motor = || OutputRules { interlock: Some(Interlock { group: "motor".into(), pause }), ..plain() };
+        let motor = || OutputRules {
+            interlock: Some(Interlock { group: "motor".into(), pause }),
+            ..plain()
+        };
         let pulse = || OutputRules { pulse: Some(ms(500)), ..plain() };
         let mut link = |input, trigger| Some(Link::draw(boards, input, trigger, rng));
         let groups = [
@@ -119,7 +126,8 @@ impl Board {
                 continue;
             }
             for (name, rules, link) in group {
-                let takes_commands = link.is_none() || ["valve", "up", "pump"].contains(&name) && rng.bool();
+                let takes_commands =
+                    link.is_none() || ["valve", "up", "pump"].contains(&name) && rng.bool();
                 let (level, on_since, last_call, switches, commanded_at) = Default::default();
                 let output = Output {
                     rules,
@@ -148,7 +156,7 @@ impl Board {
         self.outputs.iter().filter_map(|(name, output)| Some((*name, output.link?))).collect()
     }
 
-    fn specs(&self) -> VecMap<String, DeviceSpec> {
+    fn specs(&self) -> BTreeMap<String, DeviceSpec> {
         let sensor = SensorSpec {
             unit: String::new(),
             interval: SENSOR_INTERVAL,
@@ -277,7 +285,9 @@ impl World {
         }
         let newest = self.store.history.len();
         let applied = std::mem::replace(&mut self.boards[at].applied, newest);
-        if let Some(watched) = self.boards[at].process.as_mut().and_then(|process| process.watched.as_mut()) {
+        if let Some(watched) =
+            self.boards[at].process.as_mut().and_then(|process| process.watched.as_mut())
+        {
             let rows = self.store.history[std::mem::replace(watched, newest)..].concat();
             self.call(at, |controller, now| controller.keys_changed(now, &rows));
         }
@@ -333,7 +343,12 @@ impl World {
     }
 
     /// Schedules an event that is dropped if the process ends first.
-    pub(super) fn later(&mut self, at: usize, delay: Duration, event: impl FnOnce(&mut World) + 'static) {
+    pub(super) fn later(
+        &mut self,
+        at: usize,
+        delay: Duration,
+        event: impl FnOnce(&mut World) + 'static,
+    ) {
         let run = self.boards[at].run;
         self.after(delay, move |world| {
             if world.boards[at].run == run {
@@ -364,14 +379,18 @@ impl World {
                     }
                     world.store.keep_lease(world.now, lease, LEASE_TTL)
                 },
-                move |world, result| _ = world.call(at, |controller, now| controller.leased(now, result)),
+                move |world, result| {
+                    _ = world.call(at, |controller, now| controller.leased(now, result))
+                },
             ),
             Effect::CheckLease(lease) => self.request(
                 at,
                 move |world| Ok(world.store.is_lease_alive(world.now, lease)),
                 move |world, result| {
                     if let Ok(is_alive) = result {
-                        world.call(at, |controller, now| controller.lease_checked(now, lease, is_alive));
+                        world.call(at, |controller, now| {
+                            controller.lease_checked(now, lease, is_alive)
+                        });
                     }
                 },
             ),
@@ -386,7 +405,9 @@ impl World {
             Effect::Reply { id, outcome, is_replicated, .. } => {
                 self.replied(id as usize, outcome, is_replicated)
             }
-            Effect::SimulatePress(..) | Effect::Configure(..) => panic!("nothing has asked for {effect:?}"),
+            Effect::SimulatePress(..) | Effect::Configure(..) => {
+                panic!("nothing has asked for {effect:?}")
+            }
         }
     }
 
@@ -396,15 +417,14 @@ impl World {
             let mut rows: Vec<RevRecord> =
                 store.rows.values().filter(|row| is_relevant(&board, &row.key)).cloned().collect();
             let inputs = remote_inputs_of(&board, &rows);
-            rows.extend(
-                inputs
-                    .iter()
-                    .filter_map(|input: &DeviceName| store.rows.get(&input.key(&KeyPart::Info)).cloned()),
-            );
+            rows.extend(inputs.iter().filter_map(|input: &DeviceName| {
+                store.rows.get(&input.key(&KeyPart::Info)).cloned()
+            }));
             Ok((rows, store.history.len()))
         };
         self.request(at, read, move |world, result| {
-            let Some(process) = world.boards[at].process.as_mut().filter(|process| process.syncs == number)
+            let Some(process) =
+                world.boards[at].process.as_mut().filter(|process| process.syncs == number)
             else {
                 return;
             };
@@ -438,7 +458,8 @@ impl World {
     }
 
     fn measure(&mut self, at: usize, name: String) {
-        let hangs = self.boards[at].sensor_hangs_until.saturating_sub(self.now) * u32::from(name == "cellar");
+        let hangs = self.boards[at].sensor_hangs_until.saturating_sub(self.now)
+            * u32::from(name == "cellar");
         let delay = hangs + self.up_to(ms(800));
         self.later(at, delay, move |world| {
             *world.boards[at].sensors.get_mut(&*name).expect("a sensor") = world.now;
@@ -448,7 +469,8 @@ impl World {
     }
 
     fn drive(&mut self, at: usize, now: Duration, name: &str, level: Level) {
-        let name = *self.boards[at].outputs.keys().find(|known| **known == name).expect("an output");
+        let name =
+            *self.boards[at].outputs.keys().find(|known| **known == name).expect("an output");
         self.trace(|| format!("b{at}/{name}: drive {level}"));
         self.check_drive(at, name, level);
         let is_broken = self.now < self.boards[at].broken_until && self.rng.u8(..4) > 0;
@@ -458,11 +480,13 @@ impl World {
             let result = self.finish_drive(at, name, level, is_broken);
             return self.controller(at).driven(now, name, result);
         }
-        // A program may switch the hardware on at its start, and off only at its end. One that hangs is killed.
+        // A program may switch the hardware on at its start, and off only at its end. One that
+        // hangs is killed.
         if level.is_on() && self.rng.bool() {
             self.set_hardware(at, name, level);
         }
-        let takes = if is_broken && self.rng.bool() { PROGRAM_TIME_LIMIT } else { self.up_to(ms(400)) };
+        let takes =
+            if is_broken && self.rng.bool() { PROGRAM_TIME_LIMIT } else { self.up_to(ms(400)) };
         self.later(at, takes, move |world| {
             let result = world.finish_drive(at, name, level, is_broken);
             world.call(at, |controller, now| controller.driven(now, name, result));

@@ -1,27 +1,31 @@
 //! The invariants. Time bounds exclude configured pauses and the run time of programs.
 //!
-//! 1. A timed output is never on past its deadline while the process runs, and a restart never extends the deadline.
+//! 1. A timed output is never on past its deadline while the process runs, and a restart never
+//!    extends the deadline.
 //! 2. Interlocked outputs are never on together.
-//! 3. Once faults stop, every wired output matches its input, unless a later command or a safety rule overrides it.
-//! 4. A command that was reported as failed never takes effect afterwards. One that was reported as done is not lost.
+//! 3. Once faults stop, every wired output matches its input, unless a later command or a safety
+//!    rule overrides it.
+//! 4. A command that was reported as failed never takes effect afterwards. One that was reported as
+//!    done is not lost.
 //! 5. A pulse or toggle is applied at most once, and never at startup.
 //! 6. With a quorum, a command or a press takes effect within a second, whatever other devices do.
 //! 7. No value is shown as healthy once its board has failed to read it for three intervals.
 //! 8. A failsafe holds while its board is cut off, also across a restart.
 //! 9. A clean stop leaves guarded outputs safe, and a restart does not move the others.
 //! 10. The state key is written once per change, and a meter stays within the report budget.
-//! 11. While the store is full, other boards treat inputs as unknown, and can command the safe level.
+//! 11. While the store is full, other boards treat inputs as unknown, and can command the safe
+//!     level.
 
 use std::time::Duration;
 
 use solder_base::types::{TxnOp, TxnRequest};
-use solder_control::device::{Action, DeviceName, IfUnknown, KeyPart, Level, Outcome, Trigger, UNKNOWN};
-
-use super::{
-    board::{Board, End, HOLD, Output, REPORT_BYTES_PER_DAY, SENSOR_INTERVAL},
-    clients::Command,
-    world::{World, ms, s},
+use solder_control::device::{
+    Action, DeviceName, IfUnknown, KeyPart, Level, Outcome, Trigger, UNKNOWN,
 };
+
+use super::board::{Board, End, HOLD, Output, REPORT_BYTES_PER_DAY, SENSOR_INTERVAL};
+use super::clients::Command;
+use super::world::{World, ms, s};
 
 /// The longest that a healthy program runs in the simulation.
 const PROGRAM: Duration = ms(400);
@@ -32,7 +36,8 @@ fn has_failed(command: &Command) -> bool {
 
 impl World {
     fn command_of(&self, level: Level) -> Option<usize> {
-        (level != Level::OFF && level != Level::ON).then(|| level.as_millionths() as usize / 100 - 1)
+        (level != Level::OFF && level != Level::ON)
+            .then(|| level.as_millionths() as usize / 100 - 1)
     }
 
     fn commands_for(&self, at: usize, name: &str) -> impl Iterator<Item = &Command> + Clone {
@@ -41,10 +46,11 @@ impl World {
 
     pub(super) fn check_always(&mut self) {
         let outputs = self.boards.iter().enumerate().filter(|(_, board)| board.process.is_some());
-        let mut outputs =
-            outputs.flat_map(|(at, board)| board.outputs.iter().map(move |output| (at, board, output)));
+        let mut outputs = outputs
+            .flat_map(|(at, board)| board.outputs.iter().map(move |output| (at, board, output)));
         let overdue = outputs.find_map(|(at, board, (name, output))| {
-            let (rule, _) = self.deadlines(at, board, output).find(|(_, deadline)| self.now > *deadline)?;
+            let (rule, _) =
+                self.deadlines(at, board, output).find(|(_, deadline)| self.now > *deadline)?;
             Some(format!("b{at}/{name} is on past {rule}"))
         });
         overdue.into_iter().for_each(|text| self.violate(text));
@@ -69,7 +75,8 @@ impl World {
             Action::Timed(_, time) => Some(self.commands[id].confirmed_at? + time),
             _ => None,
         });
-        let longest = output.rules.longest_on.or(output.rules.pulse).map(|longest| output.on_since + longest);
+        let longest =
+            output.rules.longest_on.or(output.rules.pulse).map(|longest| output.on_since + longest);
         let local_hold =
             output.link.filter(|link| link.from == at && link.wire.trigger == Trigger::Hold(HOLD));
         let hold = local_hold
@@ -77,14 +84,18 @@ impl World {
             .filter(|input| !input.is_on)
             .map(|input| input.changed_at + HOLD);
         let failsafe = output.rules.failsafe.zip(process.cut_off_since);
-        let failsafe = failsafe.map(|(failsafe, since)| since.max(output.commanded_at) + failsafe.after);
+        let failsafe =
+            failsafe.map(|(failsafe, since)| since.max(output.commanded_at) + failsafe.after);
         let all = [
             ("its deadline", timed),
             ("its longest time", longest),
             ("its hold time", hold),
             ("its failsafe", failsafe),
         ];
-        all.into_iter().filter_map(|(rule, deadline)| Some((rule, deadline?))).collect::<Vec<_>>().into_iter()
+        all.into_iter()
+            .filter_map(|(rule, deadline)| Some((rule, deadline?)))
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 
     fn check_sensors(&mut self, at: usize) {
@@ -93,19 +104,22 @@ impl World {
         for (name, read_at) in &board.sensors {
             let age = now - process.started.max(*read_at);
             if *name == "freezer" && age > 2 * SENSOR_INTERVAL && process.restart_after.is_none() {
-                return self.violate(format!("b{at}/freezer is not read, because another sensor hangs"));
+                return self
+                    .violate(format!("b{at}/freezer is not read, because another sensor hangs"));
             }
             if age > 3 * SENSOR_INTERVAL
                 && process.controller.reports(now - process.started)[*name].state != UNKNOWN
             {
-                return self
-                    .violate(format!("b{at}/{name} is shown as healthy, but was last read {age:?} ago"));
+                return self.violate(format!(
+                    "b{at}/{name} is shown as healthy, but was last read {age:?} ago"
+                ));
             }
         }
     }
 
     pub(super) fn check_interlock(&mut self, at: usize) {
-        let is_on = |name| self.boards[at].outputs.get(name).is_some_and(|output| output.level.is_on());
+        let is_on =
+            |name| self.boards[at].outputs.get(name).is_some_and(|output| output.level.is_on());
         if is_on("up") && is_on("down") {
             self.violate(format!("b{at}/up and b{at}/down are on together"));
         }
@@ -127,30 +141,40 @@ impl World {
             .any(|command| command.from == at && command.given_at >= process.started);
         let switches = output.switches
             + u64::from(
-                output.last_call.is_some_and(|(last, _)| last != level && (level.is_on() || name == "bulb")),
+                output
+                    .last_call
+                    .is_some_and(|(last, _)| last != level && (level.is_on() || name == "bulb")),
             );
         let presses = output
             .link
             .and_then(|link| self.boards[link.from].inputs.get(link.input))
             .map_or(0, |input| input.presses);
         let violation = match name {
-            _ if level.is_on() && is_first && ["valve", "up", "down", "door", "gate"].contains(&name) => {
+            _ if level.is_on()
+                && is_first
+                && ["valve", "up", "down", "door", "gate"].contains(&name) =>
+            {
                 "is switched on at startup"
             }
-            _ if output.last_call.is_some_and(|(_, is_running)| is_running) => "is driven twice at once",
+            _ if output.last_call.is_some_and(|(_, is_running)| is_running) => {
+                "is driven twice at once"
+            }
             "heater" if level.is_on() && !process.has_had_quorum && !is_local => {
                 "leaves its failsafe level after a restart"
             }
             "door"
                 if switches
-                    > self.commands_for(at, name).filter(|command| !has_failed(command)).count() as u64
+                    > self.commands_for(at, name).filter(|command| !has_failed(command)).count()
+                        as u64
                         + self.failed_pulses(at) =>
             {
                 "pulses more often than it was commanded"
             }
             "gate" if switches > presses => "pulses more often than its button was pressed",
             // After a power cut, the board may start with an old level and correct it.
-            "bulb" if switches > presses + board.run / 2 => "toggles more often than its button was pressed",
+            "bulb" if switches > presses + board.run / 2 => {
+                "toggles more often than its button was pressed"
+            }
             "lamp"
                 if is_first
                     && board.last_end == Some(End::Stop)
@@ -176,17 +200,27 @@ impl World {
         self.commands_for(at, "door").filter(is_broken).count() as u64
     }
 
-    /// Tells whether every command for this output has succeeded, so that its level is not in doubt.
+    /// Tells whether every command for this output has succeeded, so that its level is not in
+    /// doubt.
     fn is_steady(&self, at: usize, name: &str) -> bool {
         self.boards[at].broken_until.is_zero()
-            && self.commands_for(at, name).all(|command| matches!(command.answer, Some((_, Outcome::Done))))
+            && self
+                .commands_for(at, name)
+                .all(|command| matches!(command.answer, Some((_, Outcome::Done))))
     }
 
-    pub(super) fn drive_finished(&mut self, at: usize, name: &'static str, level: Level, is_ok: bool) {
+    pub(super) fn drive_finished(
+        &mut self,
+        at: usize,
+        name: &'static str,
+        level: Level,
+        is_ok: bool,
+    ) {
         if let Some(id) = self.command_of(level).filter(|_| is_ok) {
             self.commands[id].confirmed_at.get_or_insert(self.now);
         }
-        // The time of `longest-on` runs from the end of the first call for "on" until "off" has succeeded.
+        // The time of `longest-on` runs from the end of the first call for "on" until "off" has
+        // succeeded.
         let output = self.boards[at].outputs.get_mut(name).expect("an output");
         if level.is_on() {
             output.on_since = output.on_since.min(self.now);
@@ -201,17 +235,21 @@ impl World {
             && self.command_of(command.action.level()).is_some()
             && command.confirmed_at.is_none()
         {
-            self.violate(format!("command {id} was reported as done, but the hardware never had its level"));
+            self.violate(format!(
+                "command {id} was reported as done, but the hardware never had its level"
+            ));
         }
     }
 
     pub(super) fn check_stopped(&mut self, at: usize) {
         let is_timed = |level| {
-            self.command_of(level).is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)))
+            self.command_of(level)
+                .is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)))
         };
         let left_on = self.boards[at].outputs.iter().find(|(name, output)| {
             let level = output.last_call.map_or(Level::OFF, |(level, _)| level);
-            let is_timed = is_timed(level) && output.level == level && self.boards[at].broken_until.is_zero();
+            let is_timed =
+                is_timed(level) && output.level == level && self.boards[at].broken_until.is_zero();
             level.is_on() && (output.rules.needs_supervision() || **name == "light" || is_timed)
         });
         if let Some((name, _)) = left_on {
@@ -221,10 +259,13 @@ impl World {
 
     /// Called before a transaction is applied.
     pub(super) fn check_write(&mut self, request: &TxnRequest) {
-        let revision =
-            |key| self.store.rows.get(key).map_or(0, |row: &solder_core::store::RevRecord| row.rev.main.0);
-        let nested =
-            request.success.iter().filter_map(|op| if let TxnOp::Txn(txn) = op { Some(txn) } else { None });
+        let revision = |key| {
+            self.store.rows.get(key).map_or(0, |row: &solder_core::store::RevRecord| row.rev.main.0)
+        };
+        let nested = request
+            .success
+            .iter()
+            .filter_map(|op| if let TxnOp::Txn(txn) = op { Some(txn) } else { None });
         let applied = nested.filter(|txn| {
             txn.compare[0].value
                 == solder_base::types::CompareValue::Mod(solder_base::types::Revision(revision(
@@ -233,7 +274,8 @@ impl World {
         });
         let repeated = applied.flat_map(|txn| &txn.success).find_map(|op| {
             let TxnOp::Put(put) = op else { return None };
-            let (device, _) = DeviceName::from_key(&put.key).filter(|(_, part)| *part == KeyPart::State)?;
+            let (device, _) =
+                DeviceName::from_key(&put.key).filter(|(_, part)| *part == KeyPart::State)?;
             self.store
                 .rows
                 .get(&put.key)
@@ -264,19 +306,24 @@ impl World {
 
     fn may_rest_at(&self, at: usize, name: &str, level: Level) -> bool {
         let (output, commands) = (&self.boards[at].outputs[name], self.commands_for(at, name));
-        let followed = output.link.filter(|link| link.wire.trigger == Trigger::Follow).map(|link| {
-            let input = self.boards[link.from].inputs.get(link.input);
-            input
-                .map_or(link.wire.if_unknown == Some(IfUnknown::On), |input| input.is_on != link.wire.inverts)
-        });
+        let followed =
+            output.link.filter(|link| link.wire.trigger == Trigger::Follow).map(|link| {
+                let input = self.boards[link.from].inputs.get(link.input);
+                input.map_or(link.wire.if_unknown == Some(IfUnknown::On), |input| {
+                    input.is_on != link.wire.inverts
+                })
+            });
         match name {
             "valve" | "door" | "gate" | "light" => level == Level::OFF,
-            "pump" | "chime" if commands.clone().next().is_none() => Some(level.is_on()) == followed,
+            "pump" | "chime" if commands.clone().next().is_none() => {
+                Some(level.is_on()) == followed
+            }
             "up" => level != Level::ON || followed == Some(true),
             // A program that has failed may have left any level.
             "lamp" | "heater" if !output.is_program || self.boards[at].broken_until.is_zero() => {
-                let done =
-                    commands.clone().filter(|command| matches!(command.answer, Some((_, Outcome::Done))));
+                let done = commands
+                    .clone()
+                    .filter(|command| matches!(command.answer, Some((_, Outcome::Done))));
                 let last_done = done.map(|command| command.given_at).max();
                 let is_superseded = |command: &Command| matches!(command.answer, Some((at, Outcome::Done)) if Some(at) < last_done);
                 let mut candidates = commands.filter(|command| !is_superseded(command));
@@ -293,7 +340,8 @@ impl World {
 
     fn check_wear(&mut self, at: usize) {
         let is_wired = self.boards.iter().enumerate().any(|(other, board)| {
-            other != at && board.wires().iter().any(|(_, link)| link.from == at && link.input == "meter")
+            other != at
+                && board.wires().iter().any(|(_, link)| link.from == at && link.input == "meter")
         });
         let key = format!("devices/b{at}/meter/info");
         let reports = self
@@ -305,10 +353,13 @@ impl World {
         let (count, is_throttled) = reports.fold((0, false), |(count, is_throttled), row| {
             (count + 1, is_throttled || row.value.windows(9).any(|window| window == b"throttled"))
         });
-        // Each process has its own burst, of which one device gets half. Reports that share a block share its cost.
+        // Each process has its own burst, of which one device gets half. Reports that share a block
+        // share its cost.
         let allowed = self.boards[at].run.div_ceil(2) * (REPORT_BYTES_PER_DAY / 8 / 4096 * 2 + 10);
         if !is_wired && count > allowed {
-            self.violate(format!("b{at}/meter was reported {count} times, but the budget allows {allowed}"));
+            self.violate(format!(
+                "b{at}/meter was reported {count} times, but the budget allows {allowed}"
+            ));
         }
         if is_throttled {
             self.count("throttled devices");
@@ -318,12 +369,18 @@ impl World {
     /// Commands each output and presses each button once, while all meters are pulsing.
     pub(super) fn probe(&mut self) {
         let boards = self.boards.len();
-        for at in (0..boards).filter(|at| self.boards[*at].inputs.contains_key("meter")).collect::<Vec<_>>() {
+        for at in (0..boards)
+            .filter(|at| self.boards[*at].inputs.contains_key("meter"))
+            .collect::<Vec<_>>()
+        {
             self.pulse_meter(at, Duration::ZERO, 35);
         }
         self.run_until(self.now + s(2));
-        let before: Vec<_> =
-            self.boards.iter().map(|board| board.outputs.get("bulb").map(|bulb| bulb.level)).collect();
+        let before: Vec<_> = self
+            .boards
+            .iter()
+            .map(|board| board.outputs.get("bulb").map(|bulb| bulb.level))
+            .collect();
         let first = self.commands.len();
         for at in 0..boards {
             self.press(at, "button");
@@ -349,7 +406,9 @@ impl World {
                 .get("pump")
                 .and_then(|pump| Some((pump.level, pump.link?)))
                 .is_some_and(|(level, link)| {
-                    level != (self.boards[link.from].inputs[link.input].is_on != link.wire.inverts).into()
+                    level
+                        != (self.boards[link.from].inputs[link.input].is_on != link.wire.inverts)
+                            .into()
                 });
             if is_pump_late || outputs.get("bulb").is_some_and(|bulb| Some(bulb.level) == before) {
                 self.violate(format!("a wire to b{at} has not acted within a second"));

@@ -1,13 +1,12 @@
-//! Simulated clients. Each command has a level of its own, so every call to a driver can be traced to its command.
+//! Simulated clients. Each command has a level of its own, so every call to a driver can be traced
+//! to its command.
 
 use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
-use solder_control::device::{
-    Action, DeviceName, KeyPart, Level, Outcome, Report, ReservePurpose,
-    remote::{NextStep, RemoteCommand, Withdrawal},
-    txn::{delete, if_unchanged, put},
-};
+use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
+use solder_control::device::txn::{delete, if_unchanged, put};
+use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome, Report, ReservePurpose};
 
 use super::world::{World, s};
 
@@ -37,9 +36,11 @@ impl Command {
 
 impl World {
     pub(super) fn random_command(&mut self) {
-        let (from, board) = (self.rng.usize(..self.boards.len()), self.rng.usize(..self.boards.len()));
+        let (from, board) =
+            (self.rng.usize(..self.boards.len()), self.rng.usize(..self.boards.len()));
         let outputs = self.boards[board].outputs.iter().filter(|(_, output)| output.takes_commands);
-        let Some(output) = self.rng.choice(outputs.map(|(name, _)| *name).collect::<Vec<_>>()) else {
+        let Some(output) = self.rng.choice(outputs.map(|(name, _)| *name).collect::<Vec<_>>())
+        else {
             return;
         };
         let level = self.unique_level();
@@ -69,7 +70,8 @@ impl World {
         if self.boards[from].process.is_none() {
             return;
         }
-        let (id, (answer, drives, confirmed_at, remote)) = (self.commands.len(), Default::default());
+        let (id, (answer, drives, confirmed_at, remote)) =
+            (self.commands.len(), Default::default());
         self.commands.push(Command {
             from,
             board,
@@ -81,7 +83,9 @@ impl World {
             confirmed_at,
             remote,
         });
-        self.trace(|| format!("command {id} at b{from}: b{board}/{output} {action}, plain: {is_plain}"));
+        self.trace(|| {
+            format!("command {id} at b{from}: b{board}/{output} {action}, plain: {is_plain}")
+        });
         if is_plain {
             let request = self.write_request(id, LeaseId::NONE);
             self.request(from, move |world| world.commit(&request, None), |_, _| ());
@@ -100,8 +104,11 @@ impl World {
 
     fn write_request(&self, id: usize, lease: LeaseId) -> TxnRequest {
         let command = &self.commands[id];
-        let success =
-            vec![put(command.device().key(&KeyPart::Set), command.action.to_string().as_str(), lease)];
+        let success = vec![put(
+            command.device().key(&KeyPart::Set),
+            command.action.to_string().as_str(),
+            lease,
+        )];
         TxnRequest { success, ..TxnRequest::default() }
     }
 
@@ -138,12 +145,15 @@ impl World {
         let Some((_, revision, _, wait)) = &mut self.commands[id].remote else { return };
         *wait += 1;
         let (revision, wait) = (*revision, *wait);
-        let continue_with = move |world: &mut World, next: &dyn Fn(&mut RemoteCommand) -> NextStep| {
-            if let Some((remote, ..)) = world.commands[id].remote.as_mut().filter(|remote| remote.3 == wait) {
-                let step = next(remote);
-                world.take_step(id, step);
-            }
-        };
+        let continue_with =
+            move |world: &mut World, next: &dyn Fn(&mut RemoteCommand) -> NextStep| {
+                if let Some((remote, ..)) =
+                    world.commands[id].remote.as_mut().filter(|remote| remote.3 == wait)
+                {
+                    let step = next(remote);
+                    world.take_step(id, step);
+                }
+            };
         match step {
             NextStep::Wait(time) => {
                 self.later(from, time, move |world| continue_with(world, &RemoteCommand::timed_out))
@@ -163,23 +173,32 @@ impl World {
 
     /// Puts back the last command without a lease, as a server does.
     fn withdraw(&mut self, id: usize, revision: Revision) -> Result<Withdrawal, Error> {
-        let [set, reason] = [KeyPart::Set, KeyPart::Reason].map(|part| self.commands[id].device().key(&part));
+        let [set, reason] =
+            [KeyPart::Set, KeyPart::Reason].map(|part| self.commands[id].device().key(&part));
         let (mut at, mut operations) = (revision, vec![delete(KeyRange::single(set.clone()))]);
         loop {
             let rows = self.store.rows_at(at.0 as usize - 1);
             let Some(earlier) = rows.get(&set) else { break };
             at = earlier.rev.main;
             if earlier.lease.is_none() {
-                let rows = rows.get(&reason).filter(|row| row.rev.main >= at).into_iter().chain([earlier]);
-                operations = rows.map(|row| put(row.key.clone(), row.value.clone(), LeaseId::NONE)).collect();
+                let rows =
+                    rows.get(&reason).filter(|row| row.rev.main >= at).into_iter().chain([earlier]);
+                operations = rows
+                    .map(|row| put(row.key.clone(), row.value.clone(), LeaseId::NONE))
+                    .collect();
                 break;
             }
         }
         self.count("withdrawals");
-        let is_withdrawn =
-            self.commit(&if_unchanged(set, revision, operations), Some(ReservePurpose::SafeCommand))?;
-        let is_acknowledged = self.store.rows.get(&reason).is_some_and(|row| row.rev.main > revision);
-        Ok(if !is_withdrawn && is_acknowledged { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
+        let is_withdrawn = self
+            .commit(&if_unchanged(set, revision, operations), Some(ReservePurpose::SafeCommand))?;
+        let is_acknowledged =
+            self.store.rows.get(&reason).is_some_and(|row| row.rev.main > revision);
+        Ok(if !is_withdrawn && is_acknowledged {
+            Withdrawal::TooLate
+        } else {
+            Withdrawal::Unclaimed
+        })
     }
 
     /// Passes the reports after the first `seen` revisions to the clients on a board.
@@ -187,14 +206,18 @@ impl World {
         let board = &self.boards[at];
         let revisions = self.store.history.get(seen..board.applied).unwrap_or_default();
         let answer = |(id, command): (usize, &Command)| {
-            let (remote, ..) =
-                command.remote.as_ref().filter(|remote| command.from == at && remote.2 == board.run)?;
+            let (remote, ..) = command
+                .remote
+                .as_ref()
+                .filter(|remote| command.from == at && remote.2 == board.run)?;
             let key = command.device().key(&KeyPart::Info);
             let rows = revisions.iter().flatten().filter(|row| row.key == key);
-            let mut reports = rows.filter_map(|row| serde_json::from_slice::<Report>(&row.value).ok());
+            let mut reports =
+                rows.filter_map(|row| serde_json::from_slice::<Report>(&row.value).ok());
             Some((id, reports.find_map(|report| remote.outcome_in(&report))?))
         };
-        for (id, answer) in self.commands.iter().enumerate().filter_map(answer).collect::<Vec<_>>() {
+        for (id, answer) in self.commands.iter().enumerate().filter_map(answer).collect::<Vec<_>>()
+        {
             self.answered(id, answer);
         }
     }
@@ -202,7 +225,9 @@ impl World {
     pub(super) fn replied(&mut self, id: usize, answer: Outcome, is_shared: bool) {
         let is_calm = self.commands[id].given_at > super::world::STORM;
         if is_calm && !is_shared {
-            self.violate(format!("command {id} was applied only locally, although the cluster is healthy"));
+            self.violate(format!(
+                "command {id} was applied only locally, although the cluster is healthy"
+            ));
         }
         self.answered(id, answer);
     }

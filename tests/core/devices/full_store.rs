@@ -1,5 +1,5 @@
-//! The faults that stop a cluster from accepting writes although it has a quorum, and the last phase
-//! of each run, which checks the devices during one long fault of this kind.
+//! The faults that stop a cluster from accepting writes although it has a quorum, and the last
+//! phase of each run, which checks the devices during one long fault of this kind.
 
 use std::time::Duration;
 
@@ -88,12 +88,16 @@ impl World {
         self.run_until(end + s(10));
         self.check_pumps(false);
         for at in 0..self.boards.len() {
-            let report = Report::parse(self.store.text(&format!("devices/b{at}/float/info")).as_bytes());
+            let report =
+                Report::parse(self.store.text(&format!("devices/b{at}/float/info")).as_bytes());
             // A float that no other board reads may have used up its report budget.
-            let is_current =
-                |report: Report| report.throttled || report.state == self.float_level(at).to_string();
+            let is_current = |report: Report| {
+                report.throttled || report.state == self.float_level(at).to_string()
+            };
             if !report.is_some_and(is_current) {
-                self.violate(format!("b{at}/float is not published, although there is space again"));
+                self.violate(format!(
+                    "b{at}/float is not published, although there is space again"
+                ));
             }
         }
     }
@@ -108,7 +112,9 @@ impl World {
             let Some(pump) = self.boards[at].outputs.get("pump") else { continue };
             let link = pump.link.expect("a pump has a wire");
             let expected = match link.wire.if_unknown {
-                _ if !is_full || link.from == at => self.float_level(link.from).is_on() != link.wire.inverts,
+                _ if !is_full || link.from == at => {
+                    self.float_level(link.from).is_on() != link.wire.inverts
+                }
                 Some(IfUnknown::On) => true,
                 Some(IfUnknown::Off) => false,
                 _ => continue,
@@ -116,7 +122,8 @@ impl World {
 
             let level = pump.level;
             if level.is_on() != expected {
-                let when = if is_full { "while the store is full" } else { "after the store was full" };
+                let when =
+                    if is_full { "while the store is full" } else { "after the store was full" };
                 self.violate(format!("b{at}/pump is {level} {when}"));
             }
             if is_full && link.from != at {

@@ -6,8 +6,8 @@
 //! SEEDS=0..100000 cargo test --profile soak --test core devices::seeds
 //! ```
 //!
-//! The simulation checks the calls to the drivers and the level of the hardware, not what the controller reports. `checks` lists
-//! the invariants.
+//! The simulation checks the calls to the drivers and the level of the hardware, not what the
+//! controller reports. `checks` lists the invariants.
 
 mod automations;
 mod board;
@@ -21,15 +21,10 @@ mod store;
 mod world;
 mod year;
 
-use std::{
-    env,
-    ops::Range,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
-    thread,
-};
+use std::ops::Range;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{env, thread};
 
 use solder_base::types::{Bug, Bugs};
 
@@ -54,11 +49,13 @@ fn seeds() {
                     let result = World::run(seed, Bugs::default());
                     let (total, failed) = &mut *results.lock().expect("no panic while held");
                     match result {
-                        Ok(counts) => {
-                            counts.into_iter().for_each(|(what, n)| *total.entry(what).or_default() += n)
-                        }
+                        Ok(counts) => counts
+                            .into_iter()
+                            .for_each(|(what, n)| *total.entry(what).or_default() += n),
                         Err(reason) => {
-                            eprintln!("SEED={seed} cargo test --test core devices::seeds\n    {reason}");
+                            eprintln!(
+                                "SEED={seed} cargo test --test core devices::seeds\n    {reason}"
+                            );
                             failed.push(seed);
                         }
                     }
@@ -77,7 +74,8 @@ fn seeds() {
     }
 }
 
-/// The violation that must reveal a bug. This proves that each check works, not only that some check fails.
+/// The violation that must reveal a bug. This proves that each check works, not only that some
+/// check fails.
 fn symptom(bug: Bug) -> &'static str {
     match bug {
         Bug::SharedBudget => "within a second",
@@ -104,7 +102,11 @@ fn bugs_are_found() {
             .find(is_symptom);
         let (seed, reason) =
             found.unwrap_or_else(|| panic!("{bug:?} was not found in {SEEDS_FOR_A_BUG} seeds"));
-        assert_eq!(World::run(seed, Bugs::default()).err(), None, "seed {seed} also fails without {bug:?}");
+        assert_eq!(
+            World::run(seed, Bugs::default()).err(),
+            None,
+            "seed {seed} also fails without {bug:?}"
+        );
         eprintln!("{bug:?}: seed {seed}: {reason}");
     }
 }

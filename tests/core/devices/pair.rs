@@ -1,19 +1,18 @@
 //! Two boards and a cluster that respond instantly, for tests that cover hours or years.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use solder_base::collections::VecMap;
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
-use solder_control::device::{
-    Action, BoardList, Calendar, Location, Report,
-    controller::{
-        Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, WallClock,
-    },
-    txn::{delete, put},
+use solder_control::device::controller::{
+    Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, WallClock,
 };
+use solder_control::device::txn::{delete, put};
+use solder_control::device::{Action, BoardList, Calendar, Location, Report};
 
-use super::{store::Store, world::s};
+use super::store::Store;
+use super::world::s;
 
 pub(super) const HALL: usize = 0;
 pub(super) const SHED: usize = 1;
@@ -24,7 +23,7 @@ pub(super) const LEASE_TTL: Duration = s(400 * 86_400);
 #[derive(Default)]
 pub(super) struct Board {
     name: &'static str,
-    devices: VecMap<String, DeviceSpec>,
+    devices: BTreeMap<String, DeviceSpec>,
     controller: Option<Controller>,
     started: Duration,
     starts: u64,
@@ -45,21 +44,31 @@ pub(super) struct Pair {
     /// What the clocks showed at time zero. `None`: they are not trusted.
     pub(super) clock_s: Option<i64>,
     /// A sensor without a value fails.
-    pub(super) values: VecMap<String, f64>,
+    pub(super) values: BTreeMap<String, f64>,
     /// The level of each input and output.
-    levels: VecMap<String, bool>,
+    levels: BTreeMap<String, bool>,
     /// How often each output has come on.
-    pub(super) starts: VecMap<String, u64>,
+    pub(super) starts: BTreeMap<String, u64>,
     pub(super) wakeups: u64,
 }
 
 pub(super) fn sensor(interval: Duration, retries: u32) -> Role {
     let (unit, time_limit) = (String::new(), s(10));
-    Role::Sensor(SensorSpec { unit, interval, time_limit, min_change: 0.0, retries, is_program: false })
+    Role::Sensor(SensorSpec {
+        unit,
+        interval,
+        time_limit,
+        min_change: 0.0,
+        retries,
+        is_program: false,
+    })
 }
 
 pub(super) fn calendar(zone: &str, location: &str) -> Calendar {
-    Calendar { zone: TimeZone::posix(zone).expect("a time zone"), location: Location::parse(location).ok() }
+    Calendar {
+        zone: TimeZone::posix(zone).expect("a time zone"),
+        location: Location::parse(location).ok(),
+    }
 }
 
 pub(super) fn unix_s(time: &str) -> i64 {
@@ -71,10 +80,22 @@ impl Pair {
     pub(super) fn new(calendar: Calendar, clock_s: i64, devices: Vec<(usize, &str, Role)>) -> Pair {
         let mut boards = ["hall", "shed"].map(|name| Board { name, ..Board::default() });
         for (at, name, role) in devices {
-            boards[at].devices.insert(name.to_owned(), DeviceSpec::new(name, role, Dimming::Unsupported));
+            boards[at]
+                .devices
+                .insert(name.to_owned(), DeviceSpec::new(name, role, Dimming::Unsupported));
         }
         let (store, now, values, levels, starts, wakeups) = Default::default();
-        Pair { store, boards, now, calendar, clock_s: Some(clock_s), values, levels, starts, wakeups }
+        Pair {
+            store,
+            boards,
+            now,
+            calendar,
+            clock_s: Some(clock_s),
+            values,
+            levels,
+            starts,
+            wakeups,
+        }
     }
 
     pub(super) fn start(&mut self, at: usize) {
@@ -112,7 +133,9 @@ impl Pair {
 
     pub(super) fn stop(&mut self, at: usize) {
         self.with(at, |controller, _| controller.stop());
-        assert!(self.boards[at].controller.take().is_some_and(|controller| controller.has_stopped()));
+        assert!(
+            self.boards[at].controller.take().is_some_and(|controller| controller.has_stopped())
+        );
     }
 
     /// The process dies, and `solder fail-safe` switches off what had a deadline.
@@ -163,7 +186,9 @@ impl Pair {
     }
 
     fn write(&mut self, op: TxnOp) {
-        self.store.txn(&TxnRequest { success: vec![op], ..TxnRequest::default() }).expect("no lease");
+        self.store
+            .txn(&TxnRequest { success: vec![op], ..TxnRequest::default() })
+            .expect("no lease");
         self.settle();
     }
 
@@ -184,7 +209,8 @@ impl Pair {
     }
 
     pub(super) fn run_until(&mut self, end: Duration) {
-        let wakeup = |board: &Board| Some(board.started + board.controller.as_ref()?.next_wakeup()?);
+        let wakeup =
+            |board: &Board| Some(board.started + board.controller.as_ref()?.next_wakeup()?);
         while let Some(at) = self.boards.iter().filter_map(wakeup).min().filter(|at| *at <= end) {
             (self.now, self.wakeups) = (at, self.wakeups + 1);
             self.settle();
@@ -226,7 +252,8 @@ impl Pair {
             match effect {
                 Effect::Drive(name, level) => {
                     let was_on = self.levels.insert(name.clone(), level.is_on()) == Some(true);
-                    *self.starts.entry(name.clone()).or_default() += u64::from(level.is_on() && !was_on);
+                    *self.starts.entry(name.clone()).or_default() +=
+                        u64::from(level.is_on() && !was_on);
                     controller.driven(now, &name, Ok(()));
                 }
                 Effect::OpenInput(name) => {

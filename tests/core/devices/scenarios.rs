@@ -1,28 +1,27 @@
-//! One board with a healthy cluster, step by step. These cover what the simulation does not generate.
+//! One board with a healthy cluster, step by step. These cover what the simulation does not
+//! generate.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
+use solder_control::device::controller::{
+    Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SavedState, SensorSpec,
+};
+use solder_control::device::txn::{delete, put};
 use solder_control::device::{
     Action, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Outcome, OutputRules, Report,
-    controller::{
-        Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SavedState, SensorSpec,
-    },
-    txn::{delete, put},
 };
 
-use super::{
-    store::Store,
-    world::{ms, s},
-};
+use super::store::Store;
+use super::world::{ms, s};
 
 const LAMP: &str = "devices/hall/lamp";
 
 #[derive(Default)]
 struct Hall {
     store: Store,
-    devices: VecMap<String, DeviceSpec>,
+    devices: BTreeMap<String, DeviceSpec>,
     controller: Option<Controller>,
     now: Duration,
     watched: usize,
@@ -50,8 +49,10 @@ impl Hall {
     }
 
     fn add(&mut self, name: &str, role: Role) {
-        self.devices
-            .insert(name.to_owned(), DeviceSpec::new(&name.to_uppercase(), role, Dimming::Unsupported));
+        self.devices.insert(
+            name.to_owned(),
+            DeviceSpec::new(&name.to_uppercase(), role, Dimming::Unsupported),
+        );
     }
 
     fn start(&mut self, local: SavedOutputs) {
@@ -70,7 +71,8 @@ impl Hall {
             bugs: Bugs::default(),
         };
         let rows: Vec<_> = self.store.rows.values().cloned().collect();
-        (self.controller, self.now) = (Some(Controller::new(config, &rows, local.clone(), &local)), s(0));
+        (self.controller, self.now) =
+            (Some(Controller::new(config, &rows, local.clone(), &local)), s(0));
         self.with(|_, _| ());
         self.with(|controller, now| controller.set_quorum(now, true));
     }
@@ -100,10 +102,11 @@ impl Hall {
                     Effect::SimulatePress(name, level) => {
                         controller.input_changed(now, &name, level.is_on(), 1)
                     }
-                    Effect::Sync => {
-                        controller.synced(now, &self.store.rows.values().cloned().collect::<Vec<_>>())
+                    Effect::Sync => controller
+                        .synced(now, &self.store.rows.values().cloned().collect::<Vec<_>>()),
+                    Effect::Lease(lease) => {
+                        controller.leased(now, self.store.keep_lease(now, lease, s(60)))
                     }
-                    Effect::Lease(lease) => controller.leased(now, self.store.keep_lease(now, lease, s(60))),
                     Effect::Write(request, names, _) => {
                         controller.written(now, &names, self.store.txn(&request).map(drop))
                     }
@@ -118,14 +121,19 @@ impl Hall {
     fn wait(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
-            self.now =
-                self.controller.as_ref().and_then(Controller::next_wakeup).map_or(end, |at| at.min(end));
+            self.now = self
+                .controller
+                .as_ref()
+                .and_then(Controller::next_wakeup)
+                .map_or(end, |at| at.min(end));
             self.with(|_, _| ());
         }
     }
 
     fn write(&mut self, op: TxnOp) {
-        self.store.txn(&TxnRequest { success: vec![op], ..TxnRequest::default() }).expect("a live lease");
+        self.store
+            .txn(&TxnRequest { success: vec![op], ..TxnRequest::default() })
+            .expect("a live lease");
         if self.controller.is_some() {
             self.with(|_, _| ());
         }
@@ -151,7 +159,8 @@ impl Hall {
     }
 
     fn report(&self, name: &str) -> Report {
-        serde_json::from_str(&self.store.text(&format!("devices/hall/{name}/info"))).expect("a report")
+        serde_json::from_str(&self.store.text(&format!("devices/hall/{name}/info")))
+            .expect("a report")
     }
 
     /// The calls to drivers since the last look.
@@ -209,7 +218,10 @@ fn a_free_line_keeps_its_direction_and_level_after_a_restart() {
     assert_eq!(hall.calls(), "GPIO5 on, lamp off");
     hall.put("hall/GPIO5/set", "input pull-up");
     hall.start(SavedOutputs::new());
-    assert_eq!((hall.calls(), hall.report("GPIO5").device.direction), ("lamp off".into(), "input".into()));
+    assert_eq!(
+        (hall.calls(), hall.report("GPIO5").device.direction),
+        ("lamp off".into(), "input".into())
+    );
 }
 
 #[test]
@@ -256,8 +268,10 @@ fn a_press_that_ends_before_it_is_reported_is_still_published() {
     let before = hall.store.history.len();
     hall.with(|controller, now| controller.input_changed(now, "button", false, 2));
     hall.wait(s(1));
-    let states =
-        hall.store.history[before..].iter().flatten().filter(|row| row.key[..] == *b"devices/hall/button");
+    let states = hall.store.history[before..]
+        .iter()
+        .flatten()
+        .filter(|row| row.key[..] == *b"devices/hall/button");
     assert_eq!(states.map(|row| row.value.to_vec()).collect::<Vec<_>>(), [&b"on"[..], b"off"]);
 }
 
@@ -330,7 +344,9 @@ fn a_hold_wire_that_is_still_pressed_acts_again_after_a_clean_stop() {
 
 #[test]
 fn a_lost_input_does_what_if_unknown_says() {
-    for (wire, expected) in [("follow", ""), ("follow if-unknown off", "lamp off"), ("hold 1s", "lamp off")] {
+    for (wire, expected) in
+        [("follow", ""), ("follow if-unknown off", "lamp off"), ("hold 1s", "lamp off")]
+    {
         let mut hall = Hall::started(OutputRules::default());
         hall.put("shed/float/info", r#"{"state":"on"}"#);
         hall.put("hall/lamp/wire/shed/float", wire);
@@ -396,7 +412,10 @@ fn a_pulse_is_answered_when_it_has_ended() {
     hall.command("pulse");
     assert_eq!(hall.replies, [Outcome::Failed("a pulse is already running".into())]);
     hall.wait(ms(500));
-    assert_eq!((hall.calls(), hall.replies.last()), ("lamp on, lamp off".into(), Some(&Outcome::Done)));
+    assert_eq!(
+        (hall.calls(), hall.replies.last()),
+        ("lamp on, lamp off".into(), Some(&Outcome::Done))
+    );
 }
 
 #[test]
@@ -406,7 +425,12 @@ fn a_failed_off_is_retried_and_a_failed_on_is_not() {
     for (command, is_final) in [("off", false), ("on", true)] {
         hall.is_broken = true;
         hall.command(command);
-        assert_eq!(matches!(hall.replies.last(), Some(Outcome::Failed(_))), is_final, "{:?}", hall.replies);
+        assert_eq!(
+            matches!(hall.replies.last(), Some(Outcome::Failed(_))),
+            is_final,
+            "{:?}",
+            hall.replies
+        );
         hall.is_broken = false;
         hall.wait(s(5));
         assert_eq!(hall.store.text(LAMP), "off");
@@ -427,8 +451,11 @@ fn a_program_can_opt_out_of_running_at_startup_unless_it_was_timed() {
 
 #[test]
 fn a_program_that_opts_out_is_not_run_by_a_wire_or_a_stop_that_changes_nothing() {
-    let mut hall =
-        Hall::new(OutputRules { runs_at_startup: false, longest_on: Some(s(1)), ..OutputRules::default() });
+    let mut hall = Hall::new(OutputRules {
+        runs_at_startup: false,
+        longest_on: Some(s(1)),
+        ..OutputRules::default()
+    });
     hall.put("hall/lamp/wire/hall/button", "follow");
     hall.start(SavedOutputs::new());
     hall.with(|controller, _| controller.stop());
@@ -454,7 +481,10 @@ fn an_upgrade_continues_with_the_level_of_the_older_version() {
         "lamp on"
     );
     let file = |seen| [("lamp".to_owned(), SavedState { seen, ..SavedState::default() })].into();
-    assert_eq!((older(&[on], file(2)), older(&[on], file(1))), ("lamp off".into(), "lamp on".into()));
+    assert_eq!(
+        (older(&[on], file(2)), older(&[on], file(1))),
+        ("lamp off".into(), "lamp on".into())
+    );
 }
 
 #[test]
@@ -482,7 +512,9 @@ fn a_sensor_publishes_changes_and_the_first_value_after_an_error() {
         (Ok(f64::MAX), "unknown"),
     ];
     for (reading, expected) in readings {
-        hall.with(|controller, now| controller.measured(now, "warm", reading.map_err(str::to_owned)));
+        hall.with(|controller, now| {
+            controller.measured(now, "warm", reading.map_err(str::to_owned))
+        });
         hall.wait(s(1));
         assert_eq!(hall.store.text("devices/hall/warm"), expected);
     }
@@ -505,7 +537,14 @@ fn rules_that_contradict_each_other() {
         (OutputRules { failsafe, ..OutputRules::default() }, true),
         (OutputRules { failsafe, longest_on: Some(s(1)), ..OutputRules::default() }, false),
         (OutputRules { failsafe, interlock: interlock.clone(), ..OutputRules::default() }, false),
-        (OutputRules { initial: Level::ON, interlock: interlock.clone(), ..OutputRules::default() }, false),
+        (
+            OutputRules {
+                initial: Level::ON,
+                interlock: interlock.clone(),
+                ..OutputRules::default()
+            },
+            false,
+        ),
         (OutputRules { longest_on: Some(s(1)), interlock, ..OutputRules::default() }, true),
         (OutputRules { pulse: Some(s(0)), ..OutputRules::default() }, false),
         (OutputRules { pulse: Some(s(1)), failsafe, ..OutputRules::default() }, false),

@@ -35,7 +35,11 @@ fn automations_as_people_write_them() {
         (wire, "paused toggle on Long_Press", "paused toggle on long-press"),
         (schedule, "6:30PM to 7am", "18:30 to 07:00"),
         (schedule, "12am to 12.15 on Saturday, sun", "00:00 to 12:15 on sat-sun"),
-        (schedule, "Sunset - 30 min to 24:00 on fri-mon,wed", "sunset-30m to 24:00 on mon,wed,fri-sun"),
+        (
+            schedule,
+            "Sunset - 30 min to 24:00 on fri-mon,wed",
+            "sunset-30m to 24:00 on mon,wed,fri-sun",
+        ),
         (
             schedule,
             "6 to 06:00:30 on daily;sunrise+1h to 9 on weekdays",
@@ -80,7 +84,12 @@ fn windows_in_local_time() {
         // Days name the start. 2026-01-09 is a Friday.
         ("22:00 to 06:00 on fri", "2026-01-10T05:00:00+01:00", true, "2026-01-10T06:00:00+01:00"),
         ("22:00 to 06:00 on fri", "2026-01-10T06:00:00+01:00", false, "2026-01-16T22:00:00+01:00"),
-        ("00:00 to 24:00 on mon-fri", "2026-01-05T12:00:00+01:00", true, "2026-01-10T00:00:00+01:00"),
+        (
+            "00:00 to 24:00 on mon-fri",
+            "2026-01-05T12:00:00+01:00",
+            true,
+            "2026-01-10T00:00:00+01:00",
+        ),
         ("9 to 11; 6 to 8; 7 to 9", "2026-01-05T06:30:00+01:00", true, "2026-01-05T11:00:00+01:00"),
         ("sunrise to midnight", "2026-01-05T23:00:00+01:00", true, "2026-01-06T00:00:00+01:00"),
         ("sunrise to 02:00", "2026-01-06T01:00:00+01:00", true, "2026-01-06T02:00:00+01:00"),
@@ -105,7 +114,8 @@ fn windows_in_local_time() {
     }
 }
 
-/// The times are from the U.S. Naval Observatory's tables "Rise and Set for the Sun", which are in the public domain.
+/// The times are from the U.S. Naval Observatory's tables "Rise and Set for the Sun", which are in
+/// the public domain.
 #[test]
 fn sunrise_and_sunset_agree_with_the_naval_observatory() {
     let published = [
@@ -161,12 +171,16 @@ fn sunrise_and_sunset_agree_with_the_naval_observatory() {
             let (is_up, change_s) =
                 state_at(&calendar(zone, location), "sunrise to sunset", unix_s(time) - 3600);
             let error_s = change_s.expect("a change") - unix_s(time);
-            assert!(is_up == day.ends_with(time) && error_s.abs() <= 60, "{location} at {time}: {error_s} s");
+            assert!(
+                is_up == day.ends_with(time) && error_s.abs() <= 60,
+                "{location} at {time}: {error_s} s"
+            );
         }
     }
 }
 
-/// At 80° north, the Naval Observatory has no sunset from 13 April until 30 August 2019, and no sunrise from 22 October.
+/// At 80° north, the Naval Observatory has no sunset from 13 April until 30 August 2019, and no
+/// sunrise from 22 October.
 #[test]
 fn polar_days_and_nights() {
     let north = calendar("UTC0", "80, 0");

@@ -1,8 +1,11 @@
 //! A model of the cluster's store: keys with revisions, transactions and leases.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use solder_base::types::{Bytes, CompareValue, Error, KeyRev, LeaseId, Revision, TxnOp, TxnRequest};
+use solder_base::types::{
+    Bytes, CompareValue, Error, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
+};
 use solder_core::store::{RevRecord, check_txn};
 
 #[derive(Default)]
@@ -121,8 +124,10 @@ impl Store {
 
     pub(super) fn expire_leases(&mut self, now: Duration) {
         self.leases.retain(|_, (_, expiry)| *expiry > now);
-        let expired =
-            self.rows.values().filter(|row| !row.lease.is_none() && !self.leases.contains_key(&row.lease));
+        let expired = self
+            .rows
+            .values()
+            .filter(|row| !row.lease.is_none() && !self.leases.contains_key(&row.lease));
         self.commit(expired.map(|row| (row.key.clone(), None)).collect());
     }
 

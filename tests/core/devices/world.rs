@@ -1,24 +1,22 @@
 //! The simulated house: its boards and wires, the faults, and the order of events.
 //!
-//! A run has a storm with faults, then a calm. At the end, it probes commands and buttons while the meters are still noisy.
+//! A run has a storm with faults, then a calm. At the end, it probes commands and buttons while the
+//! meters are still noisy.
 
-use std::{
-    collections::BTreeMap,
-    env,
-    panic::{AssertUnwindSafe, catch_unwind},
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::env;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, Error, LeaseId, TxnRequest};
-use solder_control::device::{IfUnknown, ReservePurpose, Trigger, Wire, txn::put};
+use solder_control::device::txn::put;
+use solder_control::device::{IfUnknown, ReservePurpose, Trigger, Wire};
 
-use super::{
-    board::{Board, End},
-    clients::Command,
-    full_store::StoreFaults,
-    store::Store,
-};
+use super::board::{Board, End};
+use super::clients::Command;
+use super::full_store::StoreFaults;
+use super::store::Store;
 
 pub(super) const STORM: Duration = s(40);
 /// Long enough for the longest fault, lease and retry to end.
@@ -104,8 +102,18 @@ impl World {
         let mut rng = Rng::with_seed(seed);
         let count = rng.usize(2..=3);
         let boards = (0..count).map(|_| Board::draw(count, &mut rng)).collect();
-        let (now, store, commands, down_until, slow_until, faults, events, scheduled, counts, violation) =
-            Default::default();
+        let (
+            now,
+            store,
+            commands,
+            down_until,
+            slow_until,
+            faults,
+            events,
+            scheduled,
+            counts,
+            violation,
+        ) = Default::default();
         let is_tracing = env::var_os("TRACE").is_some();
         World {
             now,
@@ -131,11 +139,14 @@ impl World {
     }
 
     pub(super) fn run_until(&mut self, end: Duration) {
-        while let Some(entry) =
-            self.events.first_entry().filter(|entry| entry.key().0 <= end && self.violation.is_none())
+        while let Some(entry) = self
+            .events
+            .first_entry()
+            .filter(|entry| entry.key().0 <= end && self.violation.is_none())
         {
             let ((at, _), event) = entry.remove_entry();
-            // The state has not changed since the last event, so it must still be right just before this one.
+            // The state has not changed since the last event, so it must still be right just before
+            // this one.
             if at > self.now {
                 self.now = at;
                 self.check_always();
@@ -176,7 +187,8 @@ impl World {
         for at in 0..self.boards.len() {
             for (output, link) in self.boards[at].wires() {
                 let key = format!("devices/b{at}/{output}/wire/b{}/{}", link.from, link.input);
-                let success = vec![put(key.as_str().into(), link.wire.to_string().as_str(), LeaseId::NONE)];
+                let success =
+                    vec![put(key.as_str().into(), link.wire.to_string().as_str(), LeaseId::NONE)];
                 self.store.txn(&TxnRequest { success, ..TxnRequest::default() }).expect("no lease");
             }
             self.after(Duration::ZERO, move |world| world.start(at));
@@ -275,21 +287,24 @@ impl World {
         self.up_to(longest)
     }
 
-    /// Sends a request from a board to the cluster. The request or its response may be lost, and the board may restart meanwhile.
+    /// Sends a request from a board to the cluster. The request or its response may be lost, and
+    /// the board may restart meanwhile.
     pub(super) fn request<T: 'static>(
         &mut self,
         at: usize,
         work: impl FnOnce(&mut World) -> Result<T, Error> + 'static,
         then: impl FnOnce(&mut World, Result<T, Error>) + 'static,
     ) {
-        let (run, was_connected, delay) = (self.boards[at].run, self.is_connected(at), self.latency());
+        let (run, was_connected, delay) =
+            (self.boards[at].run, self.is_connected(at), self.latency());
         self.after(delay, move |world| {
             let arrives = was_connected
                 && world.now >= world.down_until
                 && (world.is_connected(at) || world.rng.bool());
             let result = arrives.then(|| work(world)).filter(|_| world.is_connected(at));
             world.deliver();
-            let delay = if result.is_some() { world.up_to(ms(10)) } else { REQUEST_TIMEOUT - delay };
+            let delay =
+                if result.is_some() { world.up_to(ms(10)) } else { REQUEST_TIMEOUT - delay };
             world.after(delay, move |world| {
                 if world.boards[at].run == run {
                     then(world, result.unwrap_or(Err(Error::Timeout)));
@@ -327,8 +342,11 @@ impl World {
             if self.boards[at].applied < self.store.history.len()
                 && !std::mem::replace(&mut self.boards[at].is_catching_up, true)
             {
-                let delay =
-                    if self.now < self.boards[at].slow_until { self.up_to(s(3)) } else { self.up_to(ms(10)) };
+                let delay = if self.now < self.boards[at].slow_until {
+                    self.up_to(s(3))
+                } else {
+                    self.up_to(ms(10))
+                };
                 self.after(delay, move |world| world.catch_up(at));
             }
         }
@@ -336,7 +354,12 @@ impl World {
 }
 
 impl Link {
-    pub(super) fn draw(boards: usize, input: &'static str, trigger: Trigger, rng: &mut Rng) -> Link {
+    pub(super) fn draw(
+        boards: usize,
+        input: &'static str,
+        trigger: Trigger,
+        rng: &mut Rng,
+    ) -> Link {
         let if_unknown = [None, None, Some(IfUnknown::Off), Some(IfUnknown::On)][rng.usize(..4)]
             .filter(|_| input == "float");
         let inverts = input == "float" && rng.u8(..4) == 0;

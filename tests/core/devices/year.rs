@@ -1,26 +1,31 @@
-//! A year of schedules and thermostats, with DST changes, outages, clock jumps, failing sensors and commands.
+//! A year of schedules and thermostats, with DST changes, outages, clock jumps, failing sensors and
+//! commands.
 //!
-//! A model predicts each output's level, and how often it comes on. It shares no logic with the controller: it marks every minute of the
-//! year by the wall clock or by the sun's altitude, where the controller computes the instants of changes.
+//! A model predicts each output's level, and how often it comes on. It shares no logic with the
+//! controller: it marks every minute of the year by the wall clock or by the sun's altitude, where
+//! the controller computes the instants of changes.
 //!
 //! ```text
 //! SEEDS=0..100 cargo test --test core devices::year     each seed is one year, and the places take turns
 //! ```
 
-use std::{collections::BTreeMap, f64::consts::TAU, time::Duration};
+use std::collections::BTreeMap;
+use std::f64::consts::TAU;
+use std::time::Duration;
 
 use fastrand::Rng;
-use jiff::{Timestamp, civil::DateTime};
-use solder_control::device::{Bias, OutputRules, controller::Role};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use solder_control::device::controller::Role;
+use solder_control::device::{Bias, OutputRules};
 
-use super::{
-    pair::{HALL, Pair, SHED, calendar, sensor},
-    schedules::BERLIN,
-    world::{ms, s},
-};
+use super::pair::{HALL, Pair, SHED, calendar, sensor};
+use super::schedules::BERLIN;
+use super::world::{ms, s};
 use crate::support::seeds;
 
-/// Berlin, Tromsø, New York, Lord Howe Island (whose DST is half an hour), and Santiago (whose DST changes at midnight).
+/// Berlin, Tromsø, New York, Lord Howe Island (whose DST is half an hour), and Santiago (whose DST
+/// changes at midnight).
 const PLACES: [(&str, f64, f64); 5] = [
     (BERLIN, 52.52, 13.40),
     (BERLIN, 69.65, 18.96),
@@ -38,14 +43,16 @@ const YEAR: usize = 365 * DAY;
 const MARGIN: usize = 10 * DAY;
 const READ_EVERY: usize = 30;
 
-/// The odd milliseconds keep these deadlines apart from other events, whose order would be ambiguous.
+/// The odd milliseconds keep these deadlines apart from other events, whose order would be
+/// ambiguous.
 const MIN_ON: Duration = ms(2_407_001);
 const MIN_OFF: Duration = ms(2_711_003);
 
 /// Windows as minutes of the day, with the days of the week on which they start (Monday is 0).
 struct Window(usize, usize, [bool; 7]);
 
-/// Marks the minutes in which a window is open. In an hour that happens twice, the wall clock stands still the second time.
+/// Marks the minutes in which a window is open. In an hour that happens twice, the wall clock
+/// stands still the second time.
 fn mark(windows: &[Window], wall_clock: &[DateTime]) -> Vec<bool> {
     let mut latest = wall_clock[0];
     let is_open = |time: &DateTime| {
@@ -70,10 +77,15 @@ fn altitude(unix_s: i64, latitude: f64, longitude: f64) -> f64 {
             .map(|((a, b), n)| a * (f64::from(n) * year).cos() + b * (f64::from(n) * year).sin())
             .sum::<f64>()
     };
-    let declination =
-        series(&[(0.006918, 0.0), (-0.399912, 0.070257), (-0.006758, 0.000907), (-0.002697, 0.00148)]);
+    let declination = series(&[
+        (0.006918, 0.0),
+        (-0.399912, 0.070257),
+        (-0.006758, 0.000907),
+        (-0.002697, 0.00148),
+    ]);
     let equation = series(&[(0.000075, 0.0), (0.001868, -0.032077), (-0.014615, -0.040849)]);
-    let hour_angle = TAU * ((unix_s % 86_400) as f64 / 86_400.0 - 0.5) + longitude.to_radians() + equation;
+    let hour_angle =
+        TAU * ((unix_s % 86_400) as f64 / 86_400.0 - 0.5) + longitude.to_radians() + equation;
     let latitude = latitude.to_radians();
     (latitude.sin() * declination.sin() + latitude.cos() * declination.cos() * hour_angle.cos())
         .asin()
@@ -85,7 +97,8 @@ fn altitude(unix_s: i64, latitude: f64, longitude: f64) -> f64 {
 struct Scheduled {
     is_open: Vec<bool>,
     wanted: bool,
-    /// The minute of the next change. It is searched again after a change, and after a jump of the clock.
+    /// The minute of the next change. It is searched again after a change, and after a jump of the
+    /// clock.
     next: Option<usize>,
     level: bool,
 }
@@ -93,14 +106,15 @@ struct Scheduled {
 impl Scheduled {
     fn see_clock(&mut self, minute: Option<usize>, has_jumped: bool) {
         let wanted = minute.is_some_and(|minute| self.is_open[minute]);
-        let has_changed =
-            wanted != self.wanted || self.next.is_some_and(|next| minute.is_none_or(|now| now >= next));
+        let has_changed = wanted != self.wanted
+            || self.next.is_some_and(|next| minute.is_none_or(|now| now >= next));
         if has_changed {
             (self.wanted, self.level) = (wanted, wanted);
         }
         if has_changed || has_jumped {
-            self.next = minute
-                .and_then(|minute| (minute..self.is_open.len()).find(|later| self.is_open[*later] != wanted));
+            self.next = minute.and_then(|minute| {
+                (minute..self.is_open.len()).find(|later| self.is_open[*later] != wanted)
+            });
         }
     }
 }
@@ -123,13 +137,15 @@ struct Thermostat {
 impl Thermostat {
     fn switch(&mut self, level: bool) {
         if level != self.level {
-            (self.level, self.since, self.starts) = (level, self.now, self.starts + u64::from(level));
+            (self.level, self.since, self.starts) =
+                (level, self.now, self.starts + u64::from(level));
         }
     }
 
     fn wants(&mut self) -> bool {
-        self.is_cold =
-            self.degrees.map_or(self.is_cold, |degrees| degrees < if self.is_cold { 21.0 } else { 20.0 });
+        self.is_cold = self
+            .degrees
+            .map_or(self.is_cold, |degrees| degrees < if self.is_cold { 21.0 } else { 20.0 });
         self.degrees.is_some() && self.is_cold && self.is_window_open == Some(false)
     }
 
@@ -154,7 +170,8 @@ impl Thermostat {
     }
 
     fn run_until(&mut self, end: Duration) {
-        while let Some(at) = self.decide().into_iter().chain(self.override_ends).min().filter(|at| *at <= end)
+        while let Some(at) =
+            self.decide().into_iter().chain(self.override_ends).min().filter(|at| *at <= end)
         {
             self.now = at;
             if self.override_ends.take_if(|ends| *ends == at).is_some() {
@@ -208,7 +225,8 @@ impl Year {
             (SHED, "porch", output()),
             (SHED, "heater", output()),
         ];
-        let mut pair = Pair::new(calendar(place.0, &format!("{}, {}", place.1, place.2)), START_S, devices);
+        let mut pair =
+            Pair::new(calendar(place.0, &format!("{}, {}", place.1, place.2)), START_S, devices);
         // Two windows have their ends in the hours in which clocks change.
         let mut draw = |from: std::ops::Range<usize>, length: usize, is_daily: bool| {
             let from = rng.usize(from) % DAY;
@@ -218,7 +236,8 @@ impl Year {
                 [0, 1, 2, 3, 4, 5, 6].map(|day| is_daily || day == 6 || rng.bool()),
             )
         };
-        let windows = [draw(90..180, 120, true), draw(1380..1470, 90, true), draw(300..1400, 900, false)];
+        let windows =
+            [draw(90..180, 120, true), draw(1380..1470, 90, true), draw(300..1400, 900, false)];
         let text = windows.each_ref().map(|Window(from, to, days)| {
             let days = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
                 .into_iter()
@@ -286,7 +305,8 @@ impl Year {
         self.minute + self.rng.usize(3..longest)
     }
 
-    /// Moves on to this second of the minute, lets something happen, and compares the outputs with the model.
+    /// Moves on to this second of the minute, lets something happen, and compares the outputs with
+    /// the model.
     fn at(&mut self, second: u64, event: impl FnOnce(&mut Year)) {
         let now = s(60 * self.minute as u64 + second);
         self.pair.run_until(now);
@@ -301,7 +321,8 @@ impl Year {
             self.heater.decide();
         }
         let is_lamp_on = self.is_up[SHED] && self.lamp.level;
-        self.lamp_seen = (is_lamp_on, self.lamp_seen.1 + u64::from(is_lamp_on && !self.lamp_seen.0));
+        self.lamp_seen =
+            (is_lamp_on, self.lamp_seen.1 + u64::from(is_lamp_on && !self.lamp_seen.0));
         let found = ["lamp", "heater"]
             .map(|name| (self.pair.is_on(name), self.pair.starts.get(name).copied().unwrap_or(0)));
         assert_eq!(
@@ -313,14 +334,16 @@ impl Year {
 
     fn show_clock(&mut self, has_jumped: bool) {
         if self.is_up[SHED] {
-            let shown = self.pair.clock_s.map(|_| (MARGIN + self.minute).saturating_add_signed(self.skew));
+            let shown =
+                self.pair.clock_s.map(|_| (MARGIN + self.minute).saturating_add_signed(self.skew));
             self.lamp.see_clock(shown, has_jumped);
         }
     }
 
     /// `None`: the clock is not trusted.
     fn set_clock(&mut self, skew: Option<isize>) {
-        (self.skew, self.pair.clock_s) = (skew.unwrap_or(0), skew.map(|skew| START_S + 60 * skew as i64));
+        (self.skew, self.pair.clock_s) =
+            (skew.unwrap_or(0), skew.map(|skew| START_S + 60 * skew as i64));
         self.pair.settle();
         self.show_clock(true);
     }
@@ -328,9 +351,13 @@ impl Year {
     /// Each kind of event has its own second, so that their order is clear.
     fn run_minute(&mut self) {
         self.read_sensor();
-        let clock_s =
-            self.pair.clock_s.filter(|_| self.is_up[SHED]).map(|clock_s| clock_s + 60 * self.minute as i64);
-        let height = clock_s.map_or(90.0, |clock_s| altitude(clock_s, self.place.1, self.place.2) + 0.833);
+        let clock_s = self
+            .pair
+            .clock_s
+            .filter(|_| self.is_up[SHED])
+            .map(|clock_s| clock_s + 60 * self.minute as i64);
+        let height =
+            clock_s.map_or(90.0, |clock_s| altitude(clock_s, self.place.1, self.place.2) + 0.833);
         assert!(
             height.abs() < 1.0 || self.pair.is_on("porch") == (height < 0.0),
             "the porch at {:?}: {height}°",
@@ -340,7 +367,9 @@ impl Year {
         if self.is_up[SHED] && self.happens("commands", 4) {
             self.at(30, Year::command);
         }
-        if self.is_up[HALL] && self.happens("windows", if self.pair.is_on("window") { 1 } else { 12 }) {
+        if self.is_up[HALL]
+            && self.happens("windows", if self.pair.is_on("window") { 1 } else { 12 })
+        {
             self.at(40, |year| {
                 year.pair.set_input(HALL, "window", !year.pair.is_on("window"));
                 year.published.1 = Some(year.pair.is_on("window"));
@@ -363,11 +392,12 @@ impl Year {
 
     fn read_sensor(&mut self) {
         let starts = self.minute == self.faults.power_back[HALL];
-        let is_read =
-            starts || self.is_up[HALL] && (self.minute - self.hall_started).is_multiple_of(READ_EVERY);
+        let is_read = starts
+            || self.is_up[HALL] && (self.minute - self.hall_started).is_multiple_of(READ_EVERY);
         if is_read {
-            self.degrees =
-                ((self.degrees + self.rng.f64() * 1.6 - 0.8).clamp(18.5, 22.5) * 10.0).round() / 10.0;
+            self.degrees = ((self.degrees + self.rng.f64() * 1.6 - 0.8).clamp(18.5, 22.5) * 10.0)
+                .round()
+                / 10.0;
             self.published = (
                 (self.minute >= self.faults.sensor_back).then_some(self.degrees),
                 Some(self.pair.is_on("window")),
@@ -414,7 +444,8 @@ impl Year {
         self.set_clock((self.faults.clock_back == 0).then_some(0));
         self.pair.start(SHED);
         (self.is_up[SHED], self.is_connected) = (true, true);
-        (self.heater.wanted, self.heater.override_ends, self.heater.since) = (None, None, self.heater.now);
+        (self.heater.wanted, self.heater.override_ends, self.heater.since) =
+            (None, None, self.heater.now);
         self.show_clock(true);
     }
 
@@ -429,7 +460,11 @@ impl Year {
 
     fn command(&mut self) {
         let (is_lamp, is_on) = (self.rng.bool(), self.rng.bool());
-        self.pair.command(SHED, if is_lamp { "lamp" } else { "heater" }, if is_on { "on" } else { "off" });
+        self.pair.command(
+            SHED,
+            if is_lamp { "lamp" } else { "heater" },
+            if is_on { "on" } else { "off" },
+        );
         if is_lamp {
             self.lamp.level = is_on;
         } else {
@@ -450,6 +485,10 @@ fn the_model_predicts_every_level() {
             year.minute += 1;
         }
         let has_enough = year.counts.len() == 7 && year.counts.values().all(|count| *count >= 15);
-        assert!(has_enough && year.heater.starts > 300 && year.lamp_seen.1 > 300, "{:?}", year.counts);
+        assert!(
+            has_enough && year.heater.starts > 300 && year.lamp_seen.1 > 300,
+            "{:?}",
+            year.counts
+        );
     }
 }

@@ -1,8 +1,11 @@
-//! A board around a real node: a disk that keeps writes and syncs on command, and a store that is a list of the applied entries.
+//! A board around a real node: a disk that keeps writes and syncs on command, and a store that is a
+//! list of the applied entries.
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Entry, EntryId, HardState, Index, Membership, NodeId, Payload, StartHistory};
+use solder_base::types::{
+    Entry, EntryId, HardState, Index, Membership, NodeId, Payload, StartHistory,
+};
 use solder_core::raft::{Envelope, InitialState, Node, Options, Persist, Ready, WriteTicket};
 
 pub(crate) struct Board {
@@ -85,7 +88,12 @@ impl Disk {
             hard_state: self.hard_state,
             applied,
             membership: self.store.membership(),
-            entries: self.entries.iter().filter(|entry| entry.index() > applied.index).cloned().collect(),
+            entries: self
+                .entries
+                .iter()
+                .filter(|entry| entry.index() > applied.index)
+                .cloned()
+                .collect(),
             committed: applied.index,
             catching_up: self.catching_up,
             starts: self.starts.clone(),
@@ -109,7 +117,8 @@ impl Board {
         self.options.id
     }
 
-    /// Takes the node's `Ready`. What may be sent, and everything else for the caller, stays in the result.
+    /// Takes the node's `Ready`. What may be sent, and everything else for the caller, stays in the
+    /// result.
     pub(crate) fn ready(&mut self) -> Ready {
         let mut ready = self.node.ready();
         self.applying.extend(ready.apply.iter().cloned());
@@ -120,7 +129,8 @@ impl Board {
         ready
     }
 
-    /// Syncs up to `count` writes at once. Returns the messages that may be sent now, and the ticket to report to the node.
+    /// Syncs up to `count` writes at once. Returns the messages that may be sent now, and the
+    /// ticket to report to the node.
     pub(crate) fn sync(&mut self, count: usize) -> (Vec<Envelope>, Option<WriteTicket>) {
         let mut ticket = None;
         let mut leave = Vec::new();
@@ -137,7 +147,8 @@ impl Board {
         for entry in self.applying.drain(..count.min(self.applying.len())) {
             self.store.apply(entry);
         }
-        // After a catch-up, late reports of earlier entries may arrive, and the node must tolerate that.
+        // After a catch-up, late reports of earlier entries may arrive, and the node must tolerate
+        // that.
         let applied = self.store.applied().index;
         if applied > Index(0) {
             self.node.applied(applied);
@@ -147,8 +158,13 @@ impl Board {
     /// Makes durable what the store has applied and the own log has synced.
     pub(crate) fn flush(&mut self) {
         let synced = self.disk.last().index;
-        let history =
-            self.store.history.iter().take_while(|entry| entry.index() <= synced).cloned().collect();
+        let history = self
+            .store
+            .history
+            .iter()
+            .take_while(|entry| entry.index() <= synced)
+            .cloned()
+            .collect();
         let flushed = Store { history, initial: self.store.initial.clone() };
         if flushed.applied() > self.disk.store.applied() && !self.disk.catching_up {
             self.disk.store = flushed;

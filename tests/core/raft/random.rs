@@ -1,25 +1,25 @@
-//! Random clusters: messages are lost, duplicated and reordered; boards crash; disks and stores are slow; there are partitions,
-//! and changes of members and leaders. Raft's guarantees are checked after every step, and at the end that the cluster serves
-//! again.
+//! Random clusters: messages are lost, duplicated and reordered; boards crash; disks and stores are
+//! slow; there are partitions, and changes of members and leaders. Raft's guarantees are checked
+//! after every step, and at the end that the cluster serves again.
 //!
-//! `SEED=n cargo test --test core raft::random` repeats one run, and `SEEDS=a..b` makes several. `BUG=AckBeforeSync` looks only for
-//! that deliberate bug.
+//! `SEED=n cargo test --test core raft::random` repeats one run, and `SEEDS=a..b` makes several.
+//! `BUG=AckBeforeSync` looks only for that deliberate bug.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{
-    Bug, Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
+    Bug, Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload,
+    ProposalId, Term,
 };
 use solder_core::raft::{Envelope, Options, Ready, Role};
 
-use crate::{
-    raft::board::{Board, Disk},
-    support::seeds,
-};
+use crate::raft::board::{Board, Disk};
+use crate::support::seeds;
 
 const STEPS: u32 = 4_000;
-/// Each deliberate bug that a few seeds can reveal must be found within this many runs. The rarer ones (entries of an older term
-/// counted, tickets by index alone, reads by an earlier round) are shown step by step in the scripts.
+/// Each deliberate bug that a few seeds can reveal must be found within this many runs. The rarer
+/// ones (entries of an older term counted, tickets by index alone, reads by an earlier round) are
+/// shown step by step in the scripts.
 const BUG_SEEDS_MAX: u64 = 5_000;
 
 /// The search starts just before the seeds that find the two rarest bugs, which saves time.
@@ -41,8 +41,8 @@ struct Cluster {
     seen: Seen,
 }
 
-/// How often each event happens, relative to the others. They are random for each run, so that some have no crashes and others
-/// hardly anything else.
+/// How often each event happens, relative to the others. They are random for each run, so that some
+/// have no crashes and others hardly anything else.
 struct Rates {
     deliver: u32,
     tick: u32,
@@ -140,7 +140,9 @@ type Judged = Result<(), String>;
 impl Seen {
     fn leader(&mut self, term: Term, id: NodeId) -> Judged {
         match self.leaders.insert(term, id) {
-            Some(other) if other != id => Err(format!("two leaders in term {term}: {other} and {id}")),
+            Some(other) if other != id => {
+                Err(format!("two leaders in term {term}: {other} and {id}"))
+            }
             _ => Ok(()),
         }
     }
@@ -158,7 +160,9 @@ impl Seen {
         let position = entry.index().0 as usize - 1;
         match self.committed.get(position) {
             Some(other) if other == entry => return Ok(()),
-            Some(other) => return Err(format!("applied {entry:?} where another applied {other:?}")),
+            Some(other) => {
+                return Err(format!("applied {entry:?} where another applied {other:?}"));
+            }
             None if position > self.committed.len() => {
                 return Err(format!("{} applied after a gap", entry.id));
             }
@@ -177,7 +181,11 @@ impl Seen {
 
     fn refused(&mut self, id: ProposalId) -> Judged {
         self.refused.insert(id);
-        if self.commands.contains(&id) { Err(format!("{id} was applied and refused")) } else { Ok(()) }
+        if self.commands.contains(&id) {
+            Err(format!("{id} was applied and refused"))
+        } else {
+            Ok(())
+        }
     }
 
     fn read(&mut self, id: ProposalId, index: Index) -> Judged {
@@ -238,7 +246,8 @@ impl Cluster {
     fn step(&mut self) -> Judged {
         let Some(id) = self.some_board() else { return self.restart() };
         match self.draw() {
-            // The more messages are on their way, the more are delivered. Otherwise none would arrive in time.
+            // The more messages are on their way, the more are delivered. Otherwise none would
+            // arrive in time.
             Action::Deliver => (0..=self.network.len() / 8).try_for_each(|_| self.deliver())?,
             Action::Tick => self.boards.get_mut(&id).expect("it is up").node.tick(),
             Action::Sync => self.sync(id),
@@ -284,8 +293,8 @@ impl Cluster {
         let at = self.rng.usize(..self.network.len().min(12));
         let stays = self.rng.u32(..100) < self.rates.doubled;
         let envelope = if stays { self.network[at].clone() } else { self.network.remove(at) };
-        let is_lost =
-            self.rng.u32(..100) < self.rates.lost || self.cut.contains(&(envelope.from, envelope.to));
+        let is_lost = self.rng.u32(..100) < self.rates.lost
+            || self.cut.contains(&(envelope.from, envelope.to));
         if let Some(board) = self.boards.get_mut(&envelope.to)
             && !is_lost
         {
@@ -342,7 +351,11 @@ impl Cluster {
             (8.., Some(member), _) => MembershipChange::Remove(member),
             _ => return,
         };
-        self.boards.get_mut(&id).expect("it is up").node.change_members(proposal, change, Bytes::new());
+        self.boards.get_mut(&id).expect("it is up").node.change_members(
+            proposal,
+            change,
+            Bytes::new(),
+        );
     }
 
     fn crash(&mut self, id: NodeId) {
@@ -376,7 +389,8 @@ impl Cluster {
 
     /// A transfer takes its next step: it begins, and later it ends, successfully or not.
     fn catch_up(&mut self) -> Judged {
-        let Some((from, to)) = self.rng.choice(self.transfers.iter().copied().collect::<Vec<_>>()) else {
+        let Some((from, to)) = self.rng.choice(self.transfers.iter().copied().collect::<Vec<_>>())
+        else {
             return Ok(());
         };
         let (Some(sender), Some(receiver)) = (self.boards.get(&from), self.boards.get(&to)) else {
@@ -443,7 +457,8 @@ impl Cluster {
             return Ok(());
         }
         self.seen.leader(node.term(), id)?;
-        // Leader completeness. It is checked only for the newest leader, since a deposed one may not know that yet.
+        // Leader completeness. It is checked only for the newest leader, since a deposed one may
+        // not know that yet.
         if self.seen.leaders.keys().next_back() == Some(&node.term()) {
             for entry in self.seen.committed.iter().rev().take(40) {
                 let is_older = entry.index() < node.status().before.index;
@@ -464,12 +479,19 @@ impl Cluster {
         let mut probe = None;
         for round in 0..600 {
             self.calm_round()?;
-            let leader =
-                self.boards.values().filter(|b| b.node.role() == Role::Leader).max_by_key(|b| b.node.term());
+            let leader = self
+                .boards
+                .values()
+                .filter(|b| b.node.role() == Role::Leader)
+                .max_by_key(|b| b.node.term());
             let Some(leader) = leader.map(Board::id) else { continue };
             if round % 50 == 49 && probe.is_none() {
                 let id = self.proposal(leader);
-                self.boards.get_mut(&leader).expect("it is up").node.propose(id, Bytes::from("probe"));
+                self.boards
+                    .get_mut(&leader)
+                    .expect("it is up")
+                    .node
+                    .propose(id, Bytes::from("probe"));
                 probe = Some(id);
             }
             if probe.is_some_and(|probe| self.is_applied_by_all(leader, probe)) {
@@ -504,7 +526,8 @@ impl Cluster {
     }
 
     fn is_applied_by_all(&self, leader: NodeId, probe: ProposalId) -> bool {
-        let has = |entry: &Entry| matches!(entry.payload, Payload::Command { id, .. } if id == probe);
+        let has =
+            |entry: &Entry| matches!(entry.payload, Payload::Command { id, .. } if id == probe);
         let members = self.boards[&leader].node.membership();
         members.members().all(|id| self.boards[&id].store.history.iter().rev().take(20).any(has))
     }

@@ -1,4 +1,5 @@
-//! Learners with sources, in a network that loses only what a test cuts. The simulation has the random faults.
+//! Learners with sources, in a network that loses only what a test cuts. The simulation has the
+//! random faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,10 +49,14 @@ impl Cluster {
                 relay_busy_entries: 5,
                 bugs: Bugs::default(),
             };
-            let restored = InitialState { membership: membership.clone(), ..InitialState::default() };
+            let restored =
+                InitialState { membership: membership.clone(), ..InitialState::default() };
             let mut node = Node::new(options, restored, fastrand::Rng::with_seed(id.0));
             membership.members().for_each(|by| {
-                node.on_handshake(by, PeerMemory { relays: !released.contains(&by.0), ..PeerMemory::NONE })
+                node.on_handshake(
+                    by,
+                    PeerMemory { relays: !released.contains(&by.0), ..PeerMemory::NONE },
+                )
             });
             cluster.nodes.insert(id, node);
         }
@@ -80,7 +85,9 @@ impl Cluster {
             self.refused.extend(ready.refused.into_iter().map(|refused| refused.error));
             for envelope in ready.send {
                 self.sent.push(envelope.clone());
-                if !self.cuts.contains(&(id, envelope.to)) && !self.cuts.contains(&(envelope.to, id)) {
+                if !self.cuts.contains(&(id, envelope.to))
+                    && !self.cuts.contains(&(envelope.to, id))
+                {
                     self.node(envelope.to).step(envelope);
                 }
             }
@@ -197,7 +204,9 @@ fn a_learner_that_is_cut_off_is_known_as_that() {
     cluster.isolate(NodeId(4));
     cluster.cuts.insert((LEADER, NodeId(5)));
     cluster.put();
-    for (id, ticks) in [(NodeId(4), 3 * ELECTION_TICKS), (NodeId(5), CHECK_TICKS + 3 * ELECTION_TICKS)] {
+    for (id, ticks) in
+        [(NodeId(4), 3 * ELECTION_TICKS), (NodeId(5), CHECK_TICKS + 3 * ELECTION_TICKS)]
+    {
         cluster.ticks(ticks);
         assert_eq!(
             (cluster.node(LEADER).is_responsive(id), cluster.node(id).leader()),
@@ -267,9 +276,15 @@ fn a_gap_or_a_difference_is_never_taken() {
         else {
             panic!("{asked:?}")
         };
-        let entries = vec![Entry { id: EntryId { term, index: prev.index.next() }, payload: Payload::Empty }];
-        let message =
-            Message::Relay(RelayMessage::Entries { request, leader: LEADER, silent_ticks: 0, prev, entries });
+        let entries =
+            vec![Entry { id: EntryId { term, index: prev.index.next() }, payload: Payload::Empty }];
+        let message = Message::Relay(RelayMessage::Entries {
+            request,
+            leader: LEADER,
+            silent_ticks: 0,
+            prev,
+            entries,
+        });
         cluster.node(learner).step(Envelope { from: source, to: learner, term, message });
         cluster.settle();
         assert_eq!(
@@ -308,7 +323,8 @@ fn only_lasting_load_in_a_large_cluster_waits_for_the_tick() {
 #[test]
 fn a_burst_larger_than_the_tail_needs_no_store() {
     let mut cluster = Cluster::new(2, 2, &[]);
-    (0..4).for_each(|_| cluster.node(LEADER).propose(ProposalId::default(), vec![0; 60_000].into()));
+    (0..4)
+        .for_each(|_| cluster.node(LEADER).propose(ProposalId::default(), vec![0; 60_000].into()));
     cluster.settle();
     assert_eq!([cluster.behind(), cluster.fed_by(LEADER)], [vec![], vec![2]]);
 }
@@ -317,9 +333,9 @@ fn a_burst_larger_than_the_tail_needs_no_store() {
 fn hiccups_do_not_cost_learners_their_sources_for_long() {
     let mut cluster = Cluster::new(3, 2, &[]);
     for _ in 0..2 {
-        cluster
-            .cuts
-            .extend([(2, 4), (2, 5), (3, 4), (3, 5)].map(|(one, other)| (NodeId(one), NodeId(other))));
+        cluster.cuts.extend(
+            [(2, 4), (2, 5), (3, 4), (3, 5)].map(|(one, other)| (NodeId(one), NodeId(other))),
+        );
         cluster.ticks(ELECTION_TICKS);
         assert_eq!(cluster.fed_by(LEADER), [2, 3, 4, 5]);
         cluster.cuts.clear();

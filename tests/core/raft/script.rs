@@ -1,7 +1,8 @@
 //! Golden scripts: a cluster that follows commands, and reports what it does.
 //!
-//! Boards have small hexadecimal ids. By default disks and stores finish at once, and messages wait until they are delivered.
-//! `UPDATE_GOLDENFILES=1 cargo test --test core raft::` writes the outputs anew.
+//! Boards have small hexadecimal ids. By default disks and stores finish at once, and messages wait
+//! until they are delivered. `UPDATE_GOLDENFILES=1 cargo test --test core raft::` writes the
+//! outputs anew.
 //!
 //! | command | does |
 //! |---|---|
@@ -29,11 +30,9 @@
 //! | `send FROM TO TERM append\|heartbeat\|timeout-now …` | an arbitrary message |
 //! | `status [ID…]`, `log ID…`, `members ID…` | print the state |
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    error::Error,
-    fmt::Write as _,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::fmt::Write as _;
 
 use goldenscript::{Argument, Command, Context};
 use solder_base::types::{
@@ -42,10 +41,8 @@ use solder_base::types::{
 };
 use solder_core::raft::{Envelope, Message, Options, PeerMemory, RejectReason, Role};
 
-use crate::raft::{
-    board::{Board, Disk, Store},
-    words,
-};
+use crate::raft::board::{Board, Disk, Store};
+use crate::raft::words;
 
 type Told = Result<(), Box<dyn Error>>;
 
@@ -75,7 +72,9 @@ impl Args {
         let mut args = Args { words: Default::default(), named: BTreeMap::new() };
         for arg in &command.args {
             match arg {
-                Argument::KeyValue(key, value) => drop(args.named.insert(key.clone(), value.clone())),
+                Argument::KeyValue(key, value) => {
+                    drop(args.named.insert(key.clone(), value.clone()))
+                }
                 Argument::Positional(word) => args.words.push_back(word.clone()),
                 other => panic!("an argument of a new kind: {other}"),
             }
@@ -190,7 +189,8 @@ impl Script {
             let line = match what {
                 "status" => words::status(&board.node.status()),
                 "log" => {
-                    let entries: Vec<String> = board.disk.entries.iter().map(words::entry).collect();
+                    let entries: Vec<String> =
+                        board.disk.entries.iter().map(words::entry).collect();
                     format!("{id} after {}: {}", board.disk.start, entries.join(", "))
                 }
                 _ => format!("{id}: {}", words::membership(board.node.membership())),
@@ -240,7 +240,10 @@ impl Script {
         for id in initial.members() {
             self.boot(
                 id,
-                Disk { store: Store { initial: initial.clone(), history: Vec::new() }, ..Disk::default() },
+                Disk {
+                    store: Store { initial: initial.clone(), history: Vec::new() },
+                    ..Disk::default()
+                },
             )?;
         }
         Ok(())
@@ -356,7 +359,9 @@ impl Script {
             if self.network.is_empty() {
                 return Ok(());
             }
-            std::mem::take(&mut self.network).into_iter().try_for_each(|envelope| self.deliver(envelope))?;
+            std::mem::take(&mut self.network)
+                .into_iter()
+                .try_for_each(|envelope| self.deliver(envelope))?;
         }
         Err("the boards send messages without end".into())
     }
@@ -371,7 +376,8 @@ impl Script {
 
     fn sync_told(&mut self, args: &mut Args) -> Told {
         let id = args.id()?;
-        let count = args.words.pop_front().map(|word| word.parse()).transpose()?.unwrap_or(usize::MAX);
+        let count =
+            args.words.pop_front().map(|word| word.parse()).transpose()?.unwrap_or(usize::MAX);
         self.sync(id, count)
     }
 
@@ -391,7 +397,8 @@ impl Script {
 
     fn apply_told(&mut self, args: &mut Args) -> Told {
         let id = args.id()?;
-        let count = args.words.pop_front().map(|word| word.parse()).transpose()?.unwrap_or(usize::MAX);
+        let count =
+            args.words.pop_front().map(|word| word.parse()).transpose()?.unwrap_or(usize::MAX);
         self.apply(id, count)
     }
 
@@ -478,8 +485,13 @@ impl Script {
 
     fn overfilled(&mut self, args: &mut Args) -> Told {
         for id in args.ids()? {
-            let names: Vec<String> =
-                self.get(id)?.node.needed_despite_full().iter().map(|id| format!("{:x}", id.0)).collect();
+            let names: Vec<String> = self
+                .get(id)?
+                .node
+                .needed_despite_full()
+                .iter()
+                .map(|id| format!("{:x}", id.0))
+                .collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(" ") };
             self.say(format!("{:x} names {names}", id.0));
         }
@@ -504,12 +516,20 @@ impl Script {
             None => ProcessStart::default(),
         };
         let (term, index) = (Term(args.number("term", 0)?), Index(args.number("index", 0)?));
-        let last = args.named.remove("last").map_or(Ok(EntryId::default()), |last| entry_id(&last))?;
+        let last =
+            args.named.remove("last").map_or(Ok(EntryId::default()), |last| entry_id(&last))?;
         let is_entry_of_term = args.words.front().is_some_and(|word| word == "in-term");
         args.words.drain(..usize::from(is_entry_of_term));
         let last_candidacy = Term(args.number("candidacy", 0)?);
-        let memory =
-            PeerMemory { start, term, index, last, is_entry_of_term, last_candidacy, ..PeerMemory::NONE };
+        let memory = PeerMemory {
+            start,
+            term,
+            index,
+            last,
+            is_entry_of_term,
+            last_candidacy,
+            ..PeerMemory::NONE
+        };
         self.get(to)?.node.on_handshake(by, memory);
         Ok(())
     }
@@ -569,8 +589,12 @@ impl Script {
                 let entries = entries.collect::<Result<_, Box<dyn Error>>>()?;
                 Message::Append { prev, entries, commit: Index(args.number("commit", 0)?) }
             }
-            "heartbeat" => Message::Heartbeat { commit: Index(args.number("commit", 0)?), round: 1 },
-            "heartbeat-ack" => Message::HeartbeatAck { round: args.number("round", 0)?, has_room: true },
+            "heartbeat" => {
+                Message::Heartbeat { commit: Index(args.number("commit", 0)?), round: 1 }
+            }
+            "heartbeat-ack" => {
+                Message::HeartbeatAck { round: args.number("round", 0)?, has_room: true }
+            }
             "accepted" => Message::AppendAccepted { matched: Index(args.word()?.parse()?) },
             "vote-request" => {
                 Message::VoteRequest { pre: false, last: entry_id(&args.word()?)?, transfer: false }
@@ -668,7 +692,8 @@ fn scripts() {
     let failed: Vec<_> = paths
         .iter()
         .filter(|path| {
-            let run = std::panic::AssertUnwindSafe(|| goldenscript::run(&mut Script::default(), path));
+            let run =
+                std::panic::AssertUnwindSafe(|| goldenscript::run(&mut Script::default(), path));
             let result = std::panic::catch_unwind(run);
             if let Ok(Err(error)) = &result {
                 println!("{}: {error}", path.display());

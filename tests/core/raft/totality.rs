@@ -2,7 +2,8 @@
 
 use arbtest::arbitrary::{Result, Unstructured};
 use solder_base::types::{
-    Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
+    Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
+    Term,
 };
 use solder_core::raft::{Envelope, Message, Options, RejectReason, RelayMessage};
 
@@ -17,7 +18,9 @@ fn invalid_messages_are_tolerated() {
         for _ in 0..u.int_in_range(1..=60)? {
             match u.int_in_range(0..=9)? {
                 0 => (0..u.int_in_range(1..=12)?).for_each(|_| board.node.tick()),
-                1 => board.node.propose(proposal(u)?, Bytes::from(vec![0; u.int_in_range(0..=300)?])),
+                1 => {
+                    board.node.propose(proposal(u)?, Bytes::from(vec![0; u.int_in_range(0..=300)?]))
+                }
                 2 => board.node.read_index(proposal(u)?),
                 3 => board.node.change_members(proposal(u)?, change(u)?, Bytes::new()),
                 _ => board.node.step(envelope(u, &board)?),
@@ -78,7 +81,11 @@ fn settle(board: &mut Board) {
         }
         board.apply(usize::MAX);
     }
-    assert!(!board.node.has_ready(), "the node creates work without end: {:?}", board.node.status());
+    assert!(
+        !board.node.has_ready(),
+        "the node creates work without end: {:?}",
+        board.node.status()
+    );
 }
 
 fn check_bounds(board: &Board) {
@@ -86,7 +93,10 @@ fn check_bounds(board: &Board) {
     let held = status.last.index.0 - status.applied.0.min(status.durable.0);
     // Empty entries do not count against the limits. There are at most 60 rounds of them.
     assert!(held < 2_000, "{held} entries held: {status:?}");
-    assert!(status.durable <= status.last.index && status.commit <= status.last.index, "{status:?}");
+    assert!(
+        status.durable <= status.last.index && status.commit <= status.last.index,
+        "{status:?}"
+    );
     assert!(status.applied <= status.commit, "{status:?}");
 }
 
@@ -132,16 +142,25 @@ fn message(u: &mut Unstructured, board: &Board) -> Result<Message> {
         1 => Message::VoteResponse { pre, granted: yes },
         2..=4 => append(u, board)?,
         5 => Message::AppendAccepted { matched: index },
-        6 => Message::AppendRejected { prev: Index(near(u, last.index.0)?), hint: id, catching_up: yes },
+        6 => Message::AppendRejected {
+            prev: Index(near(u, last.index.0)?),
+            hint: id,
+            catching_up: yes,
+        },
         7 => Message::Heartbeat { commit: index, round: near(u, 1)? },
         8 => Message::HeartbeatAck { round: near(u, 1)?, has_room: yes },
-        9 => Message::Propose { id: proposal(u)?, data: Bytes::from(vec![0; u.int_in_range(0..=500)?]) },
+        9 => Message::Propose {
+            id: proposal(u)?,
+            data: Bytes::from(vec![0; u.int_in_range(0..=500)?]),
+        },
         10 => Message::ChangeMembers { id: proposal(u)?, change: change(u)?, info: Bytes::new() },
         11 => Message::ReadIndex { id: proposal(u)? },
         12 => Message::ReadIndexAt { id: proposal(u)?, index },
-        13 => {
-            Message::Refuse { id: proposal(u)?, reason: RejectReason::NotLeader, is_certain: u.arbitrary()? }
-        }
+        13 => Message::Refuse {
+            id: proposal(u)?,
+            reason: RejectReason::NotLeader,
+            is_certain: u.arbitrary()?,
+        },
         14 => Message::TimeoutNow,
         _ => Message::Relay(relay(u, board, index)?),
     })
@@ -169,8 +188,10 @@ fn relay(u: &mut Unstructured, board: &Board, index: Index) -> Result<RelayMessa
 fn append(u: &mut Unstructured, board: &Board) -> Result<Message> {
     let prev_index = Index(near(u, board.node.last().index.0)?);
     let known = board.node.term_at(prev_index).unwrap_or_default();
-    let prev =
-        EntryId { term: if u.ratio(4, 5)? { known } else { Term(near(u, known.0)?) }, index: prev_index };
+    let prev = EntryId {
+        term: if u.ratio(4, 5)? { known } else { Term(near(u, known.0)?) },
+        index: prev_index,
+    };
     let mut entries = Vec::new();
     let mut id = prev;
     for _ in 0..u.int_in_range(0..=6)? {
@@ -190,7 +211,10 @@ fn payload(u: &mut Unstructured) -> Result<Payload> {
     Ok(match u.int_in_range(0..=5)? {
         0 => Payload::Empty,
         1 => Payload::Membership { id: proposal(u)?, change: change(u)?, info: Bytes::new() },
-        _ => Payload::Command { id: proposal(u)?, data: Bytes::from(vec![0; u.int_in_range(0..=900)?]) },
+        _ => Payload::Command {
+            id: proposal(u)?,
+            data: Bytes::from(vec![0; u.int_in_range(0..=900)?]),
+        },
     })
 }
 
@@ -199,8 +223,8 @@ fn payload(u: &mut Unstructured) -> Result<Payload> {
 fn a_leader_that_shortens_the_log_cannot_commit_past_its_end() {
     let mut board = Board::new(options(), Membership::from_voters([NodeId(1), NodeId(2)]), 1);
     let append = |term, count| {
-        let entries =
-            (1..=count).map(|index| Entry { id: EntryId::new(term, index), payload: Payload::Empty });
+        let entries = (1..=count)
+            .map(|index| Entry { id: EntryId::new(term, index), payload: Payload::Empty });
         Message::Append { prev: EntryId::default(), entries: entries.collect(), commit: Index(0) }
     };
     for message in [append(5, 3), append(6, 1), Message::Heartbeat { commit: Index(3), round: 1 }] {
@@ -223,13 +247,18 @@ fn a_blocked_disk_does_not_fill_the_memory() {
         }
     };
     let entry = Entry { id: EntryId::new(7, 1), payload: Payload::Empty };
-    let append = Message::Append { prev: EntryId::default(), entries: vec![entry], commit: Index(0) };
+    let append =
+        Message::Append { prev: EntryId::default(), entries: vec![entry], commit: Index(0) };
     for _ in 0..10 * TICKETS_MAX {
         say(&mut board, append.clone());
     }
     assert!(board.writing.len() <= TICKETS_MAX, "{} writes under way", board.writing.len());
     let (leave, ticket) = board.sync(usize::MAX);
-    assert!(leave.iter().all(|envelope| envelope.message == Message::AppendAccepted { matched: Index(1) }));
+    assert!(
+        leave
+            .iter()
+            .all(|envelope| envelope.message == Message::AppendAccepted { matched: Index(1) })
+    );
     board.node.persisted(ticket.expect("something was written"));
     say(&mut board, append);
     assert_eq!((board.node.durable(), board.writing.len()), (Index(1), 0), "all is well again");

@@ -37,8 +37,12 @@ fn words(message: &Message) -> String {
         Message::VoteRequest { last, transfer, .. } => {
             format!("{kind} last {last}{}", if *transfer { " for a transfer" } else { "" })
         }
-        Message::VoteResponse { granted, .. } => format!("{kind} {}", if *granted { "yes" } else { "no" }),
-        Message::Append { prev, entries, commit } => format!("{kind} {prev}{} commit {commit}", run(entries)),
+        Message::VoteResponse { granted, .. } => {
+            format!("{kind} {}", if *granted { "yes" } else { "no" })
+        }
+        Message::Append { prev, entries, commit } => {
+            format!("{kind} {prev}{} commit {commit}", run(entries))
+        }
         Message::AppendAccepted { matched } => format!("{kind} {matched}"),
         Message::AppendRejected { prev: Index(0), catching_up: false, .. } => {
             format!("{kind} for lack of room")
@@ -51,7 +55,9 @@ fn words(message: &Message) -> String {
             format!("{kind} round {round}{}", if *has_room { "" } else { ", no room" })
         }
         Message::Propose { id, .. } | Message::ReadIndex { id } => format!("{kind} {id}"),
-        Message::ChangeMembers { id, change, .. } => format!("{kind} {id} {}", self::change(*change)),
+        Message::ChangeMembers { id, change, .. } => {
+            format!("{kind} {id} {}", self::change(*change))
+        }
         Message::ReadIndexAt { id, index } => format!("{kind} {id} at {index}"),
         Message::Refuse { id, reason, is_certain } => {
             let doubt = if *is_certain { "" } else { " perhaps" };
@@ -73,7 +79,9 @@ fn run(entries: &[Entry]) -> String {
 pub(crate) fn entry(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Empty => entry.id.to_string(),
-        Payload::Command { data, .. } if data.len() > 16 => format!("{} ({} bytes)", entry.id, data.len()),
+        Payload::Command { data, .. } if data.len() > 16 => {
+            format!("{} ({} bytes)", entry.id, data.len())
+        }
         Payload::Command { data, .. } => format!("{} {data:?}", entry.id),
         Payload::Membership { change, .. } => format!("{} {}", entry.id, self::change(*change)),
     }
@@ -133,7 +141,8 @@ pub(crate) fn status(status: &Status) -> String {
         text.push_str(", catching up");
     }
     for PeerStatus { id, stage, matched, next } in &status.peers {
-        write!(text, "\n  {id} {stage:?} matched {matched} next {next}").expect("a string takes all");
+        write!(text, "\n  {id} {stage:?} matched {matched} next {next}")
+            .expect("a string takes all");
     }
     text
 }

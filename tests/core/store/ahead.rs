@@ -1,9 +1,8 @@
-//! Tests flushes that are interrupted between two transactions: nothing of them is left, or visible, when the store is opened again.
+//! Tests flushes that are interrupted between two transactions: nothing of them is left, or
+//! visible, when the store is opened again.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::Arc,
-};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 
 use solder_base::types::*;
 use solder_core::store::*;
@@ -23,7 +22,9 @@ impl Board {
         let options = Options { flush_pages_max: 1, ..Options::default() };
         let mut store = Store::open(backend.clone(), options).expect("a good database");
         if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
+            store
+                .init(ClusterId(1), Membership::from_voters([NodeId(1)]))
+                .expect("a fresh database");
         }
         Board { backend, store }
     }
@@ -39,11 +40,16 @@ impl Board {
     fn put_all(&mut self, value: &str) {
         for number in 0..KEYS {
             let key = format!("key-{number:03}").into_bytes().into();
-            self.apply(&Command::Put(PutRequest { key, value: value.into(), ..PutRequest::default() }));
+            self.apply(&Command::Put(PutRequest {
+                key,
+                value: value.into(),
+                ..PutRequest::default()
+            }));
         }
     }
 
-    /// Flushes everything, unless the power fails after this many transactions. Returns the number of transactions but the last.
+    /// Flushes everything, unless the power fails after this many transactions. Returns the number
+    /// of transactions but the last.
     fn flush(&mut self, power_fails_after: Option<u32>) -> u32 {
         let mut done = 0;
         while let Some(job) = self.store.start_flush(Index(u64::MAX)) {
@@ -70,7 +76,8 @@ impl Board {
     }
 }
 
-/// After each of these interruptions the log goes on with other entries, as one does that has lost some.
+/// After each of these interruptions the log goes on with other entries, as one does that has lost
+/// some.
 #[test]
 fn an_interrupted_flush_leaves_nothing() {
     let twin = SimBackend::new();
@@ -114,12 +121,14 @@ fn half_flushed() -> (Board, Content) {
     (board, before)
 }
 
-/// What clients and other boards can read: ranges in both directions, the history, and what a transfer sends.
+/// What clients and other boards can read: ranges in both directions, the history, and what a
+/// transfer sends.
 fn readable(store: &Store) -> String {
     let limits = SliceLimits { rows: 100_000, bytes: 1 << 30 };
     let mut text = format!("{} {:08x}\n", store.revision(), store.state_hash());
     for sort_order in [SortOrder::None, SortOrder::Descend] {
-        let request = RangeRequest { range: KeyRange::all(), sort_order, ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: KeyRange::all(), sort_order, ..RangeRequest::default() };
         let mut cursor = RangeCursor::new(store.range_at(&request).expect("a revision"));
         let slice = store.range(&mut cursor, limits).expect("a slice");
         assert!(slice.end.is_some(), "the limits are generous");
@@ -159,7 +168,8 @@ fn a_full_disk_hides_what_an_interrupted_flush_has_left() {
     }
 }
 
-/// The store must always show the same as `expected`, whose database has no rows ahead of its state.
+/// The store must always show the same as `expected`, whose database has no rows ahead of its
+/// state.
 fn start_on_full_disk(twin: &SimBackend, mut expected: Board) {
     twin.set_fault(Some(Fault::Full));
     let mut board = Board::on(Arc::new(twin.clone()));
@@ -168,9 +178,13 @@ fn start_on_full_disk(twin: &SimBackend, mut expected: Board) {
     for board in [&mut board, &mut expected] {
         // The new revisions go beyond all that were lost.
         for _ in 0..=KEYS {
-            board.apply(&Command::Put(PutRequest { key: "key-007".into(), ..PutRequest::default() }));
+            board.apply(&Command::Put(PutRequest {
+                key: "key-007".into(),
+                ..PutRequest::default()
+            }));
         }
-        let request = DeleteRangeRequest { range: KeyRange::prefix(b"key-1"), ..Default::default() };
+        let request =
+            DeleteRangeRequest { range: KeyRange::prefix(b"key-1"), ..Default::default() };
         board.apply(&Command::DeleteRange(request));
     }
     assert_eq!(readable(&board.store), readable(&expected.store));

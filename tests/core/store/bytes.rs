@@ -1,8 +1,9 @@
-//! A fixed sequence of commands must give fixed numbers: the hash of the state, hashes at revisions, and every row of the
-//! database, byte by byte. They must be equal on every board, whatever its word size, byte order and page size, because members
-//! compare them.
+//! A fixed sequence of commands must give fixed numbers: the hash of the state, hashes at
+//! revisions, and every row of the database, byte by byte. They must be equal on every board,
+//! whatever its word size, byte order and page size, because members compare them.
 
-use std::{fmt::Write, sync::Arc};
+use std::fmt::Write;
+use std::sync::Arc;
 
 use solder_base::types::*;
 use solder_core::store::*;
@@ -13,7 +14,12 @@ const LIMITS: SliceLimits = SliceLimits { rows: 3, bytes: 100 };
 
 fn put(key: &[u8], value: &[u8], lease: i64) -> Command {
     let lease = LeaseId(lease);
-    Command::Put(PutRequest { key: key.into(), value: value.into(), lease, ..PutRequest::default() })
+    Command::Put(PutRequest {
+        key: key.into(),
+        value: value.into(),
+        lease,
+        ..PutRequest::default()
+    })
 }
 
 fn delete(range: KeyRange) -> Command {
@@ -23,8 +29,12 @@ fn delete(range: KeyRange) -> Command {
 /// Commands for every table and every kind of change, with numbers that need all their bits.
 fn story() -> Vec<Command> {
     let far = LeaseId(i64::MIN + 1);
-    let keep =
-        PutRequest { key: b"a".into(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+    let keep = PutRequest {
+        key: b"a".into(),
+        ignore_value: true,
+        ignore_lease: true,
+        ..PutRequest::default()
+    };
     let within = PutRequest { key: b"txn".into(), value: b"1".into(), ..PutRequest::default() };
     let gone = DeleteRangeRequest { range: KeyRange::prefix(b"p/"), prev_kv: false };
     let compare = Compare {
@@ -107,15 +117,24 @@ fn rows(backend: &dyn Backend, told: &mut String) {
 
 fn tell(backend: Arc<dyn Backend>) -> String {
     let mut store = Store::open(backend.clone(), Options::default()).expect("a fresh database");
-    store.init(ClusterId(0xc1), Membership::from_voters([NodeId(1), NodeId(u64::MAX)])).expect("room");
+    store
+        .init(ClusterId(0xc1), Membership::from_voters([NodeId(1), NodeId(u64::MAX)]))
+        .expect("room");
     let mut told = String::new();
     for (payload, index) in entries().into_iter().zip(1..) {
         store.apply_fully(&Entry { id: EntryId::new(3, index), payload }).expect("applied");
-        writeln!(told, "entry {index} revision {} state {:08x}", store.revision(), store.state_hash())
-            .expect("memory");
+        writeln!(
+            told,
+            "entry {index} revision {} state {:08x}",
+            store.revision(),
+            store.state_hash()
+        )
+        .expect("memory");
     }
     let hashes = |store: &Store| -> String {
-        (1..=store.revision().0).map(|revision| format!("hash {}\n", hash(store, revision))).collect()
+        (1..=store.revision().0)
+            .map(|revision| format!("hash {}\n", hash(store, revision)))
+            .collect()
     };
     let pending = hashes(&store);
     while let Some(job) = store.start_flush(Index(u64::MAX)) {
@@ -143,7 +162,8 @@ fn the_bytes_of_the_store() {
 #[test]
 fn the_bytes_of_format_1() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/0.1.0/store");
-    let read = |format: &str| std::fs::read_to_string(format!("{path}{format}.golden")).expect("a sample");
+    let read =
+        |format: &str| std::fs::read_to_string(format!("{path}{format}.golden")).expect("a sample");
     let (one, two) = (read(""), read("-2"));
     let others = |told: &str| -> Vec<String> {
         told.lines().filter(|line| !line.starts_with("keys ")).map(String::from).collect()
@@ -176,20 +196,25 @@ fn the_bytes_of_format_1() {
     hashes(&store, &one);
     let old = store.get(b"a", KeyRev::end_of(Revision(5))).expect("readable").expect("it was put");
     assert_eq!((old.version, &old.value[..]), (2, &b"2"[..]));
-    let newest = store.get(b"a", KeyRev::end_of(store.revision())).expect("readable").expect("it was put");
+    let newest =
+        store.get(b"a", KeyRev::end_of(store.revision())).expect("readable").expect("it was put");
     assert_eq!((newest.version, &newest.value[..]), (100, &b"more"[..]));
 }
 
 /// Puts the rows of a sample into a database.
 fn put_rows(backend: &dyn Backend, told: &str) {
     let bytes = |hex: &str| -> Vec<u8> {
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
+        (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex"))
+            .collect()
     };
     let write = |txn: &mut dyn Transaction| {
         for line in told.lines() {
             let mut words = line.split(' ');
             let name = words.next();
-            let Some(table) = Table::ALL.into_iter().find(|table| Some(table.name()) == name) else {
+            let Some(table) = Table::ALL.into_iter().find(|table| Some(table.name()) == name)
+            else {
                 continue;
             };
             let mut next = || bytes(words.next().unwrap_or_default());
@@ -210,7 +235,8 @@ fn the_bytes_of_a_transfer() {
     let slice = store.transfer_slice(KeyRev::default(), 1 << 20).expect("readable");
     let tail = store.transfer_tail().expect("readable");
     let mut told = String::new();
-    let mut say = |name: &str, bytes: Vec<u8>| writeln!(told, "{name} {}", hex(&bytes)).expect("memory");
+    let mut say =
+        |name: &str, bytes: Vec<u8>| writeln!(told, "{name} {}", hex(&bytes)).expect("memory");
     say("base", postcard::to_stdvec(&base).expect("memory"));
     say("slice", postcard::to_stdvec(&slice).expect("memory"));
     say("tail", postcard::to_stdvec(&tail).expect("memory"));

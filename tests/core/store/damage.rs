@@ -1,9 +1,11 @@
-//! Damaged bytes in the database, and invalid data from a peer: they are refused, or read as what they say. No process may end
-//! without an explanation.
+//! Damaged bytes in the database, and invalid data from a peer: they are refused, or read as what
+//! they say. No process may end without an explanation.
 //!
 //! `SEED=n cargo test --test core store::damage` repeats one run.
 
-use std::{ops::Range, panic, sync::Arc};
+use std::ops::Range;
+use std::panic;
+use std::sync::Arc;
 
 use fastrand::Rng;
 use solder_base::types::*;
@@ -29,7 +31,12 @@ fn for_each_seed(run: impl Fn(Rng) + panic::RefUnwindSafe) {
 
 fn put(key: &str, value: &str, lease: i64) -> Command {
     let lease = LeaseId(lease);
-    Command::Put(PutRequest { key: key.into(), value: value.into(), lease, ..PutRequest::default() })
+    Command::Put(PutRequest {
+        key: key.into(),
+        value: value.into(),
+        lease,
+        ..PutRequest::default()
+    })
 }
 
 fn apply(store: &mut Store, command: &Command) -> Result<Outcome, StoreError> {
@@ -53,11 +60,17 @@ fn delete(range: KeyRange) -> Command {
 /// A store with rows in every table, and versions that a compaction would remove.
 fn good() -> SimBackend {
     let twin = SimBackend::new();
-    let mut store = Store::open(Arc::new(twin.clone()), Options::default()).expect("a fresh database");
+    let mut store =
+        Store::open(Arc::new(twin.clone()), Options::default()).expect("a fresh database");
     store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
     let mut commands = vec![Command::LeaseGrant { id: LeaseId(7), ttl_s: 60 }];
-    commands.extend((0..12).map(|n| put(["a", "b", "c/long/key"][n % 3], "value", 7 * (n as i64 % 2))));
-    commands.extend([delete(KeyRange::single(b"b")), put("b", "again", 0), delete(KeyRange::single(b"a"))]);
+    commands
+        .extend((0..12).map(|n| put(["a", "b", "c/long/key"][n % 3], "value", 7 * (n as i64 % 2))));
+    commands.extend([
+        delete(KeyRange::single(b"b")),
+        put("b", "again", 0),
+        delete(KeyRange::single(b"a")),
+    ]);
     commands.extend([Command::Compact { revision: Revision(5) }, put("d", "last", 7)]);
     for command in &commands {
         apply(&mut store, command).expect("a good database");
@@ -72,8 +85,9 @@ fn good() -> SimBackend {
 
 fn rows(twin: &SimBackend) -> Rows {
     let snapshot = twin.read().expect("readable");
-    let of =
-        |table| snapshot.scan(table, &[]).expect("readable").map(move |row| (table, row.expect("readable")));
+    let of = |table| {
+        snapshot.scan(table, &[]).expect("readable").map(move |row| (table, row.expect("readable")))
+    };
     Table::ALL
         .into_iter()
         .flat_map(of)
@@ -103,14 +117,20 @@ fn spoil(bytes: &mut Vec<u8>, rng: &mut Rng) {
 }
 
 fn read_all(store: &Store) {
-    let _ = (store.leases(), store.members(), store.lease(LeaseId(7)), store.lease_keys(LeaseId(7), None, 9));
+    let _ = (
+        store.leases(),
+        store.members(),
+        store.lease(LeaseId(7)),
+        store.lease_keys(LeaseId(7), None, 9),
+    );
     let orders = [SortOrder::None, SortOrder::Ascend, SortOrder::Descend];
     let targets = [SortTarget::Key, SortTarget::Version, SortTarget::Value];
     for (sort_order, sort_target) in
         orders.into_iter().flat_map(|order| targets.map(|target| (order, target)))
     {
         let range = KeyRange::all();
-        let request = RangeRequest { range, sort_order, sort_target, limit: 2, ..RangeRequest::default() };
+        let request =
+            RangeRequest { range, sort_order, sort_target, limit: 2, ..RangeRequest::default() };
         let Ok(range) = store.range_at(&request) else { continue };
         let mut cursor = RangeCursor::new(range);
         while store.range(&mut cursor, LIMITS).is_ok_and(|slice| slice.end.is_none()) {}
@@ -126,8 +146,12 @@ fn read_all(store: &Store) {
 }
 
 fn write_all(store: &mut Store, twin: &SimBackend) -> Result<(), StoreError> {
-    let keep =
-        PutRequest { key: b"d".into(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+    let keep = PutRequest {
+        key: b"d".into(),
+        ignore_value: true,
+        ignore_lease: true,
+        ..PutRequest::default()
+    };
     let revision = store.revision();
     let checkpoint = vec![LeaseRemaining { id: LeaseId(7), remaining_s: 3 }];
     let commands = [
@@ -157,8 +181,10 @@ fn damaged_rows_do_not_stop_the_process() {
             spoil(if rng.u8(..4) == 0 { key } else { value }, &mut rng);
         }
         let twin = SimBackend::new();
-        twin.write(&mut |txn| spoiled.iter().try_for_each(|(table, key, value)| txn.put(*table, key, value)))
-            .expect("room");
+        twin.write(&mut |txn| {
+            spoiled.iter().try_for_each(|(table, key, value)| txn.put(*table, key, value))
+        })
+        .expect("room");
         let Ok(mut store) = Store::open(Arc::new(twin.clone()), Options::default()) else { return };
         if store.is_initialised() {
             read_all(&store);
@@ -169,7 +195,8 @@ fn damaged_rows_do_not_stop_the_process() {
 
 fn receiver() -> (Store, SimBackend) {
     let twin = SimBackend::new();
-    let mut store = Store::open(Arc::new(twin.clone()), Options::default()).expect("a fresh database");
+    let mut store =
+        Store::open(Arc::new(twin.clone()), Options::default()).expect("a fresh database");
     store.init(ClusterId(1), Membership::default()).expect("room");
     (store, twin)
 }
@@ -192,7 +219,9 @@ fn exaggerate(slice: &mut TransferSlice, tail: &mut TransferTail, rng: &mut Rng)
         7 => tail.compacted = revision,
         8 => tail.last = rev,
         9 => tail.at.index = Index(revision.0 as u64),
-        10 => tail.leases.push((LeaseId(revision.0), Lease { ttl_s: rev.main.0, remaining_s: None })),
+        10 => {
+            tail.leases.push((LeaseId(revision.0), Lease { ttl_s: rev.main.0, remaining_s: None }))
+        }
         _ => slice.after = rev,
     }
 }
@@ -231,7 +260,10 @@ fn invalid_data_from_a_peer_is_not_stored() {
             let _ = write_all(&mut store, &twin);
         }
         for (table, key, _) in rows(&twin) {
-            assert!(table != Table::LeaseKeys || key.len() <= 8 + limits::KEY_BYTES_MAX, "{table:?}");
+            assert!(
+                table != Table::LeaseKeys || key.len() <= 8 + limits::KEY_BYTES_MAX,
+                "{table:?}"
+            );
             assert!(table != Table::Keys || key.len() <= 1161 + 12, "{table:?}");
             assert!(table != Table::Revs || key[0] < 0x80, "{table:?}: a revision below 0");
         }

@@ -1,11 +1,9 @@
 //! Defragmenting: the file shrinks to the pages in use, and no data is lost, whatever goes wrong.
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use solder_base::types::*;
 use solder_core::store::*;
@@ -24,7 +22,8 @@ fn dir() -> TempDir {
     dir.expect("a directory")
 }
 
-/// A process that another test starts holds all open files and locks of this one between fork and exec.
+/// A process that another test starts holds all open files and locks of this one between fork and
+/// exec.
 fn open_lmdb(dir: &Path) -> Lmdb {
     loop {
         match Lmdb::open(dir, &OPTIONS) {
@@ -133,11 +132,17 @@ fn disk_space_is_given_back() {
     let done = board.defragment().expect("room");
     assert_eq!((done.before, done.after), (before, board.store.usage()));
     assert_eq!(done.after.file_bytes, len(&board.data()));
-    assert!(done.after.file_bytes <= done.after.used_bytes + 4 * u64::from(before.page_bytes), "{done:?}");
+    assert!(
+        done.after.file_bytes <= done.after.used_bytes + 4 * u64::from(before.page_bytes),
+        "{done:?}"
+    );
     assert!(!board.copy().exists());
     assert_eq!(board.hash(), hash);
     let blocks_bytes = fs::metadata(board.data()).expect("it is there").blocks() * 512;
-    assert!(blocks_bytes >= done.after.file_bytes + HEADROOM_BYTES, "{blocks_bytes} bytes have their blocks");
+    assert!(
+        blocks_bytes >= done.after.file_bytes + HEADROOM_BYTES,
+        "{blocks_bytes} bytes have their blocks"
+    );
 
     for n in 0..500 {
         board.put(&format!("new-{n}"), vec![n as u8; 700]);
@@ -150,7 +155,8 @@ fn disk_space_is_given_back() {
     assert_eq!((board.hash(), board.store.flushed()), (hash, board.store.applied()));
 }
 
-/// The usual way out of a full store compacts at the revision of a large delete, whose removal takes many slices.
+/// The usual way out of a full store compacts at the revision of a large delete, whose removal
+/// takes many slices.
 #[test]
 fn removal_includes_what_the_compacted_revision_has_deleted() {
     let dir = dir();
@@ -159,7 +165,10 @@ fn removal_includes_what_the_compacted_revision_has_deleted() {
         board.put(&format!("key-{n:04}"), vec![n as u8; 700]);
         board.flush();
     }
-    board.apply(&Command::DeleteRange(DeleteRangeRequest { range: KeyRange::all(), prev_kv: false }));
+    board.apply(&Command::DeleteRange(DeleteRangeRequest {
+        range: KeyRange::all(),
+        prev_kv: false,
+    }));
     assert!(board.store.is_gc_done(board.store.compacted()) && !board.store.is_gc_pending());
     let revision = board.store.revision();
     let pin = board.store.pin(Revision(2));
@@ -171,7 +180,10 @@ fn removal_includes_what_the_compacted_revision_has_deleted() {
 
     let mut slices = 0;
     while let Some(job) = board.store.start_flush(Index(u64::MAX)) {
-        assert!(!board.store.is_gc_done(revision) && board.store.is_gc_pending(), "after {slices} slices");
+        assert!(
+            !board.store.is_gc_done(revision) && board.store.is_gc_pending(),
+            "after {slices} slices"
+        );
         board.store.finish_flush(job.run(&*board.backend)).expect("room");
         slices += 1;
     }
@@ -179,7 +191,8 @@ fn removal_includes_what_the_compacted_revision_has_deleted() {
     assert!(board.crash().store.is_gc_done(revision));
 }
 
-/// Puts and reads go on while the copy is made, without flushes. The pending changes must survive the exchange of the files.
+/// Puts and reads go on while the copy is made, without flushes. The pending changes must survive
+/// the exchange of the files.
 #[test]
 fn puts_continue_while_the_copy_is_made() {
     let dir = dir();
@@ -187,7 +200,10 @@ fn puts_continue_while_the_copy_is_made() {
     board.put("pending before", b"1".to_vec());
     let flushed = board.store.flushed();
     let job = board.store.start_defragment().expect("nothing is under way");
-    assert!(board.store.start_defragment().is_none() && board.store.start_flush(Index(u64::MAX)).is_none());
+    assert!(
+        board.store.start_defragment().is_none()
+            && board.store.start_flush(Index(u64::MAX)).is_none()
+    );
     let backend = board.backend.clone();
     let copying = std::thread::spawn(move || job.run(&*backend));
     let mut n = 0;
@@ -240,7 +256,8 @@ fn a_crash_leaves_the_old_file_or_the_new_one() {
     board.defragment().expect("room");
 }
 
-/// The job's result was lost, or it failed: the store goes on, and the next job starts from the beginning.
+/// The job's result was lost, or it failed: the store goes on, and the next job starts from the
+/// beginning.
 #[test]
 fn a_failed_job_can_be_repeated() {
     let dir = dir();
@@ -311,7 +328,10 @@ fn a_full_disk_is_reported_before_the_copy() {
     let error = board.defragment().expect_err("nothing is free");
     assert!(matches!(error, StoreError::Full { .. }), "{error}");
     let told = error.to_string();
-    assert!(told.contains("bytes of disk space") && told.contains("are free. Free some space"), "{told}");
+    assert!(
+        told.contains("bytes of disk space") && told.contains("are free. Free some space"),
+        "{told}"
+    );
     let needed: u64 = told
         .split(" needs ")
         .nth(1)
@@ -326,7 +346,8 @@ fn a_full_disk_is_reported_before_the_copy() {
     board.put("more", b"1".to_vec());
     board.flush();
     let hash = board.hash();
-    // Deleting would not free the space while a process that another test has just forked still has the file open.
+    // Deleting would not free the space while a process that another test has just forked still has
+    // the file open.
     fs::write(&ballast, "").expect("it is there");
     board.defragment().expect("there is room now");
     assert_eq!(board.hash(), hash);

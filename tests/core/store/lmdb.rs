@@ -1,11 +1,15 @@
 //! The store with the real LMDB: errors that only a real file can cause.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, sync::Arc};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
 
 use solder_base::types::*;
 use solder_core::store::*;
 
-use crate::support::{disk::SmallDisk, runner};
+use crate::support::disk::SmallDisk;
+use crate::support::runner;
 
 const ROOMY: LmdbOptions =
     LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 30, headroom_bytes: 1 << 20 };
@@ -55,7 +59,8 @@ impl Board {
     }
 
     fn count(&self) -> u64 {
-        let request = RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
         let mut cursor = RangeCursor::new(self.store.range_at(&request).expect("now"));
         loop {
             if let Some(end) = self.store.range(&mut cursor, LIMITS).expect("readable").end {
@@ -76,7 +81,8 @@ fn keys_of_every_length() {
     board.apply(&Command::LeaseGrant { id: LeaseId(1), ttl_s: 60 });
     let key = |len: usize| vec![0xff; len];
     for len in 1..=limits::KEY_BYTES_MAX {
-        let request = PutRequest { key: key(len).into(), lease: LeaseId(1), ..PutRequest::default() };
+        let request =
+            PutRequest { key: key(len).into(), lease: LeaseId(1), ..PutRequest::default() };
         assert!(matches!(board.apply(&Command::Put(request)), Outcome::Put(_)), "{len} bytes");
     }
     let bytes = limits::KEY_BYTES_MAX + 1;
@@ -111,7 +117,8 @@ fn the_map_grows_up_to_its_limit() {
     );
     let applied = board.store.applied();
     assert!(applied.index.0 > 300 && board.store.flushed() < applied, "it has grown: {applied}");
-    // Changes that could not be flushed can still be read, and the next flush fails in the same way.
+    // Changes that could not be flushed can still be read, and the next flush fails in the same
+    // way.
     assert_eq!(board.count(), applied.index.0);
     assert!(matches!(board.flush(), Err(StoreError::Full { .. })));
     let flushed = board.store.flushed().index.0;
@@ -140,7 +147,10 @@ fn a_full_disk_changes_nothing_and_work_continues_later() {
             board.flush().err()
         });
         let error = error.expect("1 MB does not fit");
-        assert!(matches!(error, StoreError::Full { .. }) && error.to_string().contains("disk"), "{error}");
+        assert!(
+            matches!(error, StoreError::Full { .. }) && error.to_string().contains("disk"),
+            "{error}"
+        );
         assert!(matches!(board.store.reserve_space(), Err(StoreError::Full { .. })));
         let applied = board.store.applied();
         assert!(board.store.flushed() < applied);
@@ -148,7 +158,8 @@ fn a_full_disk_changes_nothing_and_work_continues_later() {
         let map_bytes = mapped_bytes(&dir.path().join("db/data.mdb"));
         assert!(map_bytes <= 4 << 20, "a full disk has no use for a map of {map_bytes} bytes");
 
-        // Deleting would not free the space while a process that another test has just forked still has the file open.
+        // Deleting would not free the space while a process that another test has just forked still
+        // has the file open.
         std::fs::write(&ballast, "").expect("it is there");
         board.flush().expect("there is room again");
         assert_eq!(board.store.flushed(), applied);
@@ -161,17 +172,23 @@ fn a_full_disk_changes_nothing_and_work_continues_later() {
 #[test]
 fn a_map_that_fills_up_is_reported_early() {
     let dir = dir();
-    let options = LmdbOptions { map_bytes: 1 << 17, map_bytes_max: 2 << 20, headroom_bytes: 256 << 10 };
+    let options =
+        LmdbOptions { map_bytes: 1 << 17, map_bytes_max: 2 << 20, headroom_bytes: 256 << 10 };
     let mut board = Board::open(dir.path(), &options);
     for n in 0..2000 {
         match board.store.reserve_space() {
             Ok(()) => {}
             Err(error @ StoreError::Full { .. }) => {
-                assert!(n > 500 && error.to_string().contains("raise the quota"), "after {n} puts: {error}");
-                // In several deletes, because a single one would change more pages than are kept free.
+                assert!(
+                    n > 500 && error.to_string().contains("raise the quota"),
+                    "after {n} puts: {error}"
+                );
+                // In several deletes, because a single one would change more pages than are kept
+                // free.
                 for prefix in 10..100 {
                     let range = KeyRange::prefix(format!("key-{prefix}").as_bytes());
-                    board.apply(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+                    board
+                        .apply(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
                     board.flush().expect("the room that was kept is enough");
                 }
                 board.put("last", "1");
@@ -215,7 +232,9 @@ fn space_is_reserved_ahead() {
 fn in_use(dir: &Path) -> bool {
     match Lmdb::open(dir, &ROOMY) {
         Ok(_) => false,
-        Err(error @ StoreError::InUse { .. }) => error.to_string().contains("Stop the other solder"),
+        Err(error @ StoreError::InUse { .. }) => {
+            error.to_string().contains("Stop the other solder")
+        }
         Err(error) => panic!("{error}"),
     }
 }
@@ -231,7 +250,11 @@ fn a_database_is_opened_once() {
     assert!(in_use(&alias), "by another path");
     let other = || {
         let mut process = runner::command(std::env::current_exe().expect("this test"));
-        process.args(["--ignored", "--exact", "store::lmdb::opens_the_database_of_another_process"]);
+        process.args([
+            "--ignored",
+            "--exact",
+            "store::lmdb::opens_the_database_of_another_process",
+        ]);
         process.env("STORE_LMDB_DIR", &database).output().expect("runs").status.success()
     };
     assert!(!other(), "another process");
@@ -343,7 +366,8 @@ fn reads_and_puts_continue_during_a_flush() {
     assert_eq!(Board::open(dir.path(), &ROOMY).count(), expected);
 }
 
-/// An entry is always one transaction, even with more pages than LMDB's list of changed pages holds.
+/// An entry is always one transaction, even with more pages than LMDB's list of changed pages
+/// holds.
 #[test]
 fn an_entry_of_many_pages_is_one_flush() {
     let dir = dir();
@@ -352,7 +376,8 @@ fn an_entry_of_many_pages_is_one_flush() {
     for n in 0..keys {
         // Each key is on a leaf of `keys` that it shares with few others.
         board.put(
-            format!("{:016x}{}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15), "k".repeat(900)).into_bytes(),
+            format!("{:016x}{}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15), "k".repeat(900))
+                .into_bytes(),
             b"v",
         );
         if board.store.flush_due() {
@@ -360,7 +385,9 @@ fn an_entry_of_many_pages_is_one_flush() {
         }
     }
     let all = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
-    assert!(matches!(board.apply(&Command::DeleteRange(all)), Outcome::Delete(done) if done.deleted == keys));
+    assert!(
+        matches!(board.apply(&Command::DeleteRange(all)), Outcome::Delete(done) if done.deleted == keys)
+    );
     board.flush().expect("room");
     assert_eq!((board.count(), board.store.flushed()), (0, board.store.applied()));
 

@@ -1,5 +1,6 @@
-//! Tests commands that change more than the limit of pending bytes allows. They are applied in parts, and the power may fail
-//! between any two parts. The result must be the same as on a board that has enough memory.
+//! Tests commands that change more than the limit of pending bytes allows. They are applied in
+//! parts, and the power may fail between any two parts. The result must be the same as on a board
+//! that has enough memory.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ const ROOMY: u64 = 1 << 30;
 /// A command of these tests takes about ten parts with this limit.
 const TIGHT: u64 = 64 << 10;
 
-/// The most by which a part may exceed the limit: the bytes that it adds at least before it pauses, plus the size of one change.
+/// The most by which a part may exceed the limit: the bytes that it adds at least before it pauses,
+/// plus the size of one change.
 const OVERSHOOT: u64 = TIGHT / 64 + 1000;
 
 struct Board {
@@ -29,7 +31,8 @@ struct Board {
 
 impl Board {
     fn new(pending_bytes_max: u64, crashes: bool) -> Board {
-        let (twin, options) = (SimBackend::new(), Options { pending_bytes_max, ..Options::default() });
+        let (twin, options) =
+            (SimBackend::new(), Options { pending_bytes_max, ..Options::default() });
         let mut store = Store::open(Arc::new(twin.clone()), options).expect("a fresh database");
         store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         Board { twin, options, store, pauses: 0, crashes }
@@ -43,8 +46,10 @@ impl Board {
 
     fn apply(&mut self, command: &Command) -> Outcome {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
-        let entry =
-            Entry { id, payload: Payload::Command { id: ProposalId::default(), data: command.encode() } };
+        let entry = Entry {
+            id,
+            payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
+        };
         let before = (self.store.revision(), self.store.applied(), self.count());
         loop {
             if let ApplyStatus::Done(outcome) = self.store.apply(&entry).expect("a command") {
@@ -52,13 +57,16 @@ impl Board {
             }
             self.pauses += 1;
             let pending = self.store.pending_bytes();
-            assert!(pending <= self.options.pending_bytes_max + OVERSHOOT, "{pending} bytes are pending");
+            assert!(
+                pending <= self.options.pending_bytes_max + OVERSHOOT,
+                "{pending} bytes are pending"
+            );
             if self.store.pending_full() || self.pauses.is_multiple_of(3) {
                 self.flush();
             }
             if self.crashes {
-                self.store =
-                    Store::open(Arc::new(self.twin.clone()), self.options).expect("what was committed");
+                self.store = Store::open(Arc::new(self.twin.clone()), self.options)
+                    .expect("what was committed");
             }
             assert_eq!(
                 (self.store.revision(), self.store.applied(), self.count()),
@@ -71,8 +79,10 @@ impl Board {
     fn range(&self, range: RangeAt) -> (usize, RangeTotals) {
         let (mut cursor, mut rows) = (RangeCursor::new(range), 0);
         loop {
-            let slice =
-                self.store.range(&mut cursor, SliceLimits { rows: 1000, bytes: 1 << 20 }).expect("readable");
+            let slice = self
+                .store
+                .range(&mut cursor, SliceLimits { rows: 1000, bytes: 1 << 20 })
+                .expect("readable");
             rows += slice.rows.len();
             if let Some(end) = slice.end {
                 return (rows, end);
@@ -81,7 +91,8 @@ impl Board {
     }
 
     fn count(&self) -> u64 {
-        let request = RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };
         self.range(self.store.range_at(&request).expect("the newest")).1.count
     }
 }
@@ -95,13 +106,18 @@ fn put(number: usize, lease: LeaseId) -> PutRequest {
 }
 
 fn delete(from: usize, to: usize) -> TxnOp {
-    TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::new(key(from), key(to)), prev_kv: true })
+    TxnOp::DeleteRange(DeleteRangeRequest {
+        range: KeyRange::new(key(from), key(to)),
+        prev_kv: true,
+    })
 }
 
-/// Applies the command on three boards: one with enough memory, one with little, and one with little that crashes at each pause.
+/// Applies the command on three boards: one with enough memory, one with little, and one with
+/// little that crashes at each pause.
 fn check(command: &Command) -> Outcome {
     let boards = [(ROOMY, false), (TIGHT, false), (TIGHT, true)];
-    let mut boards = boards.map(|(pending_bytes_max, crashes)| Board::new(pending_bytes_max, crashes));
+    let mut boards =
+        boards.map(|(pending_bytes_max, crashes)| Board::new(pending_bytes_max, crashes));
     let mut outcomes = Vec::new();
     for board in &mut boards {
         board.apply(&Command::LeaseGrant { id: LEASE, ttl_s: 60 });
@@ -160,8 +176,13 @@ fn a_transaction_in_parts_has_the_same_result() {
     };
     let nested = TxnRequest {
         compare: vec![compare(0, 1)],
-        // The comparison sees the keys as they were before the transaction, so it holds, although the key is deleted by now.
-        success: vec![delete(KEYS / 2, KEYS), TxnOp::Put(put(KEYS + 1, LeaseId::NONE)), delete(0, KEYS)],
+        // The comparison sees the keys as they were before the transaction, so it holds, although
+        // the key is deleted by now.
+        success: vec![
+            delete(KEYS / 2, KEYS),
+            TxnOp::Put(put(KEYS + 1, LeaseId::NONE)),
+            delete(0, KEYS),
+        ],
         failure: vec![TxnOp::Put(put(KEYS + 3, LeaseId::NONE))],
     };
     let puts = (0..50).map(|number| TxnOp::Put(put(KEYS + 10 + number, LeaseId::NONE)));
@@ -174,7 +195,9 @@ fn a_transaction_in_parts_has_the_same_result() {
             .collect(),
         failure: Vec::new(),
     };
-    let Outcome::Txn(txn) = check(&Command::Txn(txn)) else { panic!("a transaction leads to its outcome") };
+    let Outcome::Txn(txn) = check(&Command::Txn(txn)) else {
+        panic!("a transaction leads to its outcome")
+    };
     let deleted = |part: &OpOutcome| match part {
         OpOutcome::Delete(delete) => delete.deleted,
         part => panic!("{part:?}"),
@@ -188,7 +211,8 @@ fn a_transaction_in_parts_has_the_same_result() {
     }
 }
 
-/// Only the size of a command limits the number of puts: here, thousands of them in nested transactions.
+/// Only the size of a command limits the number of puts: here, thousands of them in nested
+/// transactions.
 #[test]
 fn a_transaction_of_thousands_of_puts_is_applied_in_parts() {
     let mut board = Board::new(TIGHT, false);
@@ -196,7 +220,8 @@ fn a_transaction_of_thousands_of_puts_is_applied_in_parts() {
         let puts = (from..from + 60).map(|number| TxnOp::Put(put(number, LeaseId::NONE)));
         TxnOp::Txn(Box::new(TxnRequest { success: puts.collect(), ..TxnRequest::default() }))
     };
-    let txn = TxnRequest { success: (0..60).map(|n| branch(n * 60)).collect(), ..TxnRequest::default() };
+    let txn =
+        TxnRequest { success: (0..60).map(|n| branch(n * 60)).collect(), ..TxnRequest::default() };
     let outcome = board.apply(&Command::Txn(txn));
     assert!(matches!(outcome, Outcome::Txn(TxnOutcome { succeeded: true, .. })), "{outcome:?}");
     assert_eq!(board.count(), 3600);

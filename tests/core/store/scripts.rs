@@ -1,6 +1,8 @@
-//! Golden scripts about the store, in `tests/scripts/store`: commands, each followed by the store's output.
+//! Golden scripts about the store, in `tests/scripts/store`: commands, each followed by the store's
+//! output.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test core store::scripts` records the current output; then review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test --test core store::scripts` records the current output; then
+//! review the diff.
 //!
 //! ```text
 //! put KEY VALUE [lease=ID] [prev_kv] [ignore_value] [ignore_lease]      delete KEY [END] [prev_kv]
@@ -13,11 +15,17 @@
 //! send_begin    send_slice [BYTES]    send_finish    send_stop          from board a to board b
 //! ```
 //!
-//! A prefix names the board: `b: put k v`. Without one it is `a`. `crash` loses pending changes, and `replay` applies the entries
-//! of board a's log that the board lacks. `pending` sets the pending limit of a fresh board: larger commands pause, and continue
-//! with `go_on`. `follow` is a `replay` that stops when an entry pauses.
+//! A prefix names the board: `b: put k v`. Without one it is `a`. `crash` loses pending changes,
+//! and `replay` applies the entries of board a's log that the board lacks. `pending` sets the
+//! pending limit of a fresh board: larger commands pause, and continue with `go_on`. `follow` is a
+//! `replay` that stops when an entry pauses.
 
-use std::{collections::BTreeMap, error::Error, fmt::Write, panic, path::PathBuf, sync::Arc};
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::fmt::Write;
+use std::panic;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use goldenscript::{Argument, Command as Line, Context};
 use solder_base::types::*;
@@ -81,7 +89,10 @@ fn the_number_of_alarms_is_limited() {
     }
     assert_eq!(alarm(on, 1 << 40, nospace), Outcome::Rejected(TooManyAlarms));
     assert!(matches!(alarm(on, 2, nospace), Outcome::Alarm { .. }), "it is there already");
-    assert!(matches!(alarm(on, 1, AlarmKind::Corrupt), Outcome::Alarm { .. }), "a member is never refused");
+    assert!(
+        matches!(alarm(on, 1, AlarmKind::Corrupt), Outcome::Alarm { .. }),
+        "a member is never refused"
+    );
     assert_eq!(alarm(on, 1 << 40, nospace), Outcome::Rejected(TooManyAlarms));
     for member in [2, 3] {
         alarm(off, member, nospace);
@@ -109,7 +120,10 @@ fn a_write_is_refused_if_users_have_changed_since_it_was_allowed() {
     assert!(matches!(apply_allowed(&mut board, 0), Outcome::Put(_)));
     let grant = AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() };
     for command in [add_user(ROOT), Command::Auth(grant), Command::Auth(AuthChange::Enable)] {
-        assert!(matches!(apply(&mut board, &command), Outcome::ClusterChanged { .. }), "{command:?}");
+        assert!(
+            matches!(apply(&mut board, &command), Outcome::ClusterChanged { .. }),
+            "{command:?}"
+        );
     }
     assert_eq!(board.store.revision(), before.next(), "only the put has a revision");
     assert_eq!(apply_allowed(&mut board, 0), refused(AuthError::UserNameEmpty));
@@ -128,7 +142,10 @@ fn a_write_is_refused_if_users_have_changed_since_it_was_allowed() {
 fn users_and_roles_are_bounded() {
     let mut board = Board::new();
     let name = "x".repeat(limits::USERS_BYTES_MAX);
-    assert_eq!(apply(&mut board, &add_user(&name)), Outcome::Rejected(AuthError::TooManyUsers.into()));
+    assert_eq!(
+        apply(&mut board, &add_user(&name)),
+        Outcome::Rejected(AuthError::TooManyUsers.into())
+    );
     assert!(matches!(apply(&mut board, &add_user("x")), Outcome::ClusterChanged { .. }));
 }
 
@@ -136,7 +153,10 @@ fn users_and_roles_are_bounded() {
 fn an_entry_that_cannot_be_read_stops_the_store() {
     let mut board = Board::new();
     let payload = Payload::Command { id: ProposalId::default(), data: b"\x09".into() };
-    let error = board.store.apply_fully(&Entry { id: EntryId::new(1, 1), payload }).expect_err("no command");
+    let error = board
+        .store
+        .apply_fully(&Entry { id: EntryId::new(1, 1), payload })
+        .expect_err("no command");
     assert!(error.to_string().contains("Upgrade Solder"), "{error}");
     assert!(board.store.start_flush(Index(u64::MAX)).is_none(), "half an entry is never flushed");
 }
@@ -183,7 +203,10 @@ impl Board {
         let options = Options::default();
         let store = Store::open(Arc::new(twin.clone()), options).expect("a fresh database");
         let mut board = Board { twin, store, log: Vec::new(), options, pins: Vec::new() };
-        board.store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
+        board
+            .store
+            .init(ClusterId(1), Membership::from_voters([NodeId(1)]))
+            .expect("a fresh database");
         board
     }
 
@@ -223,7 +246,12 @@ impl Board {
             Outcome::Put(put) => format!("revision {}\n{}", put.revision, self.before(put)?),
             Outcome::Delete(delete) => self.deleted(delete)?,
             Outcome::Txn(txn) => {
-                format!("revision {}, succeeded {}\n{}", txn.revision, txn.succeeded, self.parts(&txn.parts)?)
+                format!(
+                    "revision {}, succeeded {}\n{}",
+                    txn.revision,
+                    txn.succeeded,
+                    self.parts(&txn.parts)?
+                )
             }
             outcome => format!("{outcome:?}\n"),
         })
@@ -247,7 +275,11 @@ impl Board {
         for part in parts {
             match part {
                 OpOutcome::Range { revision, range } => {
-                    write!(said, "- range at revision {revision}\n{}", self.range(range.clone(), LIMITS)?)?;
+                    write!(
+                        said,
+                        "- range at revision {revision}\n{}",
+                        self.range(range.clone(), LIMITS)?
+                    )?;
                 }
                 OpOutcome::Put(put) => {
                     write!(said, "- put at revision {}\n{}", put.revision, self.before(put)?)?
@@ -279,7 +311,9 @@ impl Board {
     }
 
     fn flush(&mut self, durable: Index) -> Said {
-        let Some(job) = self.store.start_flush(durable) else { return Ok("nothing to flush\n".into()) };
+        let Some(job) = self.store.start_flush(durable) else {
+            return Ok("nothing to flush\n".into());
+        };
         self.store.finish_flush(job.run(&self.twin))?;
         Ok(format!("flushed {}\n", self.store.flushed()))
     }
@@ -353,7 +387,9 @@ impl Board {
     fn lease(&self, id: LeaseId) -> Said {
         let keys = self.store.lease_keys(id, None, 100)?;
         Ok(match self.store.lease(id)? {
-            Some(lease) => format!("ttl {}, remaining {:?}, keys {keys:?}\n", lease.ttl_s, lease.remaining_s),
+            Some(lease) => {
+                format!("ttl {}, remaining {:?}, keys {keys:?}\n", lease.ttl_s, lease.remaining_s)
+            }
             None => format!("no such lease, keys {keys:?}\n"),
         })
     }
@@ -379,7 +415,9 @@ impl Words {
         let mut words = Words { plain: Vec::new(), named: BTreeMap::new() };
         for argument in args {
             match argument {
-                Argument::KeyValue(key, value) => drop(words.named.insert(key.clone(), value.clone())),
+                Argument::KeyValue(key, value) => {
+                    drop(words.named.insert(key.clone(), value.clone()))
+                }
                 Argument::Positional(value) => words.plain.push(value.clone()),
                 other => panic!("a word of a kind unknown here: {other}"),
             }
@@ -391,7 +429,9 @@ impl Words {
         let args: Vec<Argument> = text
             .split_whitespace()
             .map(|word| match word.split_once('=') {
-                Some((key, value)) if !key.is_empty() => Argument::KeyValue(key.into(), value.into()),
+                Some((key, value)) if !key.is_empty() => {
+                    Argument::KeyValue(key.into(), value.into())
+                }
                 _ => Argument::Positional(word.into()),
             })
             .collect();
@@ -409,7 +449,11 @@ impl Words {
     }
 
     fn take(&mut self) -> Result<String, Box<dyn Error>> {
-        if self.plain.is_empty() { Err("a word is missing".into()) } else { Ok(self.plain.remove(0)) }
+        if self.plain.is_empty() {
+            Err("a word is missing".into())
+        } else {
+            Ok(self.plain.remove(0))
+        }
     }
 
     fn take_number(&mut self) -> Result<i64, Box<dyn Error>> {
@@ -609,17 +653,24 @@ fn command(name: &str, words: &mut Words) -> Result<Option<Command>, Box<dyn Err
         "delete" => Command::DeleteRange(words.delete()?),
         "txn" => Command::Txn(words.txn()?),
         "compact" => Command::Compact { revision: Revision(words.take_number()?) },
-        "grant" => Command::LeaseGrant { id: LeaseId(words.take_number()?), ttl_s: words.take_number()? },
+        "grant" => {
+            Command::LeaseGrant { id: LeaseId(words.take_number()?), ttl_s: words.take_number()? }
+        }
         "revoke" => {
-            let only_in = words.named.remove("only_in").map(|term| term.parse().map(Term)).transpose()?;
+            let only_in =
+                words.named.remove("only_in").map(|term| term.parse().map(Term)).transpose()?;
             Command::LeaseRevoke { id: LeaseId(words.take_number()?), only_in }
         }
         "checkpoint" => {
             let (id, remaining_s) = (LeaseId(words.take_number()?), words.take_number()?);
-            Command::LeaseCheckpoint { leases: vec![LeaseRemaining { id, remaining_s }], only_in: None }
+            Command::LeaseCheckpoint {
+                leases: vec![LeaseRemaining { id, remaining_s }],
+                only_in: None,
+            }
         }
         "alarm" => {
-            let action = if words.flag("off") { AlarmAction::Deactivate } else { AlarmAction::Activate };
+            let action =
+                if words.flag("off") { AlarmAction::Deactivate } else { AlarmAction::Activate };
             let kind = match &words.take()?[..] {
                 "nospace" => AlarmKind::NoSpace,
                 "corrupt" => AlarmKind::Corrupt,

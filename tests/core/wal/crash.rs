@@ -1,23 +1,21 @@
-//! Random writes, power cuts at random points, and torn blocks. Everything that was synced must be there. Everything else must be
-//! there batch by batch, complete or not at all. Nothing else may appear.
+//! Random writes, power cuts at random points, and torn blocks. Everything that was synced must be
+//! there. Everything else must be there batch by batch, complete or not at all. Nothing else may
+//! appear.
 
 use solder_base::types::{Bug, Bugs, EntryId};
 use solder_core::wal::{Options, Record, Recovered, Wal, WalError};
 
-use crate::{
-    support::{
-        seeds,
-        sim_disk::{Faults, SimDisk},
-    },
-    wal::fixture::{Model, entry, hard_state, members, open, options},
-};
+use crate::support::seeds;
+use crate::support::sim_disk::{Faults, SimDisk};
+use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 /// A board with its restarts.
 struct Board {
     twin: SimDisk,
     rng: fastrand::Rng,
     options: Options,
-    /// `durable` is what was certainly synced at some time, and `pending` the state after each batch that was written since.
+    /// `durable` is what was certainly synced at some time, and `pending` the state after each
+    /// batch that was written since.
     durable: Model,
     pending: Vec<Model>,
     /// The last entry that is durable in the store.
@@ -60,7 +58,8 @@ impl Board {
         // Sometimes the power fails during the start.
         self.arm(6);
         let seed = self.rng.u64(..);
-        let Ok((wal, recovered)) = open(self.twin.clone(), &self.options, self.applied, seed) else {
+        let Ok((wal, recovered)) = open(self.twin.clone(), &self.options, self.applied, seed)
+        else {
             self.twin.crash(&mut self.rng);
             let (wal, recovered) = open(self.twin.clone(), &self.options, self.applied, seed)
                 .map_err(|error| format!("cannot open: {error}"))?;
@@ -77,7 +76,10 @@ impl Board {
     fn check(&mut self, found: Model) -> Verdict {
         let mut candidates = std::iter::once(&self.durable).chain(&self.pending);
         let Some(now) = candidates.find(|model| model.beyond(self.applied) == found) else {
-            return Err(format!("found {found:?}, durable was {:?}, then {:?}", self.durable, self.pending));
+            return Err(format!(
+                "found {found:?}, durable was {:?}, then {:?}",
+                self.durable, self.pending
+            ));
         };
         (self.durable, self.pending) = (now.clone(), Vec::new());
         Ok(())
@@ -112,7 +114,11 @@ impl Board {
         }
         wal.write(&records, &members())?;
         if self.rng.u8(..10) == 0 {
-            return Err(WalError::Io { verb: "killed", file: String::new(), reason: String::new() });
+            return Err(WalError::Io {
+                verb: "killed",
+                file: String::new(),
+                reason: String::new(),
+            });
         }
         wal.sync()?;
         self.pending.clear();
@@ -136,7 +142,8 @@ impl Board {
         let mut records = Vec::new();
         let last = self.durable.last().index.0;
         if last < self.applied {
-            // The store was filled by a transfer, but the log does not know that yet, so it begins anew.
+            // The store was filled by a transfer, but the log does not know that yet, so it begins
+            // anew.
             return vec![Record::LogStart(EntryId::new(self.term, self.applied))];
         }
         match self.rng.u8(..20) {
@@ -192,7 +199,8 @@ fn run(seed: u64, bugs: Bugs) -> Result<Seen, String> {
     for _ in 0..25 {
         board.life()?;
     }
-    board.seen.reused = board.twin.counts().writes as u32 / board.twin.counts().allocations.max(1) as u32;
+    board.seen.reused =
+        board.twin.counts().writes as u32 / board.twin.counts().allocations.max(1) as u32;
     Ok(board.seen)
 }
 
@@ -208,10 +216,15 @@ fn nothing_synced_is_lost_and_nothing_is_invented() {
 
 #[test]
 fn the_crashes_cover_all_cases() {
-    let seen: Vec<Seen> = (0..300).map(|seed| run(seed, Bugs::default()).expect("a good log")).collect();
+    let seen: Vec<Seen> =
+        (0..300).map(|seed| run(seed, Bugs::default()).expect("a good log")).collect();
     let sum = |count: fn(&Seen) -> u32| seen.iter().map(count).sum::<u32>();
-    let (lives, torn, headers) = (sum(|seen| seen.lives), sum(|seen| seen.torn), sum(|seen| seen.headers));
-    assert!(torn > lives / 200 && headers > lives / 1000, "{lives} lives, {torn} torn, {headers} headers");
+    let (lives, torn, headers) =
+        (sum(|seen| seen.lives), sum(|seen| seen.torn), sum(|seen| seen.headers));
+    assert!(
+        torn > lives / 200 && headers > lives / 1000,
+        "{lives} lives, {torn} torn, {headers} headers"
+    );
     assert!(sum(|seen| seen.reused) > 300 * 10, "writes for each segment that was made");
 }
 

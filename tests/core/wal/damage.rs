@@ -1,22 +1,19 @@
-//! Damage at every byte of a real log: truncated, zeroed, or with a flipped bit. Synced data must still be there, or its loss
-//! must be reported. Damage in the last batch cuts off exactly that batch, with a warning. Damage in any other batch is an error
-//! with file and offset. All other damage must have no effect.
+//! Damage at every byte of a real log: truncated, zeroed, or with a flipped bit. Synced data must
+//! still be there, or its loss must be reported. Damage in the last batch cuts off exactly that
+//! batch, with a warning. Damage in any other batch is an error with file and offset. All other
+//! damage must have no effect.
 
-use std::{
-    cell::RefCell,
-    io,
-    ops::Range,
-    rc::Rc,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::cell::RefCell;
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use solder_base::types::EntryId;
 use solder_core::wal::{Disk, Options, Record, Recovered, SalvagePlan, Slot, WalError};
 
-use crate::{
-    support::sim_disk::{Faults, SimDisk},
-    wal::fixture::{Model, entry, hard_state, members, open, options},
-};
+use crate::support::sim_disk::{Faults, SimDisk};
+use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 const BLOCK: usize = 4096;
 
@@ -52,7 +49,8 @@ impl Disk for Witness {
             // The segment was reused, so the batches that were here no longer count.
             self.places.borrow_mut().retain(|place| place.slot != slot);
         } else {
-            let payload = u32::from_le_bytes(bytes[24..28].try_into().expect("four bytes")) as usize;
+            let payload =
+                u32::from_le_bytes(bytes[24..28].try_into().expect("four bytes")) as usize;
             self.places.borrow_mut().push(Place { slot, bytes: at..at + 40 + payload });
         }
         self.twin.write(slot, offset, bytes)
@@ -143,7 +141,8 @@ impl Sample {
     fn open_with(&self, slot: Slot, damage: impl FnOnce(&mut Vec<u8>)) -> (SimDisk, Outcome) {
         let twin = SimDisk::of(self.files.iter().cloned());
         twin.damage(slot, damage);
-        let outcome = open(twin.clone(), &self.options, self.applied, 2).map(|(_, recovered)| recovered);
+        let outcome =
+            open(twin.clone(), &self.options, self.applied, 2).map(|(_, recovered)| recovered);
         (twin, outcome)
     }
 
@@ -160,17 +159,28 @@ impl Sample {
             return;
         }
         let changed: Vec<usize> = (0..after.len()).filter(|&at| before[at] != after[at]).collect();
-        let hit = |place: &Range<usize>| changed.iter().any(|at| place.contains(&(range.start + at)));
-        let (twin, outcome) = self.open_with(slot, |bytes| bytes[range.clone()].copy_from_slice(&after));
-        let batch =
-            self.batches.iter().rposition(|place| place.slot == slot && hit(&place.bytes)).map(|last| {
-                let mut hits = self.batches.iter().position(|place| place.slot == slot && hit(&place.bytes));
+        let hit =
+            |place: &Range<usize>| changed.iter().any(|at| place.contains(&(range.start + at)));
+        let (twin, outcome) =
+            self.open_with(slot, |bytes| bytes[range.clone()].copy_from_slice(&after));
+        let batch = self
+            .batches
+            .iter()
+            .rposition(|place| place.slot == slot && hit(&place.bytes))
+            .map(|last| {
+                let mut hits =
+                    self.batches.iter().position(|place| place.slot == slot && hit(&place.bytes));
                 (hits.take().expect("one was hit"), last)
             });
-        let context = format!("slot {slot}, bytes {range:?}: {:?}", outcome.clone().map(Model::from));
+        let context =
+            format!("slot {slot}, bytes {range:?}: {:?}", outcome.clone().map(Model::from));
         match (batch, outcome) {
             (Some((first, last)), Ok(recovered)) => {
-                assert_eq!((first, last), (self.batches.len() - 1, self.batches.len() - 1), "{context}");
+                assert_eq!(
+                    (first, last),
+                    (self.batches.len() - 1, self.batches.len() - 1),
+                    "{context}"
+                );
                 self.check_cut(&recovered, changed.len() < 24, &context);
                 self.check_again(twin, &self.without_last);
             }
@@ -262,7 +272,8 @@ fn a_truncated_file_is_refused() {
     for (slot, bytes) in &sample.files {
         for length in 0..bytes.len() {
             let outcome = sample.open_with(*slot, |bytes| bytes.truncate(length)).1;
-            // A spare segment that was never used, and whose size is still valid, counts as made with other settings.
+            // A spare segment that was never used, and whose size is still valid, counts as made
+            // with other settings.
             if !sample.chain.contains(slot) && length >= 3 * BLOCK && length % BLOCK == 0 {
                 assert_eq!(outcome.map(Model::from), Ok(sample.whole.clone()), "{slot} {length}");
                 continue;
@@ -284,8 +295,8 @@ fn a_segment_without_any_valid_header_is_refused() {
         let outcome = sample.open_with(*slot, |bytes| bytes[..2 * BLOCK].fill(0)).1;
         let refused = matches!(outcome, Err(WalError::Damaged { .. } | WalError::Gap { .. }));
         // The oldest segment may hold nothing that is needed.
-        let needless =
-            *slot == sample.chain[0] && outcome == Ok(sample.open_with(*slot, |_| {}).1.expect("good"));
+        let needless = *slot == sample.chain[0]
+            && outcome == Ok(sample.open_with(*slot, |_| {}).1.expect("good"));
         assert!(refused || needless, "slot {slot}: {outcome:?}");
     }
 }
@@ -296,7 +307,10 @@ fn a_missing_file_is_refused() {
     for slot in &sample.chain[..sample.chain.len() - 1] {
         let twin = SimDisk::of(sample.files.iter().filter(|file| file.0 != *slot).cloned());
         let outcome = open(twin, &sample.options, 0, 2).map(|(_, recovered)| recovered);
-        assert!(matches!(outcome, Err(WalError::Damaged { .. } | WalError::Gap { .. })), "{outcome:?}");
+        assert!(
+            matches!(outcome, Err(WalError::Damaged { .. } | WalError::Gap { .. })),
+            "{outcome:?}"
+        );
     }
     let none = open(SimDisk::new(), &sample.options, 7, 2).map(|(_, recovered)| recovered);
     assert!(matches!(none, Err(WalError::Missing { .. })), "{none:?}");
@@ -306,8 +320,8 @@ fn a_missing_file_is_refused() {
 fn the_log_of_another_member_is_refused() {
     let sample = sample();
     let options = Options { member: solder_base::types::NodeId(9), ..sample.options.clone() };
-    let outcome =
-        open(SimDisk::of(sample.files), &options, sample.applied, 2).map(|(_, recovered)| recovered);
+    let outcome = open(SimDisk::of(sample.files), &options, sample.applied, 2)
+        .map(|(_, recovered)| recovered);
     assert!(matches!(outcome, Err(WalError::Foreign { .. })), "{outcome:?}");
 }
 
@@ -325,8 +339,9 @@ fn a_newer_format_is_refused() {
     assert_eq!(outcome, Err(WalError::Version { file: format!("wal/{slot}.seg"), version: 3 }));
 }
 
-/// After a salvage, the damaged log opens, and is what it was at some earlier time: it has everything up to some batch before the
-/// damage. A power cut during the salvage makes no difference.
+/// After a salvage, the damaged log opens, and is what it was at some earlier time: it has
+/// everything up to some batch before the damage. A power cut during the salvage makes no
+/// difference.
 #[test]
 fn a_salvaged_log_is_a_prefix_of_the_original() {
     let sample = sample();

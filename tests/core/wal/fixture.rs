@@ -3,7 +3,8 @@
 use std::fmt;
 
 use solder_base::types::{
-    Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProposalId, Term,
+    Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload,
+    ProposalId, Term,
 };
 use solder_core::wal::{Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalError};
 
@@ -11,7 +12,12 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const MEMBER: NodeId = NodeId(1);
 
 pub(crate) fn options(segment_blocks: u32) -> Options {
-    Options { segment_bytes: segment_blocks * 4096, cluster: CLUSTER, member: MEMBER, bugs: Bugs::default() }
+    Options {
+        segment_bytes: segment_blocks * 4096,
+        cluster: CLUSTER,
+        member: MEMBER,
+        bugs: Bugs::default(),
+    }
 }
 
 pub(crate) fn members() -> Membership {

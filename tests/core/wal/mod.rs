@@ -1,4 +1,5 @@
-//! The log on a simulated disk: crashes, damage at every byte, full and failing disks. `tests/storage/wal_files` has real files.
+//! The log on a simulated disk: crashes, damage at every byte, full and failing disks.
+//! `tests/storage/wal_files` has real files.
 
 mod crash;
 mod damage;

@@ -1,18 +1,21 @@
-//! Golden scripts about the log: each command is followed by the log's own output. See `tests/scripts/wal`.
+//! Golden scripts about the log: each command is followed by the log's own output. See
+//! `tests/scripts/wal`.
 
-use std::{error::Error, fmt::Write as _, path::Path};
+use std::error::Error;
+use std::fmt::Write as _;
+use std::path::Path;
 
 use goldenscript::{Argument, Command, Context, Runner};
 use solder_base::types::{
-    Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
-    PutRequest, Term,
+    Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload,
+    ProposalId, PutRequest, Term,
 };
-use solder_core::wal::{Inspector, Options, Record, Recovered, SalvagePlan, Slot, StoreCheckpoint, Wal};
+use solder_core::wal::{
+    Inspector, Options, Record, Recovered, SalvagePlan, Slot, StoreCheckpoint, Wal,
+};
 
-use crate::{
-    support::sim_disk::{Faults, SimDisk},
-    wal::fixture::{members, options},
-};
+use crate::support::sim_disk::{Faults, SimDisk};
+use crate::wal::fixture::{members, options};
 
 type Outcome = Result<String, Box<dyn Error>>;
 
@@ -89,7 +92,8 @@ impl Story {
         Ok(told(&recovered))
     }
 
-    /// write [state=term/vote] [start=index@term] [index@term=value].. [add-voter=index@term/node] [committed=index@term]
+    /// write [state=term/vote] [start=index@term] [index@term=value].. [add-voter=index@term/node]
+    /// [committed=index@term]
     fn write(&mut self, command: &Command) -> Outcome {
         let records = command.args.iter().map(record).collect::<Result<Vec<_>, _>>()?;
         let members = self.members.clone();
@@ -133,7 +137,8 @@ impl Story {
         let capacity = args.take_key("capacity").map(str::parse::<u64>).transpose()?;
         let mut fails = |verb| args.take_key(verb) == Some("fail");
         self.twin.set_faults(Faults {
-            capacity_bytes: capacity.map(|segments| segments * u64::from(self.options.segment_bytes)),
+            capacity_bytes: capacity
+                .map(|segments| segments * u64::from(self.options.segment_bytes)),
             sync_fails: fails("syncs"),
             write_fails: fails("writes"),
             read_fails: fails("reads"),
@@ -218,7 +223,10 @@ fn record(arg: &Argument) -> Result<Record, Box<dyn Error>> {
     match key.as_str() {
         "state" => {
             let (term, vote) = value.split_once('/').ok_or("term/vote is wanted")?;
-            Ok(Record::HardState(HardState { term: Term(term.parse()?), vote: Some(NodeId(vote.parse()?)) }))
+            Ok(Record::HardState(HardState {
+                term: Term(term.parse()?),
+                vote: Some(NodeId(vote.parse()?)),
+            }))
         }
         "start" => Ok(Record::LogStart(entry_id(value)?)),
         "committed" => Ok(Record::Committed(entry_id(value)?)),
@@ -236,7 +244,8 @@ fn proposal(id: EntryId) -> ProposalId {
     ProposalId { origin: NodeId(1), number: id.index.0 }
 }
 
-/// An entry that puts the text under "key". `x500` means a text of that many bytes, and no text an empty entry.
+/// An entry that puts the text under "key". `x500` means a text of that many bytes, and no text an
+/// empty entry.
 fn put(id: EntryId, text: &str) -> Entry {
     let value = match text.strip_prefix('x').and_then(|bytes| bytes.parse().ok()) {
         Some(bytes) => "x".repeat(bytes),
@@ -245,7 +254,8 @@ fn put(id: EntryId, text: &str) -> Entry {
     if value.is_empty() {
         return Entry { id, payload: Payload::Empty };
     }
-    let request = PutRequest { key: "key".into(), value: value.as_str().into(), ..PutRequest::default() };
+    let request =
+        PutRequest { key: "key".into(), value: value.as_str().into(), ..PutRequest::default() };
     let data = solder_base::types::Command::Put(request).encode();
     Entry { id, payload: Payload::Command { id: proposal(id), data } }
 }
@@ -253,7 +263,8 @@ fn put(id: EntryId, text: &str) -> Entry {
 fn told(recovered: &Recovered) -> String {
     let HardState { term, vote } = recovered.hard_state;
     let vote = vote.map_or("nobody".into(), |vote| vote.to_string());
-    let mut text = format!("term {term}, vote for {vote}, the log begins after {}\n", recovered.start);
+    let mut text =
+        format!("term {term}, vote for {vote}, the log begins after {}\n", recovered.start);
     for entry in &recovered.entries {
         writeln!(text, "{}", Record::Entry(entry.clone())).expect("a string takes it");
     }

@@ -3,10 +3,8 @@
 use solder_base::types::{Bugs, EntryId, Index};
 use solder_core::wal::{Options, Record, SPARES_MAX, Slot, WalError};
 
-use crate::{
-    support::sim_disk::{Faults, SimDisk},
-    wal::fixture::{Model, entry, hard_state, members, open, options},
-};
+use crate::support::sim_disk::{Faults, SimDisk};
+use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
 
 const SEGMENT: u64 = 5 * 4096;
 
@@ -27,7 +25,10 @@ fn a_full_disk_at_every_allocation() {
         let (mut model, mut index) = (Model::default(), 1);
         if segments == 0 {
             let refused = open(twin.clone(), &options, 0, 1).map(|_| ());
-            assert!(matches!(refused, Err(WalError::Full { needed_bytes: SEGMENT, .. })), "{refused:?}");
+            assert!(
+                matches!(refused, Err(WalError::Full { needed_bytes: SEGMENT, .. })),
+                "{refused:?}"
+            );
             twin.set_faults(full(SEGMENT));
         }
         let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("one segment fits");
@@ -119,12 +120,13 @@ fn a_group_that_does_not_fit_is_not_written_at_all() {
     wal.release(Index(1));
     wal.write(&group[2..3], &members()).expect("the first segment is spare now");
     wal.sync().expect("a good disk");
-    let ids: Vec<EntryId> = found(&twin, &options, 1).entries.iter().map(|entry| entry.id).collect();
+    let ids: Vec<EntryId> =
+        found(&twin, &options, 1).entries.iter().map(|entry| entry.id).collect();
     assert_eq!(ids, [EntryId::new(1, 2), EntryId::new(1, 3)]);
 }
 
-/// Such a disk needs space even to change existing data. Nothing may be lost, whatever was partly written and whenever the power
-/// fails, and the log must continue once there is space.
+/// Such a disk needs space even to change existing data. Nothing may be lost, whatever was partly
+/// written and whenever the power fails, and the log must continue once there is space.
 #[test]
 fn a_full_disk_that_copies_on_write() {
     for seed in 0..60 {
@@ -238,7 +240,8 @@ fn a_second_write_before_the_sync_is_our_fault() {
     let _ = wal.write(&[entry(1, 2, 10)], &members());
 }
 
-/// Segments are reused five thousand times. Remains of earlier lives never reappear, and there are always few files.
+/// Segments are reused five thousand times. Remains of earlier lives never reappear, and there are
+/// always few files.
 #[test]
 fn segments_can_be_reused_any_number_of_times() {
     let (twin, options) = (SimDisk::new(), options(4));
@@ -254,7 +257,8 @@ fn segments_can_be_reused_any_number_of_times() {
         if index % 50 == 0 {
             drop(wal);
             twin.crash(&mut rng);
-            let (again, recovered) = open(twin.clone(), &options, index - 3, index).expect("a good log");
+            let (again, recovered) =
+                open(twin.clone(), &options, index - 3, index).expect("a good log");
             assert_eq!(recovered.warning, None);
             assert_eq!(Model::from(recovered), model.beyond(index - 3));
             wal = again;
@@ -316,7 +320,8 @@ fn one_small_record_is_one_block_and_one_sync() {
 
 #[test]
 fn a_large_group_is_several_batches() {
-    let options = Options { segment_bytes: Options::SEGMENT_BYTES_MIN, bugs: Bugs::default(), ..options(4) };
+    let options =
+        Options { segment_bytes: Options::SEGMENT_BYTES_MIN, bugs: Bugs::default(), ..options(4) };
     let twin = SimDisk::new();
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     let before = twin.counts();
@@ -325,7 +330,8 @@ fn a_large_group_is_several_batches() {
     wal.write(&group, &members()).expect("room");
     wal.sync().expect("a good disk");
     let after = twin.counts();
-    // No two of them fit into one batch, and before the largest there is the header of a new segment.
+    // No two of them fit into one batch, and before the largest there is the header of a new
+    // segment.
     assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (5, 5));
     assert_eq!(found(&twin, &options, 0), Model::default().with(&group));
 }

@@ -1,10 +1,8 @@
 //! Measures the memory that an idle watcher needs.
 
-use std::{
-    alloc::{GlobalAlloc, Layout, System},
-    cell::Cell,
-    rc::Rc,
-};
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::rc::Rc;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 use solder_core::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchRequest};
@@ -12,7 +10,8 @@ use solder_core::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchReques
 struct Counting;
 
 thread_local! {
-    /// Counted per thread, because other tests allocate meanwhile. It wraps if a thread frees another thread's memory.
+    /// Counted per thread, because other tests allocate meanwhile. It wraps if a thread frees
+    /// another thread's memory.
     static HELD: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -76,7 +75,10 @@ fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> 
         assert!(hub.next_message(stream).is_none());
     }
     hub.scan().expect("the store is to tell of them");
-    hub.on_scan_result(Ok(ScanSlice { events: Vec::new(), next: KeyRev { main: Revision(2), sub: 0 } }));
+    hub.on_scan_result(Ok(ScanSlice {
+        events: Vec::new(),
+        next: KeyRev { main: Revision(2), sub: 0 },
+    }));
     // Each watch gets one event.
     let events = (0..streams * watches).map(|number| {
         let rev = KeyRev { main: Revision(2), sub: number as u32 };

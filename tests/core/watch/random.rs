@@ -1,21 +1,20 @@
-//! Random watches: there are writes, compactions, and watches that are created and cancelled. Some clients read late or never,
-//! and the store may answer late. Each watcher must get exactly the changes that it wants, from its start on, in order, in whole
-//! revisions, and none twice. And the memory for events that were not taken yet must stay within its limits.
+//! Random watches: there are writes, compactions, and watches that are created and cancelled. Some
+//! clients read late or never, and the store may answer late. Each watcher must get exactly the
+//! changes that it wants, from its start on, in order, in whole revisions, and none twice. And the
+//! memory for events that were not taken yet must stay within its limits.
 //!
 //! `SEED=n cargo test --test core watch::random` repeats one run, and `SEEDS=n` makes that many.
 
-use std::{collections::BTreeMap, ops::Range, time::Duration};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 use solder_core::watch::{HubMessage, HubPayload, Options, StreamId, WatchId, WatchRequest};
 
-use crate::{
-    support::seeds,
-    watch::{
-        script::of_message,
-        world::{Handle, World},
-    },
-};
+use crate::support::seeds;
+use crate::watch::script::of_message;
+use crate::watch::world::{Handle, World};
 
 const STEPS: u32 = 2000;
 
@@ -69,7 +68,10 @@ fn random() {
         });
         (told, doomed) = (told + more, doomed + gone);
     }
-    assert!(told > 100 && (doomed > 0 || !is_usual), "{told} events, {doomed} compacted: that tries little");
+    assert!(
+        told > 100 && (doomed > 0 || !is_usual),
+        "{told} events, {doomed} compacted: that tries little"
+    );
 }
 
 impl Game {
@@ -213,7 +215,8 @@ impl Game {
             1 => Revision(here.0 + self.rng.i64(0..6)),
             _ => Revision(self.rng.i64(1..=here.0)),
         };
-        let (prev_kv, no_put, no_delete) = (self.rng.bool(), self.rng.u8(..6) == 0, self.rng.u8(..6) == 0);
+        let (prev_kv, no_put, no_delete) =
+            (self.rng.bool(), self.rng.u8(..6) == 0, self.rng.u8(..6) == 0);
         let progress_notify = (self.rng.u8(..3) == 0).then_some(Duration::from_millis(300));
         let request = WatchRequest { range, start, prev_kv, no_put, no_delete, progress_notify };
         let next = KeyRev { main: if start.0 == 0 { here.next() } else { start }, sub: 0 };
@@ -300,7 +303,11 @@ impl Game {
                 assert!(!events.is_empty() || (was_open.is_some() && !goes_on), "{text} is empty");
                 let expected = expected(&self.world, &watch.request, watch.next, message.revision);
                 let got: Vec<_> = events.iter().map(|event| (event.0.rev, &event.0.key)).collect();
-                let whole = if goes_on { &expected[..got.len().min(expected.len())] } else { &expected[..] };
+                let whole = if goes_on {
+                    &expected[..got.len().min(expected.len())]
+                } else {
+                    &expected[..]
+                };
                 assert_eq!(got, whole, "{text} for {:?} from {}", watch.request, watch.next);
                 events.iter().for_each(|event| check_event(&self.world, &watch.request, event));
                 self.told += events.len();
@@ -316,7 +323,12 @@ impl Game {
                 watch.next = behind(message.revision).max(watch.next);
             }
             HubPayload::Compacted(compacted) => {
-                assert!(watch.next.main < *compacted, "{text} for {:?} from {}", watch.request, watch.next);
+                assert!(
+                    watch.next.main < *compacted,
+                    "{text} for {:?} from {}",
+                    watch.request,
+                    watch.next
+                );
                 assert!(*compacted <= self.world.store.compacted, "{text}");
                 let owed = watch.was_live || was_open.is_some();
                 assert!(
@@ -330,14 +342,16 @@ impl Game {
         }
     }
 
-    /// Checks that the events in memory are within the limits: a window and a slice, whatever the size of a revision.
+    /// Checks that the events in memory are within the limits: a window and a slice, whatever the
+    /// size of a revision.
     fn check_bounds(&self) {
         let held = self.world.hub.held_bytes();
         let most = self.options.window_bytes_max + self.world.store.slice_max as u64 * 30;
         assert!(held <= most, "{held} bytes are held, {most} may be");
     }
 
-    /// At the end, when all clients read and the store answers, every watch must have got everything.
+    /// At the end, when all clients read and the store answers, every watch must have got
+    /// everything.
     fn finish(&mut self) {
         for _ in 0..100_000 {
             self.now += Duration::from_millis(1);

@@ -1,6 +1,7 @@
 //! Golden scripts about watches. Each line is an event, followed by the hub's output.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test core watch::` records the current output; then review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test --test core watch::` records the current output; then review
+//! the diff.
 //!
 //! ```text
 //! open STREAM..   close STREAM      watch STREAM ID KEY [END] [start=] [prev_kv] [no_put] [no_delete] [notify=SECONDS]
@@ -15,7 +16,10 @@
 //! pass SECONDS    bounds            the events in memory
 //! ```
 
-use std::{error::Error, fmt::Write, path::PathBuf, time::Duration};
+use std::error::Error;
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use goldenscript::{Argument, Command as Line, Context};
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
@@ -30,7 +34,8 @@ type Said = Result<String, Box<dyn Error>>;
 #[test]
 fn scripts() {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/watch");
-    let files = std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
+    let files =
+        std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut paths: Vec<PathBuf> =
         files.map(|file| file.expect("a directory that can be read").path()).collect();
     paths.sort();
@@ -72,7 +77,8 @@ impl Story {
         Story { world: World::new(options), holds: false, now: Duration::ZERO }
     }
 
-    /// Carries messages between hub and store until there are none left, and wakes the streams that have something to take.
+    /// Carries messages between hub and store until there are none left, and wakes the streams that
+    /// have something to take.
     fn go_on(&mut self, said: &mut String) -> Result<(), Box<dyn Error>> {
         loop {
             while !self.world.said.is_empty() {
@@ -87,7 +93,13 @@ impl Story {
             }
         }
         for stream in self.world.hub.woken() {
-            let name = self.world.names.iter().find(|(_, id)| **id == stream).ok_or("an unknown stream")?.0;
+            let name = self
+                .world
+                .names
+                .iter()
+                .find(|(_, id)| **id == stream)
+                .ok_or("an unknown stream")?
+                .0;
             writeln!(said, "wake {name}")?;
         }
         Ok(())
@@ -244,7 +256,8 @@ impl Story {
             _ => {
                 let (at_once, number) = (words.flag("at_once"), words.take_number()?);
                 let key = bytes(&words.take().unwrap_or("a".into()));
-                let revisions = (0..number).map(|value| vec![(key.clone(), Some(value.to_string()))]);
+                let revisions =
+                    (0..number).map(|value| vec![(key.clone(), Some(value.to_string()))]);
                 if !at_once {
                     for changes in revisions {
                         let report = self.world.store.write(changes);
@@ -276,13 +289,16 @@ fn of_interest(interest: &KeyInterest) -> String {
     match (&interest.events, &interest.prev) {
         (None, _) => "nothing".into(),
         (Some(range), None) => of_range(range),
-        (Some(range), Some(prev)) => format!("{}, with values before of {}", of_range(range), of_range(prev)),
+        (Some(range), Some(prev)) => {
+            format!("{}, with values before of {}", of_range(range), of_range(prev))
+        }
     }
 }
 
 fn of_scan(scan: &Scan) -> String {
     let to_come = of_interest(&scan.interest);
-    let owed = scan.pinned_from.map_or(String::new(), |owed| format!(", keep what is owed from {owed}"));
+    let owed =
+        scan.pinned_from.map_or(String::new(), |owed| format!(", keep what is owed from {owed}"));
     match scan.read.events {
         None => format!("tell of {to_come}{owed}"),
         Some(_) => {
@@ -314,7 +330,9 @@ fn of_event(event: &Handle) -> String {
     let key = change.key.escape_ascii();
     let prev = change.prev.as_ref().map_or(String::new(), |prev| format!(" (was {prev})"));
     match &change.value {
-        Some(value) if value.len() > 20 => format!("{} {key}={} bytes{prev}", change.rev, value.len()),
+        Some(value) if value.len() > 20 => {
+            format!("{} {key}={} bytes{prev}", change.rev, value.len())
+        }
         Some(value) => format!("{} {key}={value}{prev}", change.rev),
         None => format!("{} {key} deleted{prev}", change.rev),
     }
@@ -351,7 +369,11 @@ impl Words {
     }
 
     fn take(&mut self) -> Result<String, Box<dyn Error>> {
-        if self.plain.is_empty() { Err("a word is missing".into()) } else { Ok(self.plain.remove(0)) }
+        if self.plain.is_empty() {
+            Err("a word is missing".into())
+        } else {
+            Ok(self.plain.remove(0))
+        }
     }
 
     fn take_number(&mut self) -> Result<i64, Box<dyn Error>> {

@@ -1,9 +1,7 @@
 //! A hub with a store that forgets nothing, and the messages between them.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    rc::Rc,
-};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
 use solder_core::watch::{Hub, HubEvent, KeyInterest, Options, Scan, ScanSlice};
@@ -75,8 +73,11 @@ impl Store {
 
     /// The value of a key after a revision.
     pub(crate) fn value_at(&self, key: &Bytes, revision: Revision) -> Option<String> {
-        let mut past =
-            self.changes.iter().rev().filter(|(rev, other, _)| rev.main <= revision && other == key);
+        let mut past = self
+            .changes
+            .iter()
+            .rev()
+            .filter(|(rev, other, _)| rev.main <= revision && other == key);
         past.next().and_then(|(_, _, value)| value.clone())
     }
 

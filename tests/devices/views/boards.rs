@@ -1,22 +1,18 @@
 //! The boards as processes, with their settings files, and all ways to command them.
 
-use std::{
-    fmt::Write as _,
-    fs,
-    io::{self, Read as _, Write as _},
-    net::{SocketAddr, TcpStream},
-    path::PathBuf,
-    process::{Child, Stdio},
-    time::Duration,
-};
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::Duration;
 
 use super::model::{BOARDS, Board, CABLE, Kind, OUTPUTS};
-use crate::support::{
-    cluster::Cluster,
-    http::{Connection, Request},
-    runner,
-    server::{binary, free_address},
-};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request};
+use crate::support::runner;
+use crate::support::server::{binary, free_address};
 
 /// Longer than a board may take to answer a command.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -40,8 +36,10 @@ pub(crate) enum Answer {
 impl Boards {
     pub(crate) fn start() -> Boards {
         let addresses = || (0..BOARDS).map(|_| free_address()).collect();
-        let boards =
-            Boards { cluster: Cluster::of(BOARDS), pigpio: (0..BOARDS).map(|_| addresses()).collect() };
+        let boards = Boards {
+            cluster: Cluster::of(BOARDS),
+            pigpio: (0..BOARDS).map(|_| addresses()).collect(),
+        };
         (0..BOARDS).for_each(|board| boards.measure(board, "20"));
         boards
     }
@@ -73,15 +71,20 @@ impl Boards {
                 }
             })
             .collect();
-        let mut text =
-            format!("gpio = \"simulated:{}\"\npigpio = \"{}\"\n", cables.join(","), pigpio.join(","));
+        let mut text = format!(
+            "gpio = \"simulated:{}\"\npigpio = \"{}\"\n",
+            cables.join(","),
+            pigpio.join(",")
+        );
         if let Some(broker) = broker {
             writeln!(text, "mqtt = \"mqtt://{broker}\"").expect("memory");
         }
         for (name, device) in &board.devices {
             let keys = match device.kind {
                 Kind::Output { line, is_active_low } => {
-                    format!("line = \"GPIO{line}\"\ndirection = \"output\"\nactive-low = {is_active_low}")
+                    format!(
+                        "line = \"GPIO{line}\"\ndirection = \"output\"\nactive-low = {is_active_low}"
+                    )
                 }
                 Kind::End { line } => format!("line = \"GPIO{line}\""),
                 Kind::Button { line } => {
@@ -116,7 +119,13 @@ impl Boards {
         answer(self.begin(at, arguments))
     }
 
-    pub(crate) fn http(&self, at: usize, method: &str, path: &str, body: &str) -> io::Result<(u16, String)> {
+    pub(crate) fn http(
+        &self,
+        at: usize,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> io::Result<(u16, String)> {
         let mut connection = Connection::open_within(self.cluster.address(at), PATIENCE)?;
         let body = (!body.is_empty()).then_some(body.as_bytes());
         let answer = connection.call(&Request { method, path, headers: &[], body })?;

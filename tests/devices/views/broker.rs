@@ -1,25 +1,23 @@
-//! A real Mosquitto, and the little of MQTT 3.1.1 that it takes to read what it keeps and to send a command.
+//! A real Mosquitto, and the little of MQTT 3.1.1 that it takes to read what it keeps and to send a
+//! command.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    io::{self, Read as _, Write as _},
-    net::{SocketAddr, TcpStream},
-    path::Path,
-    process::{Child, Command, Stdio},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{
-    home_assistant,
-    model::Model,
-    view::{Scope, Table, View, view},
-};
-use crate::support::{server::free_address, wait::until_ok};
+use super::home_assistant;
+use super::model::Model;
+use super::view::{Scope, Table, View, view};
+use crate::support::server::free_address;
+use crate::support::wait::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -91,7 +89,8 @@ impl Broker {
 
     pub(crate) fn publish(&self, topic: &str, text: &str, is_retained: bool) -> io::Result<()> {
         let mut stream = self.connect()?;
-        let body = [&(topic.len() as u16).to_be_bytes(), topic.as_bytes(), text.as_bytes()].concat();
+        let body =
+            [&(topic.len() as u16).to_be_bytes(), topic.as_bytes(), text.as_bytes()].concat();
         let length = [body.len() as u8 | 0x80, (body.len() >> 7) as u8];
         stream.write_all(&[&[0x30 | u8::from(is_retained)], &length[..], &body].concat())?;
         // The answer to a ping: the broker has the message.
@@ -123,8 +122,9 @@ impl Broker {
     }
 
     fn clear(&self) -> io::Result<()> {
-        let ours =
-            |topic: &&String| topic.starts_with("solder") || topic.starts_with("homeassistant/device/solder");
+        let ours = |topic: &&String| {
+            topic.starts_with("solder") || topic.starts_with("homeassistant/device/solder")
+        };
         self.retained()?.keys().filter(ours).try_for_each(|topic| self.publish(topic, "", true))
     }
 
@@ -153,11 +153,14 @@ impl Broker {
         let is_online = |topic: &str| messages.get(topic).is_some_and(|text| text == "online");
         let mut announced = BTreeSet::new();
         let mut table = Table::new();
-        for (topic, config) in messages.iter().filter(|(topic, _)| topic.starts_with("homeassistant/")) {
+        for (topic, config) in
+            messages.iter().filter(|(topic, _)| topic.starts_with("homeassistant/"))
+        {
             let config: Value = serde_json::from_str(config)?;
             let components = config["components"].as_object().into_iter().flatten();
             // One with nothing but its platform is gone.
-            let is_there = |component: &&Value| component.as_object().is_some_and(|fields| fields.len() > 1);
+            let is_there =
+                |component: &&Value| component.as_object().is_some_and(|fields| fields.len() > 1);
             for component in components.map(|(_, component)| component).filter(is_there) {
                 let state = component["state_topic"].as_str().unwrap_or_default();
                 if !messages.contains_key(state) {
@@ -176,9 +179,12 @@ impl Broker {
                     }
                 }
                 ["solder", board, name] => {
-                    let is_away =
-                        !is_online("solder/bridge") || !is_online(&format!("solder/{board}/availability"));
-                    let says = match messages.get(&format!("{topic}/level")).map(|level| level.as_str()) {
+                    let is_away = !is_online("solder/bridge")
+                        || !is_online(&format!("solder/{board}/availability"));
+                    let says = match messages
+                        .get(&format!("{topic}/level"))
+                        .map(|level| level.as_str())
+                    {
                         _ if is_away => "away".to_owned(),
                         _ if !is_online(&format!("{topic}/availability")) => "failed".to_owned(),
                         None => text.clone(),
@@ -187,7 +193,8 @@ impl Broker {
                         Some(level) if text == "on" => format!("{level}%"),
                         Some(level) => format!("{text} with the level {level}"),
                     };
-                    let missing = if announced.contains(topic) { "" } else { ", and in no discovery config" };
+                    let missing =
+                        if announced.contains(topic) { "" } else { ", and in no discovery config" };
                     table.insert(format!("{board}/{name}"), says + missing);
                 }
                 ["solder", board, name, "availability" | "attributes" | "level"]

@@ -1,18 +1,14 @@
 //! A real Home Assistant, if `HOME_ASSISTANT` names the script that runs one.
 
-use std::{
-    collections::BTreeMap,
-    env, io,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
-    path::PathBuf,
-    process::Command,
-    sync::OnceLock,
-};
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::OnceLock;
+use std::{env, io};
 
-use super::{
-    model::{Model, Process},
-    view::{self as views, Scope, Table, View},
-};
+use super::model::{Model, Process};
+use super::view::{self as views, Scope, Table, View};
 
 /// The script's broker.
 pub(crate) const BROKER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 18830));
@@ -38,7 +34,8 @@ fn output(arguments: &[&str]) -> io::Result<String> {
 }
 
 pub(crate) fn run(arguments: &[&str]) {
-    output(arguments).unwrap_or_else(|error| panic!("Home Assistant's script {arguments:?}: {error}"));
+    output(arguments)
+        .unwrap_or_else(|error| panic!("Home Assistant's script {arguments:?}: {error}"));
 }
 
 /// What Home Assistant shows of the devices. It calls the lamp of m0 `switch.m0_lamp`.
@@ -48,11 +45,13 @@ pub(crate) fn view(model: &Model) -> View {
 
 fn says(model: &Model) -> io::Result<Table> {
     let text = output(&["states", "m"])?;
-    let states: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once(' ')).collect();
+    let states: BTreeMap<&str, &str> =
+        text.lines().filter_map(|line| line.split_once(' ')).collect();
     let mut table = Table::new();
     for (entity, state) in states {
         let Some((domain, name)) = entity.split_once('.') else { continue };
-        let Some((board, device)) = name.split_once('_').filter(|(board, _)| board.len() == 2) else {
+        let Some((board, device)) = name.split_once('_').filter(|(board, _)| board.len() == 2)
+        else {
             continue;
         };
         let known = board[1..].parse().ok().and_then(|at: usize| model.boards.get(at));
@@ -63,7 +62,9 @@ fn says(model: &Model) -> io::Result<Table> {
         };
         // The slider of a dimmer tells its level, and the switch only whether it is on.
         match (domain, device.strip_suffix("_level")) {
-            ("number", Some(device)) => drop(table.insert(format!("{board}/{device}"), level(says))),
+            ("number", Some(device)) => {
+                drop(table.insert(format!("{board}/{device}"), level(says)))
+            }
             ("switch", None) if device == "dimmer" => {}
             ("switch" | "binary_sensor" | "sensor", None) => {
                 drop(table.insert(format!("{board}/{device}"), says.to_owned()));

@@ -1,9 +1,7 @@
 //! Compares the views with each other and with the model.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write as _,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
 
 use super::view::{Scope, View};
 
@@ -59,7 +57,10 @@ fn a_view_that_differs_is_named() {
     let table = |state: &str| Ok(BTreeMap::from([("m0/lamp".to_owned(), state.to_owned())]));
     let view = |name: &str, says| View { name: name.to_owned(), scope: Scope::Devices, says };
     let expected = |states: &[&str]| {
-        BTreeMap::from([("m0/lamp".to_owned(), states.iter().map(|state| (*state).to_owned()).collect())])
+        BTreeMap::from([(
+            "m0/lamp".to_owned(),
+            states.iter().map(|state| (*state).to_owned()).collect(),
+        )])
     };
     let [on, off] = ["on", "off"].map(|state| view(state, table(state)));
     let both = [on.clone(), off.clone()];
@@ -69,7 +70,11 @@ fn a_view_that_differs_is_named() {
         (expected(&["on"]), &[off][..], "m0/lamp must be on\n"),
         (BTreeMap::new(), &[on.clone()][..], "m0/lamp must not be there\n"),
         (expected(&["on"]), &[on, view("empty", Ok(BTreeMap::new()))][..], "missing: empty"),
-        (BTreeMap::new(), &[view("dead", Err("refused".to_owned()))][..], "dead does not answer: refused"),
+        (
+            BTreeMap::new(),
+            &[view("dead", Err("refused".to_owned()))][..],
+            "dead does not answer: refused",
+        ),
     ] {
         let account = judge(&expected, views).expect_err("they differ");
         assert!(account.contains(words), "{account}");

@@ -1,4 +1,5 @@
-//! One judge for all views of the devices: three boards with simulated lines, to which random things happen.
+//! One judge for all views of the devices: three boards with simulated lines, to which random
+//! things happen.
 //!
 //! ```text
 //!   seed --> Run --step--> boards, broker       commands, presses, settings, kill -9, SIGSTOP, restarts
@@ -7,17 +8,18 @@
 //!                    '------ judge ------'      at each quiet moment, device by device
 //! ```
 //!
-//! `SEED=7` repeats the steps of a run, and `SEEDS=0..1000` makes many. `STEPS=100` is the length of a run, and `TRACE=1` prints each step as
-//! it happens. `HOME_ASSISTANT=path/to/ha` also asks a real Home Assistant.
+//! `SEED=7` repeats the steps of a run, and `SEEDS=0..1000` makes many. `STEPS=100` is the length
+//! of a run, and `TRACE=1` prints each step as it happens. `HOME_ASSISTANT=path/to/ha` also asks a
+//! real Home Assistant.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Mutex,
-    thread,
-};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::thread;
 
 use self::run::Run;
-use crate::support::{rounds::env_number, seeds, server::skip_on_etcd, skip};
+use crate::support::rounds::env_number;
+use crate::support::server::skip_on_etcd;
+use crate::support::{seeds, skip};
 
 mod boards;
 mod broker;

@@ -2,10 +2,8 @@
 //!
 //! The steps of a run depend on the seed and on the names here, never on levels or times.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 /// Outputs are at these lines. A cable joins each with an input at the line that is `CABLE` higher.
 pub(crate) const OUTPUTS: [u32; 4] = [2, 3, 4, 5];
@@ -57,7 +55,8 @@ pub(crate) struct Device {
     pub(crate) states: BTreeSet<String>,
     /// Other states that it may still get, and until when.
     late: BTreeMap<String, Instant>,
-    /// What it had before a change that the cluster may not know yet. It has this again if something happens to a board meanwhile.
+    /// What it had before a change that the cluster may not know yet. It has this again if
+    /// something happens to a board meanwhile.
     before: BTreeSet<String>,
 }
 
@@ -137,7 +136,8 @@ pub(crate) struct Model {
     pub(crate) wires: BTreeMap<(String, String), Wire>,
     /// Lamps that were removed from the settings: board, name and line.
     removed: Vec<(usize, String, u32)>,
-    /// All views agreed, and nothing has happened to a board or the broker since. So every command must succeed.
+    /// All views agreed, and nothing has happened to a board or the broker since. So every command
+    /// must succeed.
     pub(crate) is_calm: bool,
     named: usize,
 }
@@ -221,7 +221,8 @@ impl Model {
     }
 
     pub(crate) fn output_at(&self, board: usize, at: u32) -> Option<(&String, &Device)> {
-        let is_there = |device: &Device| matches!(device.kind, Kind::Output { line, .. } if line == at);
+        let is_there =
+            |device: &Device| matches!(device.kind, Kind::Output { line, .. } if line == at);
         self.boards[board].devices.iter().find(|(_, device)| is_there(device))
     }
 
@@ -243,7 +244,8 @@ impl Model {
         let is_calm = self.is_calm && is_sure;
         for ((output, from), wire) in self.wires.clone() {
             let (board, name) = Model::split(&output);
-            let Some(device) = self.boards[board].devices.get_mut(name).filter(|_| from == input) else {
+            let Some(device) = self.boards[board].devices.get_mut(name).filter(|_| from == input)
+            else {
                 continue;
             };
             let is_sure = is_calm && wire.known < Instant::now();
@@ -283,7 +285,9 @@ impl Model {
         let (old, new) = (full(board, old), full(board, new));
         let wires = std::mem::take(&mut self.wires).into_iter();
         self.wires = wires
-            .map(|((output, input), wire)| ((if output == old { new.clone() } else { output }, input), wire))
+            .map(|((output, input), wire)| {
+                ((if output == old { new.clone() } else { output }, input), wire)
+            })
             .collect();
     }
 }

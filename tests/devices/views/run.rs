@@ -1,25 +1,20 @@
 //! One run: random steps, and at quiet moments the judge.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    env,
-    fmt::Write as _,
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use fastrand::Rng;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{
-    boards::{Answer, Boards, answer},
-    broker::Broker,
-    home_assistant,
-    judge::judge,
-    model::{BOARDS, BUTTONS, Kind, Model, OUTPUTS, Process, WIRED, full, other},
-    view::{Page, View, expected},
-};
+use super::boards::{Answer, Boards, answer};
+use super::broker::Broker;
+use super::home_assistant;
+use super::judge::judge;
+use super::model::{BOARDS, BUTTONS, Kind, Model, OUTPUTS, Process, WIRED, full, other};
+use super::view::{Page, View, expected};
 
 /// By then the wires of a device with a new name have moved.
 const MOVED: Duration = Duration::from_secs(5);
@@ -57,7 +52,8 @@ type Judged = Result<(), String>;
 impl Run {
     pub(crate) fn new(seed: u64) -> Run {
         let mut rng = Rng::with_seed(seed);
-        let (model, mut boards, broker) = (Model::of_three_boards(), Boards::start(), Broker::start());
+        let (model, mut boards, broker) =
+            (Model::of_three_boards(), Boards::start(), Broker::start());
         let publisher = rng.usize(0..BOARDS);
         for (at, board) in model.boards.iter().enumerate() {
             boards.configure(at, board, (at == publisher).then_some(broker.address));
@@ -67,14 +63,27 @@ impl Run {
         let pages = (0..BOARDS).map(|at| Page::open(&boards, at)).collect();
         let story = format!("seed {seed}; m{publisher} publishes at {}\n", broker.address);
         let (pressed, configured, begun) = (None, None, Instant::now());
-        Run { seed, rng, model, boards, broker, publisher, pages, pressed, configured, begun, story }
+        Run {
+            seed,
+            rng,
+            model,
+            boards,
+            broker,
+            publisher,
+            pages,
+            pressed,
+            configured,
+            begun,
+            story,
+        }
     }
 
     /// The error tells what has happened, and what each view said.
     pub(crate) fn go(mut self, steps: usize) -> Judged {
         let result = self.steps(steps);
         result.map_err(|why| {
-            let logs = (0..BOARDS).map(|at| format!("\nm{at}: {}", self.boards.cluster.log_tail(at)));
+            let logs =
+                (0..BOARDS).map(|at| format!("\nm{at}: {}", self.boards.cluster.log_tail(at)));
             format!("{}\n{why}{}", self.story, logs.collect::<String>())
         })
     }
@@ -148,7 +157,9 @@ impl Run {
             (1, _) => {
                 let answer = self.boards.put(at, &format!("/devices/{device}"), level);
                 let state = match &answer {
-                    Answer::Done(text) => serde_json::from_str(text).unwrap_or(Value::Null)["state"].clone(),
+                    Answer::Done(text) => {
+                        serde_json::from_str(text).unwrap_or(Value::Null)["state"].clone()
+                    }
                     _ => Value::Null,
                 };
                 let is_right = state == level || !matches!(answer, Answer::Done(_));
@@ -175,7 +186,8 @@ impl Run {
             (3, _) => self.publish(board, &name, level),
             (4, Some(line)) if self.model.boards[board].process == Process::Runs || at != board => {
                 let before = self.model.device(board, &name).states.clone();
-                let written = self.boards.pigpio(at, board).and_then(|mut pigpio| pigpio.write(line, is_on));
+                let written =
+                    self.boards.pigpio(at, board).and_then(|mut pigpio| pigpio.write(line, is_on));
                 let answer = match written {
                     Ok(0) => Answer::Done("0".to_owned()),
                     Ok(error) => Answer::Unknown(format!("error {error}")),
@@ -194,7 +206,8 @@ impl Run {
                 Ok(())
             }
             (5, _) => {
-                let answer = self.boards.command(at, &["gpio", "set", &device, level, "--when-back"]);
+                let answer =
+                    self.boards.command(at, &["gpio", "set", &device, level, "--when-back"]);
                 self.commanded(
                     board,
                     &name,
@@ -260,7 +273,14 @@ impl Run {
         let before = self.model.device(board, name).clone();
         let is_right =
             !level.is_empty() && (!before.is_settled() || before.possible().contains(other(level)));
-        self.commanded(board, name, level, &format!("gpio set {device} toggle at m{at}"), answer, is_right)
+        self.commanded(
+            board,
+            name,
+            level,
+            &format!("gpio set {device} toggle at m{at}"),
+            answer,
+            is_right,
+        )
     }
 
     /// Nothing answers to a message, so it must have an effect only if all is well.
@@ -308,7 +328,8 @@ impl Run {
         } else {
             let (of, from) = (self.rng.usize(0..BOARDS), self.rng.usize(0..BOARDS));
             let outputs = self.model.names(of, |kind| matches!(kind, Kind::Output { .. }));
-            let button = full(from, &format!("button{}", BUTTONS[self.rng.usize(0..BUTTONS.len())]));
+            let button =
+                full(from, &format!("button{}", BUTTONS[self.rng.usize(0..BUTTONS.len())]));
             let does = if self.rng.bool() { "--toggle" } else { "" };
             let Some(output) = self.one_of(&outputs) else { return Ok(()) };
             (full(of, &output), button, does)
@@ -366,8 +387,10 @@ impl Run {
     fn change_settings(&mut self) -> Judged {
         let board = self.somewhere();
         let names = self.model.names(board, |kind| matches!(kind, Kind::Output { .. }));
-        let free: Vec<u32> =
-            OUTPUTS.into_iter().filter(|line| self.model.output_at(board, *line).is_none()).collect();
+        let free: Vec<u32> = OUTPUTS
+            .into_iter()
+            .filter(|line| self.model.output_at(board, *line).is_none())
+            .collect();
         let (choice, is_active_low) = (self.rng.u32(0..3), self.rng.bool());
         self.model.disturb();
         let what = match (choice, self.one_of(&names)) {
@@ -384,7 +407,8 @@ impl Run {
             _ => {
                 let line = free[self.rng.usize(0..free.len())];
                 let again = if self.rng.bool() { self.model.add_again(board, line) } else { None };
-                let name = again.unwrap_or_else(|| self.model.add_output(board, line, is_active_low));
+                let name =
+                    again.unwrap_or_else(|| self.model.add_output(board, line, is_active_low));
                 format!("adds {name} at GPIO{line}")
             }
         };
@@ -396,7 +420,8 @@ impl Run {
         Ok(())
     }
 
-    /// If a board is lost before it has told of its new settings, the others go on showing what it had before.
+    /// If a board is lost before it has told of its new settings, the others go on showing what it
+    /// had before.
     fn let_tell(&mut self, board: usize) -> Judged {
         if self.configured == Some(board) { self.settle() } else { Ok(()) }
     }
@@ -449,7 +474,8 @@ impl Run {
 
     /// Loses a board while it obeys a command from another one.
     fn break_under_command(&mut self) -> Judged {
-        let (board, is_killed, is_on) = (self.rng.usize(0..BOARDS), self.rng.bool(), self.rng.bool());
+        let (board, is_killed, is_on) =
+            (self.rng.usize(0..BOARDS), self.rng.bool(), self.rng.bool());
         let (at, delay) = ((board + self.rng.usize(1..BOARDS)) % BOARDS, self.rng.u64(0..150));
         let names = self.model.names(board, Kind::is_switched);
         let Some(name) = self.one_of(&names) else { return Ok(()) };
@@ -481,7 +507,8 @@ impl Run {
         }
     }
 
-    /// Starts the broker anew, or lets another board publish, sometimes after the first one has died.
+    /// Starts the broker anew, or lets another board publish, sometimes after the first one has
+    /// died.
     fn change_broker(&mut self) -> Judged {
         let (next, choice) = (self.somewhere(), self.rng.u32(0..3));
         self.model.disturb();
@@ -508,11 +535,13 @@ impl Run {
         Ok(())
     }
 
-    /// Lets the broker tell something else than all others. The error: the judge has not found that.
+    /// Lets the broker tell something else than all others. The error: the judge has not found
+    /// that.
     pub(crate) fn notices_a_wrong_message(mut self) -> Judged {
         self.settle()?;
         self.broker.publish("solder/m0/dimmer", "on", true).map_err(|error| error.to_string())?;
-        let account = judge(&expected(&self.model), &self.views()).expect_err("the broker is wrong");
+        let account =
+            judge(&expected(&self.model), &self.views()).expect_err("the broker is wrong");
         if account.starts_with("m0/dimmer must be off\n") && account.contains(": the broker\n") {
             Ok(())
         } else {
@@ -563,8 +592,12 @@ impl Run {
 
     /// What was possible before is settled.
     fn learn(&mut self, truth: &BTreeMap<String, String>) {
-        for (at, board) in
-            self.model.boards.iter_mut().enumerate().filter(|(_, board)| board.process == Process::Runs)
+        for (at, board) in self
+            .model
+            .boards
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, board)| board.process == Process::Runs)
         {
             for (name, device) in &mut board.devices {
                 if let Some(state) = truth.get(&full(at, name)) {

@@ -1,22 +1,15 @@
 //! What each view says of the devices, in the same words: the state, `failed` or `away`.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{io, thread};
 
 use serde_json::Value;
 
-use super::{
-    boards::Boards,
-    model::{CABLE, Kind, Model, Process, full, other},
-};
+use super::boards::Boards;
+use super::model::{CABLE, Kind, Model, Process, full, other};
 use crate::support::http::{Connection, Request, Stream};
 
 /// By `m0/lamp`. A wire is an entry, too: `m0/lamp from m1/button`.
@@ -85,7 +78,8 @@ impl Boards {
     /// Asks the boards that run.
     pub(crate) fn views(&self, model: &Model, pages: &[Page]) -> Vec<View> {
         at_once(&model.running(), |at| {
-            let devices = self.http(at, "GET", "/devices", "").and_then(|(_, text)| of_overview(&text));
+            let devices =
+                self.http(at, "GET", "/devices", "").and_then(|(_, text)| of_overview(&text));
             let mut views = vec![
                 view(format!("the cables of m{at}"), Scope::Part, self.cables(at, model)),
                 view(format!("GET /devices at m{at}"), Scope::Whole, devices),
@@ -106,14 +100,19 @@ impl Boards {
                 let name = format!("pigpio's protocol at m{at} for m{of}");
                 view(name, Scope::Part, self.lines(at, *of, model))
             };
-            let list = |flags: &[&str]| match self.solder(at, &[&["gpio", "list"], flags].concat()) {
+            let list = |flags: &[&str]| match self.solder(at, &[&["gpio", "list"], flags].concat())
+            {
                 (0, text, _) => Ok(text),
                 (_, _, errors) => Err(wrong(errors)),
             };
             let json = list(&["-w", "json"]).and_then(|text| of_overview(&text));
             let lists = [
                 view(format!("gpio list -w json at m{at}"), Scope::Whole, json),
-                view(format!("gpio list at m{at}"), Scope::Devices, list(&[]).map(|text| of_columns(&text))),
+                view(
+                    format!("gpio list at m{at}"),
+                    Scope::Devices,
+                    list(&[]).map(|text| of_columns(&text)),
+                ),
             ];
             lists.into_iter().chain(running.iter().map(lines)).collect()
         })
@@ -149,11 +148,17 @@ impl Boards {
 
     /// The keys below `devices/`. Those of devices that no board lists are named as they are.
     fn keys(&self, at: usize) -> io::Result<Table> {
-        let rows =
-            self.cluster.client(at).prefix(b"devices/").map_err(|error| wrong(format!("{error:?}")))?;
+        let rows = self
+            .cluster
+            .client(at)
+            .prefix(b"devices/")
+            .map_err(|error| wrong(format!("{error:?}")))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let keys: BTreeMap<String, String> =
-            rows.rows.iter().map(|row| (text(&row.key["devices/".len()..]), text(&row.value))).collect();
+        let keys: BTreeMap<String, String> = rows
+            .rows
+            .iter()
+            .map(|row| (text(&row.key["devices/".len()..]), text(&row.value)))
+            .collect();
         let mut table = Table::new();
         for (board, list) in keys.iter().filter(|(key, _)| !key.contains('/')) {
             let list: Value = serde_json::from_str(list)?;
@@ -163,9 +168,12 @@ impl Boards {
                 let info: Value = keys
                     .get(&format!("{name}/info"))
                     .map_or(Ok(Value::Null), |info| serde_json::from_str(info))?;
-                let set = keys.get(&format!("{name}/set")).filter(|set| state != "away" && *set != state);
+                let set =
+                    keys.get(&format!("{name}/set")).filter(|set| state != "away" && *set != state);
                 let says = match (info["state"].as_str(), set) {
-                    (Some(other), _) if other != state => format!("{state}, and {other} in its info"),
+                    (Some(other), _) if other != state => {
+                        format!("{state}, and {other} in its info")
+                    }
                     (_, Some(set)) => format!("{state}, but its set is {set}"),
                     _ if state == "unknown" => "failed".to_owned(),
                     _ => state.to_owned(),
@@ -210,7 +218,8 @@ fn of_columns(text: &str) -> Table {
     rows.filter_map(row).collect()
 }
 
-/// A browser that shows the page of one board the whole time, and connects again when that was away.
+/// A browser that shows the page of one board the whole time, and connects again when that was
+/// away.
 pub(crate) struct Page {
     table: Arc<Mutex<Result<Table, String>>>,
     is_closed: Arc<AtomicBool>,
@@ -223,9 +232,10 @@ impl Page {
         let (address, seen, ended) = (boards.cluster.address(at), table.clone(), is_closed.clone());
         thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
-                let shown =
-                    Connection::open(address).and_then(|connection| follow(connection, &seen, &ended));
-                *seen.lock().expect("no panic holds it") = Err(format!("the page is cut off: {shown:?}"));
+                let shown = Connection::open(address)
+                    .and_then(|connection| follow(connection, &seen, &ended));
+                *seen.lock().expect("no panic holds it") =
+                    Err(format!("the page is cut off: {shown:?}"));
                 thread::sleep(Duration::from_millis(200));
             }
         });
@@ -243,7 +253,11 @@ impl Drop for Page {
     }
 }
 
-fn follow(connection: Connection, seen: &Mutex<Result<Table, String>>, ended: &AtomicBool) -> io::Result<()> {
+fn follow(
+    connection: Connection,
+    seen: &Mutex<Result<Table, String>>,
+    ended: &AtomicBool,
+) -> io::Result<()> {
     let mut stream = Stream::open(connection, &Request::get("/page/events?show=devices"))?;
     let (mut event, mut known) = (String::new(), BTreeMap::<String, Value>::new());
     while let Some(line) = stream.message()?.filter(|_| !ended.load(Ordering::Relaxed)) {
@@ -251,12 +265,18 @@ fn follow(connection: Connection, seen: &Mutex<Result<Table, String>>, ended: &A
         if let Some(name) = line.strip_prefix("event: ") {
             event = name.to_owned();
         }
-        let Some(data) = line.strip_prefix("data: ").filter(|_| event == "devices") else { continue };
+        let Some(data) = line.strip_prefix("data: ").filter(|_| event == "devices") else {
+            continue;
+        };
         let data: Value = serde_json::from_str(data)?;
         if data["all"] == true {
             known.clear();
         }
-        for item in data["items"].as_array().into_iter().flatten().filter(|item| item.get("device").is_some())
+        for item in data["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|item| item.get("device").is_some())
         {
             let name = format!(
                 "{}/{}",
@@ -286,9 +306,11 @@ pub(crate) fn expected(model: &Model) -> BTreeMap<String, Vec<String>> {
                 _ if board.process != Process::Runs => vec!["away".to_owned()],
                 // Computed from what drives the cable.
                 Kind::End { line } => match model.output_at(at, line - CABLE) {
-                    Some((_, output)) => {
-                        output.possible().into_iter().map(|state| end(&state, output.kind)).collect()
-                    }
+                    Some((_, output)) => output
+                        .possible()
+                        .into_iter()
+                        .map(|state| end(&state, output.kind))
+                        .collect(),
                     None => vec!["off".to_owned()],
                 },
                 _ => device.possible().into_iter().collect(),

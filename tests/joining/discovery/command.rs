@@ -1,23 +1,23 @@
 //! `solder discovery new`.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::TcpListener,
-    process::Stdio,
-    thread,
-};
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::process::Stdio;
+use std::thread;
 
-use super::{
-    get,
-    service::Service,
-    strangers::{everywhere, outward},
-};
-use crate::support::{runner, server::Server, skip};
+use super::get;
+use super::service::Service;
+use super::strangers::{everywhere, outward};
+use crate::support::server::Server;
+use crate::support::{runner, skip};
 
 /// Runs the command. Returns status, standard output and standard error.
 fn run(arguments: &[&str], endpoint: &str) -> (i32, String, String) {
     let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
-    command.args(["discovery", "new", "--endpoints", endpoint]).args(arguments).stdin(Stdio::null());
+    command
+        .args(["discovery", "new", "--endpoints", endpoint])
+        .args(arguments)
+        .stdin(Stdio::null());
     let ended = command.output().expect("the command ends");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (ended.status.code().expect("a status"), text(&ended.stdout), text(&ended.stderr))
@@ -27,19 +27,24 @@ fn run(arguments: &[&str], endpoint: &str) -> (i32, String, String) {
 fn parts(output: &str) -> (&str, &str) {
     let line = output.strip_suffix('\n').expect("a line");
     let (url, secret) = line.split_once('#').expect("a secret");
-    assert!(secret.len() == 32 && secret.bytes().all(|byte| b"0123456789abcdef".contains(&byte)), "{line}");
+    assert!(
+        secret.len() == 32 && secret.bytes().all(|byte| b"0123456789abcdef".contains(&byte)),
+        "{line}"
+    );
     (url, secret)
 }
 
 #[test]
 fn a_url_that_others_can_use() {
     let (server, _home) = everywhere(&[]);
-    let (status, output, errors) = run(&["--size", "5", "-w", "json"], &server.address().to_string());
+    let (status, output, errors) =
+        run(&["--size", "5", "-w", "json"], &server.address().to_string());
     assert_eq!(status, 0, "{errors}");
     let (url, _) = parts(&output);
     if let Some(outside) = outward(server.address().port()) {
-        let path =
-            url.strip_prefix(&format!("http://{outside}")).unwrap_or_else(|| panic!("{url}: not {outside}"));
+        let path = url
+            .strip_prefix(&format!("http://{outside}"))
+            .unwrap_or_else(|| panic!("{url}: not {outside}"));
         let size = get(outside, &format!("{path}/_config/size")).text().to_owned();
         assert!(size.contains("\"value\":\"5\""), "{size}");
         assert!(!errors.contains("warning"), "{errors}");
@@ -104,6 +109,7 @@ fn the_secret_is_never_sent() {
 fn help() {
     let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
     let ended = command.args(["discovery", "new", "--help"]).output().expect("the command ends");
-    let text = String::from_utf8_lossy(&ended.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    let text =
+        String::from_utf8_lossy(&ended.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(text.contains("is made on this machine and never sent"), "{text}");
 }

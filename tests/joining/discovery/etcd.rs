@@ -1,25 +1,20 @@
 //! An etcd member that is started with nothing but a URL.
 
-use std::{
-    env,
-    fs::{self, File},
-    net::SocketAddr,
-    path::PathBuf,
-    process::{Child, Command, ExitStatus, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::support::client::Client;
+use crate::support::http::{Connection, Request};
+use crate::support::server::free_address;
+use crate::support::skip;
 use crate::support::wait::until_ok;
-use crate::support::{
-    client::Client,
-    http::{Connection, Request},
-    server::free_address,
-    skip,
-};
 
 /// Enough for discovery and an election on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);

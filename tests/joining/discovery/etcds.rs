@@ -1,16 +1,18 @@
 //! Real etcd members form clusters with our URLs.
 
-use std::{net::SocketAddr, path::PathBuf, thread, time::Duration};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
 
-use super::{
-    etcd::{self, Etcd},
-    members,
-    service::Service,
-    token,
-};
-use crate::support::{cluster::Cluster, server::Server};
+use super::etcd::{self, Etcd};
+use super::service::Service;
+use super::{members, token};
+use crate::support::cluster::Cluster;
+use crate::support::server::Server;
 
-/// Starts as many members as the token is for, with a pause between them, and then one more, which comes too late.
+/// Starts as many members as the token is for, with a pause between them, and then one more, which
+/// comes too late.
 fn bootstrap(etcd: &PathBuf, service: SocketAddr, size: u8, pause: Duration) {
     let (url, path) = token(service, size);
     let mut running: Vec<Etcd> = Vec::new();
@@ -76,7 +78,8 @@ fn by_a_follower_of_three() {
 fn messages_of_etcd_when_discovery_fails() {
     let Some(etcd) = etcd::binary() else { return };
     let server = Server::fresh();
-    let mut lost = Etcd::start(&etcd, "a", &format!("http://{}/{}", server.address(), "0".repeat(32)));
+    let mut lost =
+        Etcd::start(&etcd, "a", &format!("http://{}/{}", server.address(), "0".repeat(32)));
     assert!(!lost.wait_for_end().success());
     assert!(lost.log().contains("discovery token"), "{}", lost.log());
     // etcd ignores the secret that our own boards use.

@@ -1,7 +1,9 @@
-//! Discovery with real processes: clusters that serve a token, restarts, strangers, the command, and real etcd members.
+//! Discovery with real processes: clusters that serve a token, restarts, strangers, the command,
+//! and real etcd members.
 //!
-//! The rules of the protocol are tested in `tests/api/gateway/discovery.rs`. The tests with real etcd members need a binary of
-//! version 3.5 or 3.6, since 3.7 has no such discovery: `ETCD=/usr/bin/etcd cargo test --test integration discovery::`.
+//! The rules of the protocol are tested in `tests/api/gateway/discovery.rs`. The tests with real
+//! etcd members need a binary of version 3.5 or 3.6, since 3.7 has no such discovery:
+//! `ETCD=/usr/bin/etcd cargo test --test integration discovery::`.
 
 mod command;
 mod etcd;
@@ -13,14 +15,14 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::support::{
-    cluster::Cluster,
-    http::{Answer, Connection, Request},
-    server::Server,
-};
+use crate::support::cluster::Cluster;
+use crate::support::http::{Answer, Connection, Request};
+use crate::support::server::Server;
 
 fn ask(address: SocketAddr, request: &Request<'_>) -> Answer {
-    Connection::open(address).and_then(|mut connection| connection.call(request)).expect("an answer")
+    Connection::open(address)
+        .and_then(|mut connection| connection.call(request))
+        .expect("an answer")
 }
 
 fn get(address: SocketAddr, path: &str) -> Answer {
@@ -32,7 +34,10 @@ fn token(address: SocketAddr, size: u8) -> (String, String) {
     let answer = ask(address, &Request::post(&format!("/new?size={size}"), b""));
     let url = answer.text();
     assert_eq!(answer.status, 200, "{url}");
-    let path = url.strip_prefix(&format!("http://{address}")).expect("the address that was asked").to_owned();
+    let path = url
+        .strip_prefix(&format!("http://{address}"))
+        .expect("the address that was asked")
+        .to_owned();
     (url.to_owned(), path)
 }
 
@@ -40,7 +45,8 @@ fn register(address: SocketAddr, token: &str, id: &str) -> Answer {
     let headers = [("Content-Type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
     let value = format!("value=m{id}%3Dhttp%3A%2F%2F10.0.0.1%3A{id}");
     let path = format!("{token}/{id}?prevExist=false");
-    let request = Request { method: "PUT", path: &path, headers: &headers, body: Some(value.as_bytes()) };
+    let request =
+        Request { method: "PUT", path: &path, headers: &headers, body: Some(value.as_bytes()) };
     ask(address, &request)
 }
 
@@ -50,8 +56,9 @@ fn members(address: SocketAddr, token: &str) -> (Vec<String>, String) {
     let body: Value = serde_json::from_str(answer.text()).expect("JSON");
     assert_eq!(answer.status, 200, "{body}");
     let nodes = body["node"]["nodes"].as_array().cloned().unwrap_or_default();
-    let key =
-        |node: &Value| node["key"].as_str().expect("a key").rsplit('/').next().unwrap_or_default().to_owned();
+    let key = |node: &Value| {
+        node["key"].as_str().expect("a key").rsplit('/').next().unwrap_or_default().to_owned()
+    };
     let index = answer.header("x-etcd-index").expect("X-Etcd-Index").to_owned();
     (nodes.iter().map(key).collect(), index)
 }

@@ -1,22 +1,18 @@
 //! `solder discovery serve` as a process.
 
-use std::{
-    fs::File,
-    net::SocketAddr,
-    path::PathBuf,
-    process::{Child, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+use std::fs::File;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 use super::{get, token};
-use crate::support::{
-    http::{Connection, Request},
-    runner,
-    server::free_address,
-};
+use crate::support::http::{Connection, Request};
+use crate::support::runner;
+use crate::support::server::free_address;
 
 const START_MAX: Duration = Duration::from_secs(30);
 

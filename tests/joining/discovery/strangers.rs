@@ -6,13 +6,12 @@ use solder_base::types::limits;
 use tempfile::TempDir;
 
 use super::{ask, get, register, token};
-use crate::support::{
-    http::Request,
-    server::{Server, free_address},
-    skip,
-};
+use crate::support::http::Request;
+use crate::support::server::{Server, free_address};
+use crate::support::skip;
 
-/// An address of this machine that is not loopback. A datagram socket knows it without sending anything.
+/// An address of this machine that is not loopback. A datagram socket knows it without sending
+/// anything.
 pub(crate) fn outward(port: u16) -> Option<SocketAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     socket.connect("192.0.2.1:9").ok()?;
@@ -31,7 +30,8 @@ pub(crate) fn everywhere(args: &[&str]) -> (Server, TempDir) {
     (server, home)
 }
 
-/// Strangers may not create tokens, unless the server is a public service. But every client that knows a token may use it.
+/// Strangers may not create tokens, unless the server is a public service. But every client that
+/// knows a token may use it.
 #[test]
 fn strangers_may_not_create_tokens() {
     let (closed, _home) = everywhere(&[]);
@@ -41,7 +41,11 @@ fn strangers_may_not_create_tokens() {
     };
     let refused = get(outside, "/new");
     assert_eq!(refused.status, 403);
-    assert!(refused.text().contains("start the board with --discovery-public"), "{}", refused.text());
+    assert!(
+        refused.text().contains("start the board with --discovery-public"),
+        "{}",
+        refused.text()
+    );
     assert_eq!(refused.text().lines().count(), 1);
     assert_eq!(ask(outside, &Request::post("/new?size=1", b"")).status, 403);
     let (_, path) = token(closed.address(), 3);
@@ -53,7 +57,8 @@ fn strangers_may_not_create_tokens() {
     let most = limits::DISCOVERY_BURST_MAX;
     (0..most).for_each(|_| drop(token(outside, 3)));
     let refused = get(outside, "/new");
-    let text = format!("this address has created {most} discovery tokens. Try again in 120 minutes\n");
+    let text =
+        format!("this address has created {most} discovery tokens. Try again in 120 minutes\n");
     assert_eq!((refused.status, refused.text()), (429, &*text));
     // Requests from the board itself are not limited, as long as there is room.
     (0..=most).for_each(|_| drop(token(public.address(), 3)));

@@ -1,5 +1,5 @@
-//! A board on its way from nothing to a member, in steps. The power may fail after each. The order is that of `join` and
-//! `run/beginning`.
+//! A board on its way from nothing to a member, in steps. The power may fail after each. The order
+//! is that of `join` and `run/beginning`.
 
 use solder_node::member::join::registration_id;
 
@@ -14,7 +14,8 @@ pub(crate) struct Card {
     pub(crate) id: Option<String>,
     pub(crate) formation: bool,
     pub(crate) certificate: bool,
-    /// The cluster of its data, given by the key of its founder, from which the cluster's id is made.
+    /// The cluster of its data, given by the key of its founder, from which the cluster's id is
+    /// made.
     pub(crate) data: Option<u32>,
 }
 
@@ -84,7 +85,9 @@ impl Board {
     /// Starts the board. Its card decides which step comes next.
     pub(crate) fn begin(&mut self, new_key: u32) {
         let key = *self.card.key.get_or_insert(new_key);
-        self.card.id.get_or_insert_with(|| registration_id(&SECRET, TOKEN, &u64::from(key).to_be_bytes()));
+        self.card
+            .id
+            .get_or_insert_with(|| registration_id(&SECRET, TOKEN, &u64::from(key).to_be_bytes()));
         self.life = match self.card {
             Card { data: Some(_), .. } => Life::Member,
             Card { formation: true, .. } => Life::Founds(Founds::MakesAuthority),
@@ -127,7 +130,8 @@ impl Board {
         }
     }
 
-    /// The cluster to which it can admit boards. Only the founder has the CA key at first; other members get it later.
+    /// The cluster to which it can admit boards. Only the founder has the CA key at first; other
+    /// members get it later.
     pub(crate) fn lets_in(&self) -> Option<u32> {
         let founded = self.card.data.filter(|cluster| Some(*cluster) == self.card.key);
         founded.filter(|_| self.life == Life::Member)

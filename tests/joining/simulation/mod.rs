@@ -1,4 +1,5 @@
-//! One token makes one cluster: boards form a cluster by a discovery service, with random events from seeds.
+//! One token makes one cluster: boards form a cluster by a discovery service, with random events
+//! from seeds.
 //!
 //! ```text
 //! cargo test --test integration joining::simulation                                   a thousand seeds and more, and the deliberate bugs that they must find
@@ -6,10 +7,11 @@
 //! SEEDS=1000..99000 cargo test --release --test integration simulation::seeds minutes
 //! ```
 //!
-//! The decisions are those of the real code: `join::decision`, and the service's registry on a real store. The events around them are
-//! simulated: messages that are lost, duplicated and delayed; requests that overtake each other within the service; its restarts,
-//! and the end of its token; strangers that know the token; boards that lose their power after each step, their data, or their
-//! whole card.
+//! The decisions are those of the real code: `join::decision`, and the service's registry on a real
+//! store. The events around them are simulated: messages that are lost, duplicated and delayed;
+//! requests that overtake each other within the service; its restarts, and the end of its token;
+//! strangers that know the token; boards that lose their power after each step, their data, or
+//! their whole card.
 
 mod board;
 mod service;
@@ -31,7 +33,9 @@ fn seeds() {
     for seed in seeds.clone() {
         match World::new(seed, None).run() {
             Ok(report) => total.add(&report),
-            Err(why) => panic!("SEED={seed} cargo test --test integration simulation::seeds\n    {why}"),
+            Err(why) => {
+                panic!("SEED={seed} cargo test --test integration simulation::seeds\n    {why}")
+            }
         }
     }
     eprintln!("{} seeds: {total:?}", seeds.end - seeds.start);

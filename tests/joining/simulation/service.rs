@@ -1,4 +1,5 @@
-//! The discovery service. Its registry and its store are real; the order of events between two reads of the registry is random.
+//! The discovery service. Its registry and its store are real; the order of events between two
+//! reads of the registry is random.
 
 use std::sync::Arc;
 
@@ -41,10 +42,14 @@ pub(crate) enum Taken {
 
 impl Service {
     pub(crate) fn new(size: u32) -> Service {
-        let store = Store::open(Arc::new(SimBackend::new()), Options::default()).expect("a fresh database");
+        let store =
+            Store::open(Arc::new(SimBackend::new()), Options::default()).expect("a fresh database");
         let token = Token::new(TOKEN_BYTES);
         let mut service = Service { store, token, underway: Vec::new() };
-        service.store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
+        service
+            .store
+            .init(ClusterId(1), Membership::from_voters([NodeId(1)]))
+            .expect("a fresh database");
         service.apply(&Command::LeaseGrant { id: LEASE, ttl_s: 604_800 });
         let (key, value) = (service.token.size_key(), size.to_string().into_bytes().into());
         let put = PutRequest { key, value, lease: LEASE, ..PutRequest::default() };
@@ -62,11 +67,13 @@ impl Service {
     pub(crate) fn registered(&self) -> Option<Registrations> {
         let registry = self.registry()?;
         let size = registry.node("_config/size")?.value.parse().expect("a number");
-        let boards = registry.members().map(|node| RegisteredBoard::parse(node.name.to_owned(), node.value));
+        let boards =
+            registry.members().map(|node| RegisteredBoard::parse(node.name.to_owned(), node.value));
         Some(Registrations::new(size, boards, &SECRET, TOKEN))
     }
 
-    /// Reads the registry for a registration. `Some`: it is answered at once, because the id exists or the token is full.
+    /// Reads the registry for a registration. `Some`: it is answered at once, because the id exists
+    /// or the token is full.
     pub(crate) fn begin(&mut self, id: &str, reply_to: (usize, u32)) -> Option<()> {
         let registry = self.registry()?;
         if registry.node(id).is_some() || registry.is_full() {

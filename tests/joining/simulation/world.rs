@@ -3,10 +3,8 @@
 use fastrand::Rng;
 use solder_node::member::join::{JoinStep, Registrations, next_step};
 
-use super::{
-    board::{Board, Founds, LetIn, Life},
-    service::{Service, Taken, Underway},
-};
+use super::board::{Board, Founds, LetIn, Life};
+use super::service::{Service, Taken, Underway};
 
 /// The steps of the first half, with faults.
 const STEPS: u32 = 600;
@@ -171,10 +169,12 @@ impl World {
         }
     }
 
-    /// A registration by a client that knows the token but not the secret, or by a real etcd member. Its answer does not matter.
+    /// A registration by a client that knows the token but not the secret, or by a real etcd
+    /// member. Its answer does not matter.
     fn stranger_registers(&mut self) {
         let digits = if self.rng.bool() { 16 } else { 48 };
-        let id: String = (0..digits).map(|_| char::from(b"0123456789abcdef"[self.rng.usize(..16)])).collect();
+        let id: String =
+            (0..digits).map(|_| char::from(b"0123456789abcdef"[self.rng.usize(..16)])).collect();
         self.service.begin(&id, (0, NO_LIFE));
         self.report.strangers += 1;
     }
@@ -191,7 +191,8 @@ impl World {
         }
     }
 
-    /// Runs one event of a board, a message or the service. `is_stormy`: messages are lost, duplicated and delayed.
+    /// Runs one event of a board, a message or the service. `is_stormy`: messages are lost,
+    /// duplicated and delayed.
     fn go_on(&mut self, is_stormy: bool) -> Result<(), String> {
         match self.rng.u32(..3) {
             0 if !self.wires.is_empty() => {
@@ -330,7 +331,8 @@ impl World {
             JoinStep::Join(others) => {
                 board.in_vain += 1;
                 let is_late = others.len() as u32 >= told.size;
-                let asks = others.iter().map(|other| Message::LetMeIn { from: to, at: other.id.clone() });
+                let asks =
+                    others.iter().map(|other| Message::LetMeIn { from: to, at: other.id.clone() });
                 self.wires.extend(asks);
                 self.report.late += u32::from(is_late);
             }
@@ -355,12 +357,17 @@ impl World {
 
     /// Checks the result, once there are no more faults and all boards have power.
     fn judge(&mut self) -> Result<(), String> {
-        if let Some(stray) =
-            self.boards.iter().filter_map(|board| board.card.data).find(|data| !self.founders.contains(data))
+        if let Some(stray) = self
+            .boards
+            .iter()
+            .filter_map(|board| board.card.data)
+            .find(|data| !self.founders.contains(data))
         {
             return Err(format!("a board holds data of {stray:x}, which no board has founded"));
         }
-        let Some(told) = self.service.registered().filter(|_| !self.has_ended) else { return Ok(()) };
+        let Some(told) = self.service.registered().filter(|_| !self.has_ended) else {
+            return Ok(());
+        };
         let first = told.boards.first().ok_or("no board has registered")?;
         let founder = self.boards.iter().find(|board| board.id().as_ref() == Some(&first.id));
         let leads = founder.is_some_and(|founder| founder.card.data == founder.card.key);

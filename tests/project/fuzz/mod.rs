@@ -1,7 +1,8 @@
-//! Runs the fuzz targets briefly, with any compiler: with their whole corpora, and with random mutations of them.
+//! Runs the fuzz targets briefly, with any compiler: with their whole corpora, and with random
+//! mutations of them.
 //!
-//! `FUZZ_SECONDS=600` runs longer, and `FUZZ_SEED=..` repeats a run. An input that fails is kept in `target/fuzz/`. For fuzzing
-//! guided by coverage, see `fuzz/README.md`.
+//! `FUZZ_SECONDS=600` runs longer, and `FUZZ_SEED=..` repeats a run. An input that fails is kept in
+//! `target/fuzz/`. For fuzzing guided by coverage, see `fuzz/README.md`.
 
 #[path = "../../../fuzz/targets/mod.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz crate")]
@@ -10,18 +11,14 @@ mod targets;
 mod mutate;
 mod seeds;
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use super::fuzz::{
-    mutate::Mutator,
-    targets::{ALL, Target},
-};
+use super::fuzz::mutate::Mutator;
+use super::fuzz::targets::{ALL, Target};
 use crate::support::rounds::env_number;
 
 const SECONDS: u64 = 2;
@@ -35,7 +32,8 @@ fn root() -> &'static Path {
 
 fn corpus(name: &str) -> Vec<Vec<u8>> {
     let folder = root().join("fuzz/corpus").join(name);
-    let entries = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let entries =
+        fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a file").path()).collect();
     paths.sort();
     paths.iter().map(|path| fs::read(path).expect("a file that can be read")).collect()

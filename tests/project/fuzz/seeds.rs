@@ -1,22 +1,22 @@
-//! Writes the generated seeds of the corpora: `UPDATE_GOLDENFILES=1 cargo test --test integration fuzz::`.
+//! Writes the generated seeds of the corpora:
+//! `UPDATE_GOLDENFILES=1 cargo test --test integration fuzz::`.
 
-use std::{env, fs, sync::Arc};
+use std::sync::Arc;
+use std::{env, fs};
 
 use solder_base::types::{
-    AlarmAction, AlarmKind, AlarmRequest, Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId,
-    Index, KeyRange, KeyRev, LeaseId, MemberRow, Membership, MembershipChange, NodeId, Payload, ProcessStart,
-    ProposalId, PutRequest, Revision, Term, TxnOp, TxnRequest,
+    AlarmAction, AlarmKind, AlarmRequest, Bytes, ClusterId, Command, DeleteRangeRequest, Entry,
+    EntryId, Index, KeyRange, KeyRev, LeaseId, MemberRow, Membership, MembershipChange, NodeId,
+    Payload, ProcessStart, ProposalId, PutRequest, Revision, Term, TxnOp, TxnRequest,
 };
 use solder_client::rpc::{self, proto};
-use solder_core::{
-    raft::{Envelope, Message, PeerMemory, RejectReason as Refused},
-    replica::{PeerMessage, TransferMessage, TransferSession},
-    snapshot::{SnapshotCursor, SnapshotScope, next_chunk},
-    store::{Lmdb, LmdbOptions, Options, Store},
-};
+use solder_core::raft::{Envelope, Message, PeerMemory, RejectReason as Refused};
+use solder_core::replica::{PeerMessage, TransferMessage, TransferSession};
+use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
+use solder_core::store::{Lmdb, LmdbOptions, Options, Store};
 use solder_node::peer::{
-    CaKey, CloseReason, Frame, Greeting, JoinFrame, JoinRequest, JoinResponse, ListedMember, MemberList,
-    PeerRejection, ProofRejection, Purpose,
+    CaKey, CloseReason, Frame, Greeting, JoinFrame, JoinRequest, JoinResponse, ListedMember,
+    MemberList, PeerRejection, ProofRejection, Purpose,
 };
 use tempfile::TempDir;
 
@@ -34,13 +34,20 @@ fn commands() -> Vec<(&'static str, Command)> {
         success: vec![TxnOp::Put(put("a", "2", 7)), TxnOp::Txn(Box::new(inner))],
         ..TxnRequest::default()
     };
-    let alarm = AlarmRequest { action: AlarmAction::Activate, member: NodeId(1), kind: AlarmKind::NoSpace };
+    let alarm =
+        AlarmRequest { action: AlarmAction::Activate, member: NodeId(1), kind: AlarmKind::NoSpace };
     vec![
         ("lease_grant", Command::LeaseGrant { id: LeaseId(7), ttl_s: 60 }),
         ("put", Command::Put(put("a", "1", 0))),
         ("put_with_lease", Command::Put(put("b", "1", 7))),
         ("txn", Command::Txn(txn)),
-        ("delete", Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(b"b"), prev_kv: true })),
+        (
+            "delete",
+            Command::DeleteRange(DeleteRangeRequest {
+                range: KeyRange::single(b"b"),
+                prev_kv: true,
+            }),
+        ),
         ("compact", Command::Compact { revision: Revision(3) }),
         ("alarm", Command::Alarm(alarm)),
     ]
@@ -55,12 +62,17 @@ fn snapshot() -> Vec<u8> {
     for (index, (_, command)) in (1..).zip(commands()) {
         let id = ProposalId { origin: NodeId(1), number: 1 };
         let payload = Payload::Command { id, data: command.encode() };
-        store.apply_fully(&Entry { id: EntryId::new(1, index), payload }).expect("it is well-formed");
+        store
+            .apply_fully(&Entry { id: EntryId::new(1, index), payload })
+            .expect("it is well-formed");
     }
     assert_eq!(store.applied().index, Index(7));
-    let mut cursor = SnapshotCursor::begin(&store, SnapshotScope::Full).expect("it is not catching up");
+    let mut cursor =
+        SnapshotCursor::begin(&store, SnapshotScope::Full).expect("it is not catching up");
     let mut stream = Vec::new();
-    while let Some(piece) = next_chunk(&store, &mut cursor, 4096).expect("the revision is still available") {
+    while let Some(piece) =
+        next_chunk(&store, &mut cursor, 4096).expect("the revision is still available")
+    {
         stream.extend(piece);
     }
     stream
@@ -84,7 +96,8 @@ fn greetings() -> Vec<(&'static str, Greeting)> {
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };
-    let refused = Greeting { purpose: Purpose::Bulk, refusal: Some(PeerRejection::Removed), ..first };
+    let refused =
+        Greeting { purpose: Purpose::Bulk, refusal: Some(PeerRejection::Removed), ..first };
     let (cluster, nobody) = (ClusterId(0), NodeId(0));
     let ask = Greeting { purpose: Purpose::MemberList, cluster, from: nobody, to: nobody, ..first };
     let join = Greeting { purpose: Purpose::Join, ..ask };
@@ -108,7 +121,8 @@ fn greetings() -> Vec<(&'static str, Greeting)> {
 
 fn frames() -> Vec<(&'static str, Frame)> {
     let (from, to) = (NodeId(1), NodeId(2));
-    let raft = |message| Frame::Message(PeerMessage::Raft(Envelope { from, to, term: Term(3), message }));
+    let raft =
+        |message| Frame::Message(PeerMessage::Raft(Envelope { from, to, term: Term(3), message }));
     let id = ProposalId { origin: from, number: 1 };
     let entries: Vec<Entry> = (5..)
         .zip(commands())
@@ -121,11 +135,19 @@ fn frames() -> Vec<(&'static str, Frame)> {
     let mut frames = vec![
         ("append", raft(Message::Append { prev: EntryId::new(2, 4), entries, commit: Index(4) })),
         ("heartbeat", raft(Message::Heartbeat { commit: Index(4), round: 9 })),
-        ("vote", raft(Message::VoteRequest { pre: true, last: EntryId::new(2, 4), transfer: false })),
+        (
+            "vote",
+            raft(Message::VoteRequest { pre: true, last: EntryId::new(2, 4), transfer: false }),
+        ),
         ("propose", raft(Message::Propose { id, data: commands()[1].1.encode() })),
         (
             "want",
-            Frame::Message(PeerMessage::Transfer { from, to, session: TransferSession(8), message: want }),
+            Frame::Message(PeerMessage::Transfer {
+                from,
+                to,
+                session: TransferSession(8),
+                message: want,
+            }),
         ),
         ("ping", Frame::Ping { number: 7 }),
         ("pong", Frame::Pong { number: u64::MAX }),
@@ -174,7 +196,11 @@ fn joining() -> Vec<(&'static str, JoinFrame)> {
 }
 
 fn member_list() -> MemberList {
-    let row = MemberRow { name: "a".into(), peer_urls: vec!["http://h:1".into()], ..MemberRow::default() };
+    let row = MemberRow {
+        name: "a".into(),
+        peer_urls: vec!["http://h:1".into()],
+        ..MemberRow::default()
+    };
     let members = vec![
         ListedMember { id: NodeId(1), is_learner: false, row: row.encode() },
         ListedMember { id: NodeId(2), is_learner: true, row: MemberRow::default().encode() },
@@ -182,7 +208,8 @@ fn member_list() -> MemberList {
     MemberList { cluster: ClusterId(5), member: NodeId(1), members, removed: [NodeId(9)].into() }
 }
 
-/// Inputs for Raft's target: each message to a node of each kind, with plausible values, and ticks before and after it.
+/// Inputs for Raft's target: each message to a node of each kind, with plausible values, and ticks
+/// before and after it.
 fn raft_steps() -> Vec<(String, Vec<u8>)> {
     let (from, to) = (NodeId(2), NodeId(1));
     let id = ProposalId { origin: from, number: 1 };
@@ -199,9 +226,16 @@ fn raft_steps() -> Vec<(String, Vec<u8>)> {
         ("accepted", Message::AppendAccepted { matched: Index(1) }),
         (
             "rejected",
-            Message::AppendRejected { prev: Index(3), hint: EntryId::new(1, 1), catching_up: false },
+            Message::AppendRejected {
+                prev: Index(3),
+                hint: EntryId::new(1, 1),
+                catching_up: false,
+            },
         ),
-        ("lost", Message::AppendRejected { prev: Index(3), hint: EntryId::new(1, 1), catching_up: true }),
+        (
+            "lost",
+            Message::AppendRejected { prev: Index(3), hint: EntryId::new(1, 1), catching_up: true },
+        ),
         ("pre_vote", Message::VoteRequest { pre: true, last, transfer: false }),
         ("vote", Message::VoteRequest { pre: false, last, transfer: true }),
         ("voted", Message::VoteResponse { pre: false, granted: true }),
@@ -221,8 +255,12 @@ fn raft_steps() -> Vec<(String, Vec<u8>)> {
         let bytes = postcard::to_stdvec(&envelope).expect("a vector takes what memory takes");
         let length = u8::try_from(bytes.len()).expect("it is short");
         for (state, byte) in states {
-            let steps =
-                [&[byte, 0x02, 0xe0, length], &bytes[..], &[0x10, 0x24, 0x20, 0x05, 0x40, length], &bytes];
+            let steps = [
+                &[byte, 0x02, 0xe0, length],
+                &bytes[..],
+                &[0x10, 0x24, 0x20, 0x05, 0x40, length],
+                &bytes,
+            ];
             seeds.push((format!("raft_step/{state}_{name}"), steps.concat()));
         }
     }
@@ -231,15 +269,19 @@ fn raft_steps() -> Vec<(String, Vec<u8>)> {
 
 /// Messages in their protobuf form. The first byte selects the type of the message.
 fn proto_messages() -> Vec<(&'static str, Vec<u8>)> {
-    let put = rpc::PutRequest { key: b"a".into(), value: b"1".into(), lease: 7, ..Default::default() };
+    let put =
+        rpc::PutRequest { key: b"a".into(), value: b"1".into(), lease: 7, ..Default::default() };
     let compare = rpc::Compare {
         result: rpc::CompareResult::NotEqual,
         key: b"a".into(),
         operand: rpc::CompareOperand::ModRevision(3),
         ..Default::default()
     };
-    let txn =
-        |op| rpc::TxnRequest { compare: vec![compare.clone()], success: vec![op], ..Default::default() };
+    let txn = |op| rpc::TxnRequest {
+        compare: vec![compare.clone()],
+        success: vec![op],
+        ..Default::default()
+    };
     let create = rpc::WatchCreateRequest {
         key: b"a".into(),
         filters: vec![rpc::FilterType::NoDelete],
@@ -250,7 +292,8 @@ fn proto_messages() -> Vec<(&'static str, Vec<u8>)> {
         ("put", [&[1], &proto::encode(&put)[..]].concat()),
         (
             "txn",
-            [&[3], &proto::encode(&txn(rpc::RequestOp::Txn(txn(rpc::RequestOp::Put(put)))))[..]].concat(),
+            [&[3], &proto::encode(&txn(rpc::RequestOp::Txn(txn(rpc::RequestOp::Put(put)))))[..]]
+                .concat(),
         ),
         ("watch", [&[5], &proto::encode(&rpc::WatchRequest::Create(create))[..]].concat()),
     ]
@@ -276,7 +319,9 @@ fn seeds_are_written_on_request() {
             .map(|(name, greeting)| (format!("peer_greeting/{name}"), greeting.encode().to_vec())),
     );
     seeds.extend(raft_steps());
-    seeds.extend(proto_messages().into_iter().map(|(name, bytes)| (format!("proto_messages/{name}"), bytes)));
+    seeds.extend(
+        proto_messages().into_iter().map(|(name, bytes)| (format!("proto_messages/{name}"), bytes)),
+    );
     for (name, frame) in frames() {
         let bytes = frame_bytes(&frame);
         // For the payload alone, the target makes the header.

@@ -2,13 +2,12 @@
 
 use solder_base::types::{Bytes, KeyRev, Revision};
 
-use crate::checkers::{
-    history::{Answer, At, History, Kv, Op},
-    linearizable::judge,
-    truth::{Event, Truth},
-};
+use crate::checkers::history::{Answer, At, History, Kv, Op};
+use crate::checkers::linearizable::judge;
+use crate::checkers::truth::{Event, Truth};
 
-/// A history in a short form: each call with the times of its invocation and its answer, in the order of invocation.
+/// A history in a short form: each call with the times of its invocation and its answer, in the
+/// order of invocation.
 #[derive(Default)]
 struct Story(History);
 
@@ -89,7 +88,12 @@ fn compact(revision: i64) -> Op {
 
 /// The arguments are the value, the mod revision, the create revision and the version.
 fn kv(value: &str, modified: i64, created: i64, version: i64) -> Option<Kv> {
-    Some(Kv { value: value.into(), modified: Revision(modified), created: Revision(created), version })
+    Some(Kv {
+        value: value.into(),
+        modified: Revision(modified),
+        created: Revision(created),
+        version,
+    })
 }
 
 fn got(revision: i64, kv: Option<Kv>) -> Answer {
@@ -114,7 +118,11 @@ fn consecutive_calls_are_legal() {
             .put((2, 3), "a", 2)
             .get((4, 5), 2, kv("a", 2, 2, 1))
             .put((6, 7), "b", 3)
-            .told((8, 9), cas(2, "c"), Answer::CasElse { revision: Revision(3), kv: kv("b", 3, 2, 2) })
+            .told(
+                (8, 9),
+                cas(2, "c"),
+                Answer::CasElse { revision: Revision(3), kv: kv("b", 3, 2, 2) },
+            )
             .told((10, 11), cas(3, "d"), Answer::CasDone { revision: Revision(4) })
             .told((12, 13), get_at(2), got(4, kv("a", 2, 2, 1)))
             .delete((14, 15), 5, true)
@@ -146,7 +154,9 @@ fn a_read_may_see_a_concurrent_write_or_not() {
 
 #[test]
 fn a_stale_read_is_illegal() {
-    let story = || Story::default().put((0, 1), "a", 2).put((2, 3), "b", 3).get((4, 5), 2, kv("a", 2, 2, 1));
+    let story = || {
+        Story::default().put((0, 1), "a", 2).put((2, 3), "b", 3).get((4, 5), 2, kv("a", 2, 2, 1))
+    };
     story().illegal("stale: answered at revision 2, but 3");
     story().illegal_with(&[event(2, Some("a")), event(3, Some("b"))], "stale");
     Story::default().put((0, 1), "a", 2).get((2, 3), 1, None).illegal("stale");
@@ -170,12 +180,17 @@ fn a_serializable_read_may_be_old_but_not_wrong() {
         .told((0, 1), serializable(), got(2, kv("a", 2, 2, 1)))
         .put((2, 3), "a", 2)
         .illegal("before it was asked");
-    Story::default().told((0, 1), serializable(), got(4, None)).get((2, 3), 3, None).illegal("stale");
+    Story::default()
+        .told((0, 1), serializable(), got(4, None))
+        .get((2, 3), 3, None)
+        .illegal("stale");
 }
 
 #[test]
 fn old_data_with_a_new_revision_is_illegal() {
-    let story = || Story::default().put((0, 1), "a", 2).put((2, 3), "b", 3).get((4, 5), 3, kv("a", 2, 2, 1));
+    let story = || {
+        Story::default().put((0, 1), "a", 2).put((2, 3), "b", 3).get((4, 5), 3, kv("a", 2, 2, 1))
+    };
     story().illegal("saw revision 2");
     story().illegal_with(&[event(2, Some("a")), event(3, Some("b"))], "saw revision 2");
 }
@@ -200,7 +215,10 @@ fn a_write_that_takes_effect_twice_is_illegal() {
     let unknown = || Story::default().unknown(0, put("a"));
     unknown().legal_with(&[event(2, Some("a"))]);
     unknown().illegal_with(&[event(2, Some("a")), event(3, Some("a"))], "took effect twice");
-    unknown().get((1, 2), 2, kv("a", 2, 2, 1)).get((3, 4), 3, kv("a", 3, 2, 2)).illegal("took effect twice");
+    unknown()
+        .get((1, 2), 2, kv("a", 2, 2, 1))
+        .get((3, 4), 3, kv("a", 3, 2, 2))
+        .illegal("took effect twice");
     // Two puts are known, but the version counts three.
     story().put((2, 3), "b", 3).get((4, 5), 3, kv("b", 3, 2, 2)).legal();
     story().put((2, 3), "b", 4).get((4, 5), 4, kv("b", 4, 2, 3)).illegal("needs 1 times a Put");
@@ -208,10 +226,15 @@ fn a_write_that_takes_effect_twice_is_illegal() {
 
 #[test]
 fn a_write_with_an_unknown_result_may_take_effect_late_or_never() {
-    let story = || Story::default().unknown(0, put("x")).put((1, 2), "a", 2).get((3, 4), 2, kv("a", 2, 2, 1));
+    let story = || {
+        Story::default().unknown(0, put("x")).put((1, 2), "a", 2).get((3, 4), 2, kv("a", 2, 2, 1))
+    };
     story().legal();
     story().get((5, 6), 3, kv("x", 3, 2, 2)).legal();
-    story().get((5, 6), 3, kv("x", 3, 2, 2)).get((7, 8), 3, kv("a", 2, 2, 1)).illegal("saw revision 2");
+    story()
+        .get((5, 6), 3, kv("x", 3, 2, 2))
+        .get((7, 8), 3, kv("a", 2, 2, 1))
+        .illegal("saw revision 2");
     story().legal_with(&[event(2, Some("a"))]);
     story().legal_with(&[event(2, Some("a")), event(3, Some("x"))]);
 }
@@ -235,7 +258,9 @@ fn a_refused_write_is_never_read() {
 #[test]
 fn a_value_that_no_call_has_written_is_illegal() {
     Story::default().get((0, 1), 2, kv("?", 2, 2, 1)).illegal("written by no call");
-    Story::default().get((0, 1), 1, None).illegal_with(&[event(2, Some("?"))], "written by no call");
+    Story::default()
+        .get((0, 1), 1, None)
+        .illegal_with(&[event(2, Some("?"))], "written by no call");
     let elsewhere = Op::Put { key: b"other".into(), value: b"a".into() };
     Story::default().unknown(0, elsewhere).get((1, 2), 2, kv("a", 2, 2, 1)).illegal("stands at");
 }
@@ -259,15 +284,18 @@ fn an_absent_key_needs_a_delete() {
     story().unknown(2, delete()).get((3, 4), 3, None).legal();
     story().unknown(2, delete()).get((3, 4), 2, None).illegal("gone by 2");
     story().unknown(2, delete()).get((3, 4), 3, kv("a", 2, 2, 1)).get((5, 6), 4, None).legal();
-    story().unknown(2, delete()).get((3, 4), 3, None).get((5, 6), 4, kv("a", 2, 2, 1)).illegal("gone by 3");
+    story()
+        .unknown(2, delete())
+        .get((3, 4), 3, None)
+        .get((5, 6), 4, kv("a", 2, 2, 1))
+        .illegal("gone by 3");
     story().get((2, 3), 3, None).unknown(4, delete()).illegal("by calls without an answer");
     // One delete cannot explain two gaps.
     let twice = |story: Story| {
-        story.get((3, 4), 3, None).told((5, 6), cas(0, "b"), Answer::CasDone { revision: Revision(4) }).get(
-            (7, 8),
-            5,
-            None,
-        )
+        story
+            .get((3, 4), 3, None)
+            .told((5, 6), cas(0, "b"), Answer::CasDone { revision: Revision(4) })
+            .get((7, 8), 5, None)
     };
     twice(story().unknown(2, delete())).illegal("needs 2 times a Delete");
     twice(story().unknown(2, delete()).unknown(2, delete())).legal();
@@ -329,17 +357,22 @@ fn the_create_revision_shows_unknown_deletes() {
 fn a_transaction_takes_effect_only_if_its_condition_holds() {
     let story = || Story::default().put((0, 1), "a", 2).put((2, 3), "b", 3);
     story().told((4, 5), cas(3, "c"), Answer::CasDone { revision: Revision(4) }).legal();
-    story().told((4, 5), cas(2, "c"), Answer::CasDone { revision: Revision(4) }).illegal("saw revision 2");
-    story().told((4, 5), cas(0, "c"), Answer::CasDone { revision: Revision(4) }).illegal("gone by 3");
+    story()
+        .told((4, 5), cas(2, "c"), Answer::CasDone { revision: Revision(4) })
+        .illegal("saw revision 2");
+    story()
+        .told((4, 5), cas(0, "c"), Answer::CasDone { revision: Revision(4) })
+        .illegal("gone by 3");
     let lost = Answer::CasElse { revision: Revision(3), kv: kv("b", 3, 2, 2) };
     story().told((4, 5), cas(3, "c"), lost).illegal("its condition held");
     // This also applies to a transaction with an unknown result, once its value has been read.
     let seen = |expect| story().unknown(4, cas(expect, "c")).get((5, 6), 4, kv("c", 4, 2, 3));
     seen(3).legal();
     seen(2).illegal("saw revision 2");
-    story()
-        .unknown(4, cas(2, "c"))
-        .illegal_with(&[event(2, Some("a")), event(3, Some("b")), event(4, Some("c"))], "saw revision 2");
+    story().unknown(4, cas(2, "c")).illegal_with(
+        &[event(2, Some("a")), event(3, Some("b")), event(4, Some("c"))],
+        "saw revision 2",
+    );
 }
 
 #[test]
@@ -353,11 +386,14 @@ fn a_failed_transaction_can_reveal_an_unknown_write() {
 #[test]
 fn only_compacted_revisions_are_refused() {
     let story = || Story::default().put((0, 1), "a", 2).put((2, 3), "b", 3).put((4, 5), "c", 4);
-    let done = |story: Story| story.told((6, 7), compact(3), Answer::Compact { revision: Revision(4) });
+    let done =
+        |story: Story| story.told((6, 7), compact(3), Answer::Compact { revision: Revision(4) });
     done(story()).told((8, 9), get_at(2), Answer::Compacted).legal();
     done(story()).told((8, 9), get_at(3), got(4, kv("b", 3, 2, 2))).legal();
     done(story()).told((8, 9), get_at(3), Answer::Compacted).illegal("only 3 was to be compacted");
-    done(story()).told((8, 9), get_at(2), got(4, kv("a", 2, 2, 1))).illegal("read what was compacted");
+    done(story())
+        .told((8, 9), get_at(2), got(4, kv("a", 2, 2, 1)))
+        .illegal("read what was compacted");
     story().told((6, 7), get_at(2), Answer::Compacted).illegal("only 0 was to be");
     story().unknown(6, compact(3)).told((7, 8), get_at(2), Answer::Compacted).legal();
     story().unknown(6, compact(3)).told((7, 8), get_at(2), got(4, kv("a", 2, 2, 1))).legal();
@@ -365,7 +401,9 @@ fn only_compacted_revisions_are_refused() {
         .told((6, 7), compact(3), Answer::Refused)
         .told((8, 9), get_at(2), Answer::Compacted)
         .illegal("only 0");
-    story().told((6, 7), compact(5), Answer::Compact { revision: Revision(4) }).illegal("yet to come");
+    story()
+        .told((6, 7), compact(5), Answer::Compact { revision: Revision(4) })
+        .illegal("yet to come");
     done(story())
         .told((8, 9), compact(3), Answer::Compact { revision: Revision(4) })
         .illegal("3 was compacted");

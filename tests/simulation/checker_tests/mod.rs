@@ -1,4 +1,5 @@
-//! Tests of the checkers: unit tests for each, and random histories that must be accepted, and rejected once they are falsified.
+//! Tests of the checkers: unit tests for each, and random histories that must be accepted, and
+//! rejected once they are falsified.
 
 mod linearizable;
 mod marks;
@@ -11,10 +12,8 @@ mod spoil;
 mod truth;
 mod watches;
 
-use self::{
-    model::Run,
-    spoil::{SPOILS, Sight},
-};
+use self::model::Run;
+use self::spoil::{SPOILS, Sight};
 use crate::checkers::linearizable::judge;
 
 const SEEDS: u64 = 3_000;
@@ -55,14 +54,22 @@ fn every_falsified_history_is_refused() {
             let with_truth = run.truth().and_then(|truth| judge(&history, Some(&truth)));
             assert!(with_truth.is_err(), "{}: accepted with the truth, seed {seed}", spoil.name);
             let without = judge(&history, None).is_err();
-            assert!(without || spoil.sight != Sight::Always, "{}: accepted, seed {seed}", spoil.name);
+            assert!(
+                without || spoil.sight != Sight::Always,
+                "{}: accepted, seed {seed}",
+                spoil.name
+            );
             refused += u64::from(without);
         }
         let percent = 100 * refused / tried.max(1);
         println!("{}: {tried} tried, {percent} % refused without the truth", spoil.name);
         assert!(tried > SEEDS / 4, "{}: fits {tried} histories of {SEEDS} only", spoil.name);
         if let Sight::Mostly { percent_min } = spoil.sight {
-            assert!(percent >= percent_min, "{}: only {percent} % refused without the truth", spoil.name);
+            assert!(
+                percent >= percent_min,
+                "{}: only {percent} % refused without the truth",
+                spoil.name
+            );
         }
     }
 }

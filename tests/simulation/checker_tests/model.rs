@@ -1,14 +1,12 @@
-//! A simple store with random concurrent clients. Every call gets a time at which it takes effect, and the store carries the
-//! calls out in this order.
+//! A simple store with random concurrent clients. Every call gets a time at which it takes effect,
+//! and the store carries the calls out in this order.
 
 use std::collections::BTreeMap;
 
 use solder_base::types::{Bytes, KeyRev, Revision};
 
-use crate::checkers::{
-    history::{Answer, At, History, Kv, Op},
-    truth::{EMPTY, Event, Truth},
-};
+use crate::checkers::history::{Answer, At, History, Kv, Op};
+use crate::checkers::truth::{EMPTY, Event, Truth};
 
 /// One call and its result.
 #[derive(Clone, Debug)]
@@ -86,7 +84,10 @@ impl Run {
     /// The newest revision in any answer before `time`.
     pub(crate) fn floor(&self, time: u64) -> Revision {
         let told = self.steps.iter().filter_map(|step| step.answered.as_ref());
-        told.filter(|(at, _)| *at < time).filter_map(|(_, answer)| answer.header()).max().unwrap_or(EMPTY)
+        told.filter(|(at, _)| *at < time)
+            .filter_map(|(_, answer)| answer.header())
+            .max()
+            .unwrap_or(EMPTY)
     }
 }
 
@@ -127,7 +128,11 @@ impl Store {
             4 | 5 => Op::Delete { key },
             6..8 => {
                 let modified = self.at(&key, self.revision).map_or(Revision(0), |kv| kv.modified);
-                let expect = if rng.u8(0..3) > 0 { modified } else { Revision(rng.i64(0..=self.revision.0)) };
+                let expect = if rng.u8(0..3) > 0 {
+                    modified
+                } else {
+                    Revision(rng.i64(0..=self.revision.0))
+                };
                 Op::Cas { key, expect, value }
             }
             8..12 => Op::Get { key, at: At::Newest, serializable: false },
@@ -142,7 +147,9 @@ impl Store {
 
     fn apply(&mut self, op: &Op, rng: &mut fastrand::Rng, events: &mut Vec<Event>) -> Answer {
         match op {
-            Op::Put { key, value } => Answer::Put { revision: self.write(key, Some(value), events) },
+            Op::Put { key, value } => {
+                Answer::Put { revision: self.write(key, Some(value), events) }
+            }
             Op::Delete { key } => {
                 let deleted = self.at(key, self.revision).is_some();
                 let revision = if deleted { self.write(key, None, events) } else { self.revision };
@@ -170,8 +177,11 @@ impl Store {
             At::Newest => EMPTY,
             At::Revision(at) => at,
         };
-        let revision =
-            if serializable { Revision(rng.i64(oldest.0..=self.revision.0)) } else { self.revision };
+        let revision = if serializable {
+            Revision(rng.i64(oldest.0..=self.revision.0))
+        } else {
+            self.revision
+        };
         match at {
             At::Newest => Answer::Get { revision, kv: self.at(key, revision) },
             At::Revision(at) if at < self.compacted => Answer::Compacted,
@@ -190,7 +200,11 @@ impl Store {
             version: before.as_ref().map_or(1, |kv| kv.version + 1),
         });
         self.keys.entry(key.clone()).or_default().insert(modified, kv);
-        events.push(Event { at: KeyRev::new(modified.0, 0), key: key.clone(), value: value.cloned() });
+        events.push(Event {
+            at: KeyRev::new(modified.0, 0),
+            key: key.clone(),
+            value: value.cloned(),
+        });
         modified
     }
 }

@@ -4,7 +4,13 @@ use crate::checkers::progress::*;
 
 fn well(node: u64) -> Standing {
     let node = NodeId(node);
-    Standing { node, term: Term(3), is_leader: node == NodeId(1), applied: Index(9), probe_acked: true }
+    Standing {
+        node,
+        term: Term(3),
+        is_leader: node == NodeId(1),
+        applied: Index(9),
+        probe_acked: true,
+    }
 }
 
 #[track_caller]

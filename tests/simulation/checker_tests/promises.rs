@@ -19,7 +19,8 @@ fn synced_entries_and_votes_may_be_promised() {
 
 #[test]
 fn entries_and_votes_must_be_synced_before_they_are_promised() {
-    let mut promises = Promises::new(Index(3), [EntryId::new(1, 4), EntryId::new(1, 5)], vote(2, 1));
+    let mut promises =
+        Promises::new(Index(3), [EntryId::new(1, 4), EntryId::new(1, 5)], vote(2, 1));
     assert!(promises.acknowledges(EntryId::new(1, 6), Term(2)).is_err(), "never written");
     assert!(promises.acknowledges(EntryId::new(1, 5), Term(3)).is_err(), "in a term it may forget");
     promises.entry_synced(EntryId::new(2, 4));

@@ -1,6 +1,7 @@
 use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId, Term};
 
-use crate::checkers::{Verdict, raft_safety::*};
+use crate::checkers::Verdict;
+use crate::checkers::raft_safety::*;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);

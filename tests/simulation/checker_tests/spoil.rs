@@ -1,17 +1,13 @@
 //! Ways to falsify a valid history, each of them one possible error of a store.
 //!
-//! Together with the true events, every falsified history must be refused. Without them, some errors need evidence that a history
-//! may not have.
+//! Together with the true events, every falsified history must be refused. Without them, some
+//! errors need evidence that a history may not have.
 
 use solder_base::types::{Bytes, KeyRev, Revision};
 
-use crate::{
-    checker_tests::model::{Run, Step},
-    checkers::{
-        history::{Answer, At, Kv, Op},
-        truth::Event,
-    },
-};
+use crate::checker_tests::model::{Run, Step};
+use crate::checkers::history::{Answer, At, Kv, Op};
+use crate::checkers::truth::Event;
 
 pub(crate) struct Spoil {
     pub(crate) name: &'static str,
@@ -33,11 +29,23 @@ pub(crate) const SPOILS: [Spoil; 11] = [
     Spoil { name: "value without a write", sight: Sight::Always, apply: value_without_write },
     Spoil { name: "two writes in each other's place", sight: Sight::Always, apply: swapped_writes },
     Spoil { name: "one revision for two writes", sight: Sight::Always, apply: shared_revision },
-    Spoil { name: "refused, yet done", sight: Sight::Mostly { percent_min: 50 }, apply: refused_yet_done },
-    Spoil { name: "acknowledged, yet lost", sight: Sight::Mostly { percent_min: 90 }, apply: acked_yet_lost },
+    Spoil {
+        name: "refused, yet done",
+        sight: Sight::Mostly { percent_min: 50 },
+        apply: refused_yet_done,
+    },
+    Spoil {
+        name: "acknowledged, yet lost",
+        sight: Sight::Mostly { percent_min: 90 },
+        apply: acked_yet_lost,
+    },
     Spoil { name: "done twice", sight: Sight::Mostly { percent_min: 90 }, apply: done_twice },
     Spoil { name: "key not found", sight: Sight::Mostly { percent_min: 85 }, apply: not_found },
-    Spoil { name: "old data under a new header", sight: Sight::Mostly { percent_min: 90 }, apply: torn_read },
+    Spoil {
+        name: "old data under a new header",
+        sight: Sight::Mostly { percent_min: 90 },
+        apply: torn_read,
+    },
     Spoil {
         name: "delete without a request",
         sight: Sight::Mostly { percent_min: 85 },
@@ -47,7 +55,8 @@ pub(crate) const SPOILS: [Spoil; 11] = [
 
 /// A random step for which `wanted` is true.
 fn any(run: &Run, rng: &mut fastrand::Rng, wanted: impl Fn(&Step) -> bool) -> Option<usize> {
-    let fitting: Vec<usize> = (0..run.steps.len()).filter(|&number| wanted(&run.steps[number])).collect();
+    let fitting: Vec<usize> =
+        (0..run.steps.len()).filter(|&number| wanted(&run.steps[number])).collect();
     rng.choice(fitting)
 }
 
@@ -68,21 +77,27 @@ fn seen(step: &mut Step) -> Option<&mut Option<Kv>> {
 }
 
 fn sees_a_key(step: &Step) -> bool {
-    matches!(step.answered, Some((_, Answer::Get { kv: Some(_), .. } | Answer::CasElse { kv: Some(_), .. })))
+    matches!(
+        step.answered,
+        Some((_, Answer::Get { kv: Some(_), .. } | Answer::CasElse { kv: Some(_), .. }))
+    )
 }
 
 fn set_made(step: &mut Step, to: Revision) {
     match step.answered.as_mut() {
         Some((
             _,
-            Answer::Put { revision } | Answer::Delete { revision, .. } | Answer::CasDone { revision },
+            Answer::Put { revision }
+            | Answer::Delete { revision, .. }
+            | Answer::CasDone { revision },
         )) => *revision = to,
         other => panic!("made nothing: {other:?}"),
     }
 }
 
 fn stale_read(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
-    let Some(number) = any(run, rng, |step| is_newest_read(step) && run.floor(step.invoked) > Revision(1))
+    let Some(number) =
+        any(run, rng, |step| is_newest_read(step) && run.floor(step.invoked) > Revision(1))
     else {
         return false;
     };
@@ -96,9 +111,12 @@ fn stale_read(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
 fn value_of_another(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
     let Some(number) = any(run, rng, sees_a_key) else { return false };
     let kv = seen(&mut run.steps[number]).and_then(|kv| kv.clone()).expect("sees a key");
-    let other =
-        any(run, rng, |step| made(step).is_some() && step.op.value().is_some_and(|value| *value != kv.value));
-    let Some(value) = other.and_then(|other| run.steps[other].op.value().cloned()) else { return false };
+    let other = any(run, rng, |step| {
+        made(step).is_some() && step.op.value().is_some_and(|value| *value != kv.value)
+    });
+    let Some(value) = other.and_then(|other| run.steps[other].op.value().cloned()) else {
+        return false;
+    };
     *seen(&mut run.steps[number]).expect("sees a key") = Some(Kv { value, ..kv });
     true
 }
@@ -135,7 +153,8 @@ fn shared_revision(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
 }
 
 fn refused_yet_done(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
-    let Some(number) = any(run, rng, |step| made(step).is_some() && step.op.value().is_some()) else {
+    let Some(number) = any(run, rng, |step| made(step).is_some() && step.op.value().is_some())
+    else {
         return false;
     };
     run.steps[number].answered.as_mut().expect("a write with an answer").1 = Answer::Refused;
@@ -144,7 +163,8 @@ fn refused_yet_done(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
 
 fn acked_yet_lost(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
     let refused = |step: &Step| matches!(step.answered, Some((_, Answer::Refused)));
-    let Some(number) = any(run, rng, |step| refused(step) && matches!(step.op, Op::Put { .. })) else {
+    let Some(number) = any(run, rng, |step| refused(step) && matches!(step.op, Op::Put { .. }))
+    else {
         return false;
     };
     let revision = Revision(rng.i64(2..=run.store.revision().0 + 1));
@@ -174,7 +194,9 @@ fn done_twice(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
 }
 
 fn not_found(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
-    let Some(number) = any(run, rng, |step| sees_a_key(step) && is_newest_read(step)) else { return false };
+    let Some(number) = any(run, rng, |step| sees_a_key(step) && is_newest_read(step)) else {
+        return false;
+    };
     *seen(&mut run.steps[number]).expect("sees a key") = None;
     true
 }
@@ -185,11 +207,13 @@ fn torn_read(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
     let Answer::Get { revision, kv } = answer else { panic!("not a read: {answer:?}") };
     let key = run.steps[number].op.key().expect("a read has a key");
     let differs = |newer: &i64| run.store.at(key, Revision(*newer)) != kv;
-    let Some(newer) = rng.choice((revision.0..=run.store.revision().0).filter(differs).collect::<Vec<_>>())
+    let Some(newer) =
+        rng.choice((revision.0..=run.store.revision().0).filter(differs).collect::<Vec<_>>())
     else {
         return false;
     };
-    run.steps[number].answered.as_mut().expect("an answer").1 = Answer::Get { revision: Revision(newer), kv };
+    run.steps[number].answered.as_mut().expect("an answer").1 =
+        Answer::Get { revision: Revision(newer), kv };
     true
 }
 
@@ -197,7 +221,8 @@ fn torn_read(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
 fn delete_without_request(run: &mut Run, rng: &mut fastrand::Rng) -> bool {
     let key = Bytes::from(["a", "b", "c"][rng.usize(0..3)]);
     let newest = run.store.revision();
-    let is_open = |step: &Step| step.answered.is_none() && step.op == Op::Delete { key: key.clone() };
+    let is_open =
+        |step: &Step| step.answered.is_none() && step.op == Op::Delete { key: key.clone() };
     if run.store.at(&key, newest).is_none() || run.steps.iter().any(is_open) {
         return false;
     }

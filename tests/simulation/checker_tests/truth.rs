@@ -23,7 +23,10 @@ fn contradicting_histories_are_refused() {
     let mut truth = Truth::default();
     truth.learn(&[put(2, 0, "a"), put(3, 0, "b"), put(3, 1, "c")]).unwrap();
     assert!(truth.learn(&[put(2, 0, "other")]).unwrap_err().contains("disagree on revision 2"));
-    assert!(truth.learn(&[put(3, 0, "b")]).unwrap_err().contains("disagree on revision 3"), "half of it");
+    assert!(
+        truth.learn(&[put(3, 0, "b")]).unwrap_err().contains("disagree on revision 3"),
+        "half of it"
+    );
     assert!(truth.learn(&[put(5, 0, "e")]).unwrap_err().contains("3 is followed by revision 5"));
     assert!(truth.learn(&[put(4, 1, "d")]).unwrap_err().contains("not numbered from 0"));
     assert!(Truth::default().learn(&[put(1, 0, "a")]).is_err(), "nothing happens in revision 1");

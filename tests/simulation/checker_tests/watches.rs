@@ -1,10 +1,8 @@
 use solder_base::types::{KeyRange, KeyRev, Revision};
 
-use crate::checkers::{
-    Verdict,
-    truth::{Event, Truth},
-    watches::*,
-};
+use crate::checkers::Verdict;
+use crate::checkers::truth::{Event, Truth};
+use crate::checkers::watches::*;
 
 fn event(main: i64, sub: u32, key: &str) -> Event {
     Event {

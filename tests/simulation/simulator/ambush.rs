@@ -1,17 +1,17 @@
-//! Faults that are aimed at the moments when Raft is most fragile: right after an election, and while a member's log differs from
-//! the leader's. These moments last milliseconds, so faults at random times almost always miss them.
+//! Faults that are aimed at the moments when Raft is most fragile: right after an election, and
+//! while a member's log differs from the leader's. These moments last milliseconds, so faults at
+//! random times almost always miss them.
 //!
-//! Only swarm worlds have ambushes (`Knobs::ambush`), and an ambush uses only the kinds of fault that its world has enabled.
+//! Only swarm worlds have ambushes (`Knobs::ambush`), and an ambush uses only the kinds of fault
+//! that its world has enabled.
 
 use solder_base::types::NodeId;
 use solder_core::raft::Node;
 
-use super::{
-    checkers::Verdict,
-    knobs::{MILLI, SECOND},
-    nemesis::Fault,
-    world::{Happening, World},
-};
+use super::checkers::Verdict;
+use super::knobs::{MILLI, SECOND};
+use super::nemesis::Fault;
+use super::world::{Happening, World};
 
 /// The faults that can be aimed at one board.
 const AIMED: [Fault; 9] = [
@@ -33,26 +33,32 @@ impl World {
             return;
         }
         let node = |id| self.boards[&id].running.as_ref().map(|running| running.node());
-        let diverges = node(id).zip(node(leader)).is_some_and(|(node, leader)| diverges(node, leader));
+        let diverges =
+            node(id).zip(node(leader)).is_some_and(|(node, leader)| diverges(node, leader));
         self.report.diverged += u64::from(diverges);
         if !(diverges || id == leader) || self.rng.u32(..1000) >= self.knobs.ambush {
             return;
         }
         if diverges && self.knobs.faults.old_storage.is_some() {
-            // The copy has the new term and the old entries if it is made between the next two syncs.
+            // The copy has the new term and the old entries if it is made between the next two
+            // syncs.
             let delay = self.rng.u64(..=2 * self.knobs.disk.sync_max.min(200 * MILLI));
-            return self.schedule(delay, Happening::Ambush { fault: Fault::OldStorage, victim: id });
+            return self
+                .schedule(delay, Happening::Ambush { fault: Fault::OldStorage, victim: id });
         }
         if id == leader && self.knobs.faults.partition.is_some() && self.rng.u32(..4) > 0 {
-            // The previous leader returns while its uncommitted entries are still more than those of the new term.
+            // The previous leader returns while its uncommitted entries are still more than those
+            // of the new term.
             let delay = self.rng.u64(..self.knobs.network.delay_max);
             self.schedule(delay, Happening::Strikes(Fault::Heal));
             let delay = self.rng.u64(300 * MILLI..SECOND);
             return self.schedule(delay, Happening::Ambush { fault: Fault::Partition, victim: id });
         }
-        let enabled: Vec<Fault> = AIMED.into_iter().filter(|fault| self.mean(*fault).is_some()).collect();
+        let enabled: Vec<Fault> =
+            AIMED.into_iter().filter(|fault| self.mean(*fault).is_some()).collect();
         if let Some(fault) = self.rng.choice(enabled) {
-            // Before the first message has arrived, during the first round trips, or after the first commit.
+            // Before the first message has arrived, during the first round trips, or after the
+            // first commit.
             let delay_max = [MILLI, 3 * self.knobs.network.delay_max, SECOND][self.rng.usize(..3)];
             let delay = self.rng.u64(..delay_max);
             self.schedule(delay, Happening::Ambush { fault, victim: id });
@@ -72,5 +78,6 @@ impl World {
 fn diverges(node: &Node, leader: &Node) -> bool {
     let last = node.last();
     let is_in_memory = last.index >= leader.applied_index();
-    last.index > node.commit() && leader.term_at(last.index).map_or(is_in_memory, |term| term != last.term)
+    last.index > node.commit()
+        && leader.term_at(last.index).map_or(is_in_memory, |term| term != last.term)
 }

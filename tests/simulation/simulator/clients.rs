@@ -1,27 +1,22 @@
-//! Clients that send requests, and followers that read the history. Their messages can get lost, too.
+//! Clients that send requests, and followers that read the history. Their messages can get lost,
+//! too.
 
 use solder_base::types::{
-    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, KeyRev,
-    LeaseId, NodeId, OpOutcome, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnRequest,
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
+    KeyRev, LeaseId, NodeId, OpOutcome, Outcome, PutRequest, RangeAt, RangeRequest, Revision,
+    TxnOp, TxnRequest,
 };
-use solder_core::{
-    replica::{Event, RequestId, RequestResult},
-    store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store},
-};
+use solder_core::replica::{Event, RequestId, RequestResult};
+use solder_core::store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store};
 
-use super::{
-    Micros,
-    boards::Board,
-    checkers::{
-        Verdict,
-        history::{self, At, CallId, Kv, Op},
-        progress::Standing,
-        truth,
-        watches::Watcher,
-    },
-    knobs::{MILLI, SECOND},
-    world::{Happening, World},
-};
+use super::Micros;
+use super::boards::Board;
+use super::checkers::history::{self, At, CallId, Kv, Op};
+use super::checkers::progress::Standing;
+use super::checkers::watches::Watcher;
+use super::checkers::{Verdict, truth};
+use super::knobs::{MILLI, SECOND};
+use super::world::{Happening, World};
 
 /// A client, which has one request at a time.
 #[derive(Default)]
@@ -50,9 +45,11 @@ pub(super) enum Asker {
     },
     /// The write that shows that a board serves again.
     Probe,
-    /// The operator, who changes members and moves the leadership. An operator looks at the members, not at the answers.
+    /// The operator, who changes members and moves the leadership. An operator looks at the
+    /// members, not at the answers.
     Operator,
-    /// Writes that are not recorded for the judges of clients. The boards must still have the same result of them.
+    /// Writes that are not recorded for the judges of clients. The boards must still have the same
+    /// result of them.
     Background,
 }
 
@@ -90,7 +87,12 @@ impl truth::Event {
 }
 
 fn kv_of(record: RevRecord) -> Kv {
-    Kv { value: record.value, modified: record.rev.main, created: record.create, version: record.version }
+    Kv {
+        value: record.value,
+        modified: record.rev.main,
+        created: record.create,
+        version: record.version,
+    }
 }
 
 impl World {
@@ -101,7 +103,8 @@ impl World {
             self.schedule(delay, Happening::ClientActs { client, turn: 0 });
         }
         for number in 0..self.knobs.clients.watchers as usize {
-            let watcher = Watcher::new(format!("follower {number}"), KeyRange::all(), truth::EMPTY.next());
+            let watcher =
+                Watcher::new(format!("follower {number}"), KeyRange::all(), truth::EMPTY.next());
             let from = KeyRev { main: watcher.next(), sub: 0 };
             self.followers.push(Follower { watcher, board: number, parts: Vec::new(), from });
             self.schedule(SECOND, Happening::FollowerReads(number));
@@ -162,7 +165,11 @@ impl World {
                 let expect = self.expected_revision(&key);
                 Op::Cas { key, expect, value }
             }
-            60..66 => Op::Get { key, at: At::Revision(self.past_revision()), serializable: self.rng.bool() },
+            60..66 => Op::Get {
+                key,
+                at: At::Revision(self.past_revision()),
+                serializable: self.rng.bool(),
+            },
             number => Op::Get { key, at: At::Newest, serializable: number >= 92 },
         }
     }
@@ -173,7 +180,8 @@ impl World {
         Op::Compact { revision }
     }
 
-    /// The revision that a client expects if it has read the key recently. It is wrong often enough to test both cases.
+    /// The revision that a client expects if it has read the key recently. It is wrong often enough
+    /// to test both cases.
     fn expected_revision(&mut self, key: &Bytes) -> Revision {
         let newest = self.truth.events().iter().rev().take(50).find(|event| event.key == *key);
         match newest {
@@ -217,7 +225,12 @@ impl World {
     }
 
     /// A board has answered a request.
-    pub(super) fn answered(&mut self, board: NodeId, request: RequestId, answer: RequestResult) -> Verdict {
+    pub(super) fn answered(
+        &mut self,
+        board: NodeId,
+        request: RequestId,
+        answer: RequestResult,
+    ) -> Verdict {
         let asked = self.requests.remove(&request).expect("a request is answered once");
         let store = &self.boards[&board].running.as_ref().expect("it answers").store;
         if matches!(answer, RequestResult::Applied(_)) {
@@ -246,7 +259,10 @@ impl World {
         let lost = self.stormy && self.rng.u32(..1000) < self.knobs.network.lost;
         let delay = self.rng.u64(100..2 * MILLI);
         if !lost {
-            self.schedule(delay, Happening::ClientIsTold(Box::new(Told { client, turn, call, answer })));
+            self.schedule(
+                delay,
+                Happening::ClientIsTold(Box::new(Told { client, turn, call, answer })),
+            );
         }
     }
 
@@ -281,8 +297,12 @@ impl World {
         // Some values are so large that a batch takes several blocks.
         let bytes = if self.rng.bool() { self.rng.usize(..9_000) } else { self.rng.usize(..200) };
         let value = Bytes::from(vec![b'v'; bytes]);
-        let put =
-            |lease| PutRequest { key: key.clone(), value: value.clone(), lease, ..PutRequest::default() };
+        let put = |lease| PutRequest {
+            key: key.clone(),
+            value: value.clone(),
+            lease,
+            ..PutRequest::default()
+        };
         match self.rng.u32(..6) {
             0 => Command::LeaseGrant { id: lease, ttl_s: 60 },
             1 => Command::LeaseRevoke { id: lease, only_in: None },
@@ -295,7 +315,10 @@ impl World {
                 compare: Vec::new(),
                 success: vec![
                     TxnOp::Put(put(LeaseId::NONE)),
-                    TxnOp::Range(RangeRequest { range: KeyRange::prefix(b"x"), ..RangeRequest::default() }),
+                    TxnOp::Range(RangeRequest {
+                        range: KeyRange::prefix(b"x"),
+                        ..RangeRequest::default()
+                    }),
                     TxnOp::Put(PutRequest {
                         key: b"y".into(),
                         value: value.clone(),
@@ -333,8 +356,9 @@ impl World {
             Ok(slice) => {
                 follower.from = slice.next;
                 follower.parts.extend(slice.events.into_iter().map(truth::Event::from_record));
-                let whole =
-                    follower.parts.partition_point(|event| slice.done || event.at.main < slice.next.main);
+                let whole = follower
+                    .parts
+                    .partition_point(|event| slice.done || event.at.main < slice.next.main);
                 let told: Vec<truth::Event> = follower.parts.drain(..whole).collect();
                 if told.is_empty() { Ok(()) } else { follower.watcher.received(&self.truth, &told) }
             }
@@ -346,7 +370,8 @@ impl World {
         }
     }
 
-    /// After the faults have stopped: sends a write to every member, and repeats it until it is acknowledged.
+    /// After the faults have stopped: sends a write to every member, and repeats it until it is
+    /// acknowledged.
     pub(super) fn probe(&mut self, standings: &[Standing]) {
         for standing in standings.iter().filter(|standing| !standing.probe_acked) {
             let board = standing.node;
@@ -384,7 +409,11 @@ fn command_of(op: &Op) -> Option<Command> {
                 result: CompareResult::Equal,
                 value: CompareValue::Mod(expect),
             }],
-            success: vec![TxnOp::Put(PutRequest { key: key.clone(), value, ..PutRequest::default() })],
+            success: vec![TxnOp::Put(PutRequest {
+                key: key.clone(),
+                value,
+                ..PutRequest::default()
+            })],
             failure: vec![TxnOp::Range(RangeRequest {
                 range: KeyRange::single(key),
                 ..RangeRequest::default()
@@ -393,20 +422,31 @@ fn command_of(op: &Op) -> Option<Command> {
     })
 }
 
-/// Translates a board's answer for the record of the client's calls. `None` if the result is unknown.
-fn translate(store: &Store, op: &Op, answer: RequestResult) -> Result<Option<history::Answer>, String> {
+/// Translates a board's answer for the record of the client's calls. `None` if the result is
+/// unknown.
+fn translate(
+    store: &Store,
+    op: &Op,
+    answer: RequestResult,
+) -> Result<Option<history::Answer>, String> {
     Ok(Some(match answer {
-        RequestResult::Refused(_) | RequestResult::Applied(Outcome::Rejected(_)) => history::Answer::Refused,
+        RequestResult::Refused(_) | RequestResult::Applied(Outcome::Rejected(_)) => {
+            history::Answer::Refused
+        }
         RequestResult::Unknown(_) => return Ok(None),
         RequestResult::ReadAt(_) => match op {
             Op::Get { key, at, .. } => return get(store, key, *at),
             _ => return Err(format!("{op:?} was answered as a read")),
         },
-        RequestResult::Applied(Outcome::Put(put)) => history::Answer::Put { revision: put.revision },
+        RequestResult::Applied(Outcome::Put(put)) => {
+            history::Answer::Put { revision: put.revision }
+        }
         RequestResult::Applied(Outcome::Delete(delete)) => {
             history::Answer::Delete { revision: delete.revision, deleted: delete.deleted > 0 }
         }
-        RequestResult::Applied(Outcome::Compacted { revision }) => history::Answer::Compact { revision },
+        RequestResult::Applied(Outcome::Compacted { revision }) => {
+            history::Answer::Compact { revision }
+        }
         RequestResult::Applied(Outcome::Txn(txn)) => match (txn.succeeded, txn.parts.as_slice()) {
             (true, [OpOutcome::Put(_)]) => history::Answer::CasDone { revision: txn.revision },
             (false, [OpOutcome::Range { range, .. }]) => {
@@ -427,7 +467,8 @@ fn get(store: &Store, key: &Bytes, at: At) -> Result<Option<history::Answer>, St
         At::Newest => Revision(0),
         At::Revision(revision) => revision,
     };
-    let request = RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() };
+    let request =
+        RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() };
     match store.range_at(&request) {
         Ok(range) => {
             let kv = first_of(store, range).ok_or("a range that may be read cannot be read")?;
@@ -439,8 +480,8 @@ fn get(store: &Store, key: &Bytes, at: At) -> Result<Option<history::Answer>, St
     }
 }
 
-/// The first row of a range. `None` if the row has been compacted in the meantime, or if the store has begun to catch up and no
-/// longer holds what was applied to it.
+/// The first row of a range. `None` if the row has been compacted in the meantime, or if the store
+/// has begun to catch up and no longer holds what was applied to it.
 fn first_of(store: &Store, range: RangeAt) -> Option<Option<Kv>> {
     if store.receive_mark().is_some() {
         return None;

@@ -1,12 +1,9 @@
-//! The database of a board, with its faults. It is a simulated one in memory, or LMDB on a RAM disk.
+//! The database of a board, with its faults. It is a simulated one in memory, or LMDB on a RAM
+//! disk.
 
-use std::{
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use solder_core::store::{
     Backend, CopyCheck, Lmdb, LmdbOptions, SimBackend, Snapshot, StoreError, TxnBody, Usage,
@@ -26,11 +23,13 @@ enum Medium {
 
 impl Database {
     pub(super) fn new(lmdb: bool) -> Database {
-        let medium = if lmdb { Medium::Lmdb(on_ram_disk()) } else { Medium::SimBackend(SimBackend::new()) };
+        let medium =
+            if lmdb { Medium::Lmdb(on_ram_disk()) } else { Medium::SimBackend(SimBackend::new()) };
         Database { medium, full: Arc::default() }
     }
 
-    /// A copy of the current content. `None` for LMDB, because its files may be written at the same time.
+    /// A copy of the current content. `None` for LMDB, because its files may be written at the same
+    /// time.
     pub(super) fn copy(&self) -> Option<Database> {
         match &self.medium {
             Medium::SimBackend(twin) => {
@@ -45,15 +44,19 @@ impl Database {
         self.full.store(full, Ordering::Relaxed);
     }
 
-    /// Opens what is in the database after a restart. The LMDB environment of the previous start must have been dropped.
+    /// Opens what is in the database after a restart. The LMDB environment of the previous start
+    /// must have been dropped.
     pub(super) fn open(&self) -> Result<Arc<dyn Backend>, StoreError> {
         let full = self.full.clone();
         Ok(match &self.medium {
             Medium::SimBackend(twin) => Arc::new(Faulty { inner: twin.clone(), full }),
             Medium::Lmdb(directory) => {
                 // The kernel zeroes the headroom of every new database, and these stores are tiny.
-                let options =
-                    LmdbOptions { map_bytes: 64 << 20, headroom_bytes: 256 << 10, ..LmdbOptions::default() };
+                let options = LmdbOptions {
+                    map_bytes: 64 << 20,
+                    headroom_bytes: 256 << 10,
+                    ..LmdbOptions::default()
+                };
                 Arc::new(Faulty { inner: Lmdb::open(directory.path(), &options)?, full })
             }
         })

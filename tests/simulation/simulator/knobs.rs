@@ -1,20 +1,24 @@
-//! The settings that a seed determines before a run: the size of the cluster, how many faults there are, and how small its limits
-//! are.
+//! The settings that a seed determines before a run: the size of the cluster, how many faults there
+//! are, and how small its limits are.
 //!
-//! Each kind of fault is absent, rare or frequent, independently of the others. So runs differ in their kinds of faults, not only
-//! in the random order.
+//! Each kind of fault is absent, rare or frequent, independently of the others. So runs differ in
+//! their kinds of faults, not only in the random order.
 //!
-//! A swarm world goes further (Groce et al., "Swarm Testing", 2012). It enables only a few kinds of fault, at high rates. Faults
-//! mask each other: for example, a restart after a copy of the storage makes the rollback easy to detect.
+//! A swarm world goes further (Groce et al., "Swarm Testing", 2012). It enables only a few kinds of
+//! fault, at high rates. Faults mask each other: for example, a restart after a copy of the storage
+//! makes the rollback easy to detect.
 
 use solder_base::types::Bug;
 
-use super::{Micros, pilot::BLIND_MAX, stories::Story};
+use super::Micros;
+use super::pilot::BLIND_MAX;
+use super::stories::Story;
 
 pub const MILLI: Micros = 1_000;
 pub const SECOND: Micros = 1_000_000;
 
-/// The settings of one run. All rates of faults are mean times between two faults of a kind. `None` means never.
+/// The settings of one run. All rates of faults are mean times between two faults of a kind. `None`
+/// means never.
 #[derive(Clone, Debug)]
 pub struct Knobs {
     pub voters: u64,
@@ -31,7 +35,8 @@ pub struct Knobs {
     pub network: Network,
     pub disk: Disk,
     pub faults: Faults,
-    /// The probability, in 1000, that a fault is aimed at a new leader or at a member whose log differs from the leader's.
+    /// The probability, in 1000, that a fault is aimed at a new leader or at a member whose log
+    /// differs from the leader's.
     pub ambush: u32,
     pub story: Option<Story>,
     pub clients: Clients,
@@ -39,7 +44,8 @@ pub struct Knobs {
     pub timing: Timing,
     /// Set if the cluster chooses its voters automatically.
     pub autopilot: Option<Autopilot>,
-    /// The boards whose id this divides write one page in each transaction of a flush. So their power often fails between two.
+    /// The boards whose id this divides write one page in each transaction of a flush. So their
+    /// power often fails between two.
     pub tiny_flushes: Option<u64>,
 }
 
@@ -58,7 +64,8 @@ pub struct Autopilot {
 pub struct Timing {
     pub tick: Micros,
     pub election_ticks: u32,
-    /// A board that has power answers each request within this time, even if the answer is that the result is unknown.
+    /// A board that has power answers each request within this time, even if the answer is that the
+    /// result is unknown.
     pub request_ticks: u64,
 }
 
@@ -69,12 +76,14 @@ pub struct Network {
     pub doubled: u32,
     pub delay_min: Micros,
     pub delay_max: Micros,
-    /// The number of messages in 1000 that take up to three seconds, which is longer than an election.
+    /// The number of messages in 1000 that take up to three seconds, which is longer than an
+    /// election.
     pub straggling: u32,
-    /// The probability, in 1000, that a board is told when another one is connected or its process has ended.
+    /// The probability, in 1000, that a board is told when another one is connected or its process
+    /// has ended.
     pub told_of_peers: u32,
-    /// Boards tell each other what they remember. Otherwise, a leader assumes that a board still has the log that it knew,
-    /// whatever a restart has changed.
+    /// Boards tell each other what they remember. Otherwise, a leader assumes that a board still
+    /// has the log that it knew, whatever a restart has changed.
     pub greets: bool,
 }
 
@@ -160,24 +169,27 @@ impl Knobs {
         if rng.u32(..4) > 0 { knobs.into_swarm(rng) } else { knobs }
     }
 
-    /// Replaces the faults with a few frequent kinds. The run is shorter, because more happens in each second.
+    /// Replaces the faults with a few frequent kinds. The run is shorter, because more happens in
+    /// each second.
     fn into_swarm(mut self, rng: &mut fastrand::Rng) -> Knobs {
         (self.voters, self.lmdb) = (self.voters.clamp(2, 5), false);
         self.stormy = rng.u64(6..14) * SECOND;
         self.ambush = [500, 1000, 1000][rng.usize(..3)];
         self.faults = Faults::swarm(rng, self.voters);
-        // Lost and late messages are kinds of fault too. With many of them, few elections would finish in so short a run.
+        // Lost and late messages are kinds of fault too. With many of them, few elections would
+        // finish in so short a run.
         if rng.u32(..4) > 0 {
             (self.network.lost, self.network.straggling, self.slow_clock) = (0, 0, 0);
             self.disk.sync_max = self.disk.sync_max.min(20 * MILLI);
             // Long enough that messages are in flight during a fault.
             self.network.delay_max = [20, 50, 80][rng.usize(..3)] * MILLI;
             self.timing = Timing { election_ticks: 5, ..Timing::USUAL };
-            // Clients that give up early leave more entries at a leader that is cut off. With a longer log in memory, Appends replace
-            // those entries instead of a transfer.
+            // Clients that give up early leave more entries at a leader that is cut off. With a
+            // longer log in memory, Appends replace those entries instead of a transfer.
             (self.clients.patience, self.clients.think_max) =
                 (300 * MILLI, self.clients.think_max.min(100 * MILLI));
-            self.bounds.tail_bytes = self.bounds.tail_bytes.max(10 * self.clients.value_bytes as u64 + 3_000);
+            self.bounds.tail_bytes =
+                self.bounds.tail_bytes.max(10 * self.clients.value_bytes as u64 + 3_000);
         }
         self
     }
@@ -207,8 +219,8 @@ impl Knobs {
             knobs.switch_on_autopilot(Autopilot::draw(rng));
         }
         let often = [SECOND, 3 * SECOND][rng.usize(..2)];
-        // Not if the cluster chooses its voters automatically: it may demote a sound voter, and then the board with the old
-        // storage is one of two voters that are both needed.
+        // Not if the cluster chooses its voters automatically: it may demote a sound voter, and
+        // then the board with the old storage is one of two voters that are both needed.
         let can_go_back = voters > 2 && !knobs.lmdb;
         knobs.faults.old_storage = (rng.bool() && can_go_back).then_some(often);
         if knobs.faults.old_storage.is_some() {
@@ -219,7 +231,8 @@ impl Knobs {
         knobs
     }
 
-    /// The same with more learners than the voters can feed. Timeouts and windows let them keep up, or they would never get a source.
+    /// The same with more learners than the voters can feed. Timeouts and windows let them keep up,
+    /// or they would never get a source.
     pub fn with_sources(rng: &mut fastrand::Rng) -> Knobs {
         let mut knobs = Knobs::draw(rng);
         (knobs.voters, knobs.lmdb) = (knobs.voters.min(3), false);
@@ -233,11 +246,15 @@ impl Knobs {
         knobs.network.lost /= 3;
         knobs.network.straggling /= 3;
         let Faults { partition, crash, leader_transfer, brownout, .. } = &mut knobs.faults;
-        [partition, crash, leader_transfer, brownout].into_iter().flatten().for_each(|mean| *mean *= 2);
+        [partition, crash, leader_transfer, brownout]
+            .into_iter()
+            .flatten()
+            .for_each(|mean| *mean *= 2);
         knobs
     }
 
-    /// A cluster that chooses its voters automatically, in which some boards cannot reach each other.
+    /// A cluster that chooses its voters automatically, in which some boards cannot reach each
+    /// other.
     pub fn with_nat(rng: &mut fastrand::Rng) -> Knobs {
         let mut knobs = Knobs::calm([1, 3, 3, 5][rng.usize(..4)], 5, 40 * SECOND);
         let (learners, behind_nat) = (rng.u64(2..=3), rng.usize(2..=3));
@@ -256,38 +273,47 @@ impl Knobs {
         self.bounds.window_bytes = 256_000;
     }
 
-    /// The settings in which one particular bug shows. Some bugs need three conditions at once, which rarely occur together in
-    /// random settings.
+    /// The settings in which one particular bug shows. Some bugs need three conditions at once,
+    /// which rarely occur together in random settings.
     pub fn against(bug: Bug, rng: &mut fastrand::Rng) -> Knobs {
         let mut knobs = Knobs::draw(rng);
         knobs.faults.old_storage = None;
         match bug {
-            // Again and again, a leader dies after it has replicated an old entry and before its own first one.
+            // Again and again, a leader dies after it has replicated an old entry and before its
+            // own first one.
             Bug::CommitOlderTerm => {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
                 (knobs.bounds.append_bytes, knobs.bounds.window_bytes) = (1, 1);
-                knobs.network = Network { delay_max: 120 * MILLI, told_of_peers: 950, ..Network::kind() };
+                knobs.network =
+                    Network { delay_max: 120 * MILLI, told_of_peers: 950, ..Network::kind() };
                 knobs.network.delay_min = 30 * MILLI;
                 knobs.disk = Disk::kind();
                 knobs.story = Some(Story::FigureEight);
-                knobs.clients =
-                    Clients { count: 6, think_max: 20 * MILLI, patience: 300 * MILLI, ..knobs.clients };
+                knobs.clients = Clients {
+                    count: 6,
+                    think_max: 20 * MILLI,
+                    patience: 300 * MILLI,
+                    ..knobs.clients
+                };
                 knobs.faults = Faults::default();
             }
-            // A leader is cut off during a write, and another replaces it before the disk has finished.
+            // A leader is cut off during a write, and another replaces it before the disk has
+            // finished.
             Bug::PersistedByIndexAlone => {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
                 knobs.network = Network { doubled: 400, ..Network::kind() };
                 knobs.disk = Disk { slow_max: 3 * SECOND, ..Disk::kind() };
-                knobs.clients = Clients { count: 6, think_max: 20 * MILLI, value_bytes: 0, ..knobs.clients };
+                knobs.clients =
+                    Clients { count: 6, think_max: 20 * MILLI, value_bytes: 0, ..knobs.clients };
                 knobs.bounds = Bounds::roomy();
                 knobs.faults = Faults { brownout: Some(2 * SECOND), ..Faults::default() };
             }
-            // A leader is suspended while reads wait and their round of heartbeats is answered, until others have led and
-            // written.
+            // A leader is suspended while reads wait and their round of heartbeats is answered,
+            // until others have led and written.
             Bug::ReadByEarlierRound => {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
-                knobs.network = Network { delay_min: 5 * MILLI, delay_max: 10 * MILLI, ..Network::kind() };
+                knobs.network =
+                    Network { delay_min: 5 * MILLI, delay_max: 10 * MILLI, ..Network::kind() };
                 knobs.disk = Disk::kind();
                 knobs.story = Some(Story::StandingLeader);
                 knobs.clients = Clients {
@@ -303,13 +329,16 @@ impl Knobs {
             // Leadership is transferred again and again, while clients write and read one key.
             Bug::StaleReadAfterElection => {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
-                knobs.network = Network { delay_min: 5 * MILLI, delay_max: 50 * MILLI, ..Network::kind() };
+                knobs.network =
+                    Network { delay_min: 5 * MILLI, delay_max: 50 * MILLI, ..Network::kind() };
                 knobs.disk = Disk::kind();
-                knobs.clients = Clients { count: 8, think_max: 20 * MILLI, keys: 1, ..knobs.clients };
+                knobs.clients =
+                    Clients { count: 8, think_max: 20 * MILLI, keys: 1, ..knobs.clients };
                 knobs.bounds = Bounds::roomy();
                 knobs.faults = Faults { leader_transfer: Some(300 * MILLI), ..Faults::default() };
             }
-            // Voters lose what is in their memory between the requests of two candidates of one term.
+            // Voters lose what is in their memory between the requests of two candidates of one
+            // term.
             Bug::VoteNotSynced => {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
                 knobs.disk = Disk { sync_max: 500 * MILLI, ..Disk::kind() };
@@ -321,12 +350,17 @@ impl Knobs {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
                 knobs.disk = Disk { sync_min: 20 * MILLI, sync_max: 200 * MILLI, ..Disk::kind() };
                 knobs.network = Network::kind();
-                knobs.clients =
-                    Clients { count: 6, think_max: 20 * MILLI, value_bytes: 9_000, ..knobs.clients };
+                knobs.clients = Clients {
+                    count: 6,
+                    think_max: 20 * MILLI,
+                    value_bytes: 9_000,
+                    ..knobs.clients
+                };
                 knobs.bounds = Bounds::roomy();
                 knobs.faults = Faults { crash: Some(400 * MILLI), ..Faults::default() };
             }
-            // Leaders are cut off with entries that no other board has, and lose power after these entries were replaced.
+            // Leaders are cut off with entries that no other board has, and lose power after these
+            // entries were replaced.
             Bug::TruncatedSuffixKept => {
                 (knobs.voters, knobs.network.greets) = (3, false);
                 knobs.faults = Faults {
@@ -336,8 +370,8 @@ impl Knobs {
                     ..Faults::default()
                 };
             }
-            // Boards fall so far behind that they need a transfer of the store, which comes in small pieces while much is
-            // compacted.
+            // Boards fall so far behind that they need a transfer of the store, which comes in
+            // small pieces while much is compacted.
             Bug::CompactPastTransfer => {
                 (knobs.voters, knobs.slow_clock) = (3, 0);
                 knobs.network = Network { delay_max: 50 * MILLI, ..Network::kind() };
@@ -351,8 +385,11 @@ impl Knobs {
                     ..knobs.clients
                 };
                 knobs.bounds = Bounds { tail_bytes: 500, piece_bytes: 200, ..Bounds::roomy() };
-                knobs.faults =
-                    Faults { partition: Some(SECOND), crash: Some(2 * SECOND), ..Faults::default() };
+                knobs.faults = Faults {
+                    partition: Some(SECOND),
+                    crash: Some(2 * SECOND),
+                    ..Faults::default()
+                };
             }
             // One voter is lost for good, and a learner could replace it.
             Bug::DemoteReachableVoter => {
@@ -368,7 +405,8 @@ impl Knobs {
                     behind_nat: 0,
                 });
             }
-            // Others are elected while a board has lost what it had acknowledged, and one of them is behind.
+            // Others are elected while a board has lost what it had acknowledged, and one of them
+            // is behind.
             Bug::RollbackIgnored => {
                 (knobs.voters, knobs.slow_clock, knobs.lmdb) = (3, 0, false);
                 knobs.network = Network { delay_max: MILLI, ..Network::kind() };
@@ -378,20 +416,28 @@ impl Knobs {
                 knobs.bounds = Bounds::roomy();
                 knobs.faults = Faults::default();
             }
-            // A leader and one of its followers are cut off from the majority, with entries that the next leader replaces.
+            // A leader and one of its followers are cut off from the majority, with entries that
+            // the next leader replaces.
             Bug::RelayUncommitted => {
                 (knobs.voters, knobs.learners, knobs.slow_clock) = (5, 4, 0);
-                (knobs.network, knobs.disk, knobs.bounds) = (Network::kind(), Disk::kind(), Bounds::roomy());
-                knobs.clients = Clients { count: 6, think_max: 20 * MILLI, value_bytes: 0, ..knobs.clients };
+                (knobs.network, knobs.disk, knobs.bounds) =
+                    (Network::kind(), Disk::kind(), Bounds::roomy());
+                knobs.clients =
+                    Clients { count: 6, think_max: 20 * MILLI, value_bytes: 0, ..knobs.clients };
                 knobs.faults = Faults { partition: Some(4 * SECOND), ..Faults::default() };
             }
-            // Leaders are cut off with long logs, their storage is copied when they return, and heartbeats are always in flight.
+            // Leaders are cut off with long logs, their storage is copied when they return, and
+            // heartbeats are always in flight.
             Bug::CommitUnmatched => {
                 (knobs.voters, knobs.slow_clock, knobs.lmdb, knobs.ambush) = (3, 0, false, 1000);
                 knobs.network = Network { delay_max: 120 * MILLI, ..Network::kind() };
                 knobs.disk = Disk::kind();
-                knobs.clients =
-                    Clients { count: 6, think_max: 20 * MILLI, patience: 300 * MILLI, ..knobs.clients };
+                knobs.clients = Clients {
+                    count: 6,
+                    think_max: 20 * MILLI,
+                    patience: 300 * MILLI,
+                    ..knobs.clients
+                };
                 knobs.bounds = Bounds { append_bytes: 300, window_bytes: 1_000, ..Bounds::roomy() };
                 knobs.clients.value_bytes = 0;
                 knobs.faults = Faults {
@@ -417,8 +463,8 @@ impl Knobs {
         knobs
     }
 
-    /// The settings of a run without faults, for measurements. `operations` is the number per simulated second, from all clients
-    /// together.
+    /// The settings of a run without faults, for measurements. `operations` is the number per
+    /// simulated second, from all clients together.
     pub fn calm(voters: u64, operations: u64, duration: Micros) -> Knobs {
         let clients = 4;
         Knobs {
@@ -554,12 +600,14 @@ impl Faults {
         kind.get_or_insert(4 * SECOND);
         if voters > 2 && rng.bool() {
             // No membership changes, for the same reason as in `Knobs::draw`.
-            (faults.old_storage, faults.membership) = (Some([SECOND, 10 * SECOND][rng.usize(..2)]), None);
+            (faults.old_storage, faults.membership) =
+                (Some([SECOND, 10 * SECOND][rng.usize(..2)]), None);
         }
         faults
     }
 
-    /// `rate` gets a short mean time between two faults of each kind, and returns the mean time to use.
+    /// `rate` gets a short mean time between two faults of each kind, and returns the mean time to
+    /// use.
     fn with_rates(voters: u64, mut rate: impl FnMut(Micros) -> Option<Micros>) -> Faults {
         Faults {
             full_cards: None,

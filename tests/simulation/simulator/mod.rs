@@ -9,15 +9,19 @@
 //!                      judges <---+ after every step
 //! ```
 //!
-//! The code of raft, wal, store and replica is the real one. Simulated are the things around it: networks, disks, power, clients,
-//! and the threads that run it. So every order of events can occur, and can be repeated.
+//! The code of raft, wal, store and replica is the real one. Simulated are the things around it:
+//! networks, disks, power, clients, and the threads that run it. So every order of events can
+//! occur, and can be repeated.
 //!
-//! Most seeds use swarm testing: a few kinds of fault at high rates, some aimed at elections and divergent logs (`ambush`).
+//! Most seeds use swarm testing: a few kinds of fault at high rates, some aimed at elections and
+//! divergent logs (`ambush`).
 //!
-//! Situations that occur too rarely at random are played step by step (`stories`), in worlds that look for one particular bug.
+//! Situations that occur too rarely at random are played step by step (`stories`), in worlds that
+//! look for one particular bug.
 //!
-//! A run has two halves. In the first, faults occur at the rates that the seed determines. Then they stop, all boards that still
-//! have a disk come back, and within a time limit, all must serve again and agree.
+//! A run has two halves. In the first, faults occur at the rates that the seed determines. Then
+//! they stop, all boards that still have a disk come back, and within a time limit, all must serve
+//! again and agree.
 
 #![allow(unreachable_pub, reason = "shared by a test and a benchmark, each a crate of its own")]
 #![allow(dead_code, reason = "neither of the two uses all of it")]
@@ -34,16 +38,15 @@ mod stories;
 mod trace;
 mod world;
 
-use std::{
-    cell::{Cell, RefCell},
-    panic::{self, AssertUnwindSafe},
-    sync::Once,
-};
+use std::cell::{Cell, RefCell};
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
 
 use solder_base::types::{Bug, Bugs};
 
+use self::knobs::Knobs;
 pub use self::world::Report;
-use self::{knobs::Knobs, world::World};
+use self::world::World;
 use crate::checkers;
 
 /// Virtual time in microseconds.
@@ -109,8 +112,8 @@ thread_local! {
     static IS_SIMULATING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Stores the message of a panic inside a simulation for the report of its seed. Deliberate bugs would otherwise print thousands of
-/// panics. Other panics are printed as usual.
+/// Stores the message of a panic inside a simulation for the report of its seed. Deliberate bugs
+/// would otherwise print thousands of panics. Other panics are printed as usual.
 fn capture_panics() {
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| match IS_SIMULATING.get() {

@@ -1,21 +1,19 @@
 //! The faults that hit the cluster, and the operator who changes it meanwhile.
 //!
-//! One rule: a majority of the voters must never be lost for good. Disks are lost only in worlds in which no healthy member is
-//! removed, and the next disk only after the last one was replaced.
+//! One rule: a majority of the voters must never be lost for good. Disks are lost only in worlds in
+//! which no healthy member is removed, and the next disk only after the last one was replaced.
 
 use solder_base::types::{Bytes, EntryId, Index, Membership, MembershipChange, NodeId};
-use solder_core::{raft::Role, replica::Event};
+use solder_core::raft::Role;
+use solder_core::replica::Event;
 
-use super::{
-    Micros,
-    boards::Image,
-    checkers::Verdict,
-    clients::Asker,
-    knobs::{MILLI, SECOND, Timing},
-    stories::Story,
-    trace,
-    world::{Happening, World},
-};
+use super::boards::Image;
+use super::checkers::Verdict;
+use super::clients::Asker;
+use super::knobs::{MILLI, SECOND, Timing};
+use super::stories::Story;
+use super::world::{Happening, World};
+use super::{Micros, trace};
 use crate::sim_disk::Faults;
 
 /// The most boards in one world, including lost ones.
@@ -131,7 +129,9 @@ impl World {
     /// Causes one fault, on `target` or else on a random board.
     pub(super) fn inject(&mut self, fault: Fault, target: Option<NodeId>) -> Verdict {
         self.nemesis.target = target;
-        trace::tell(self.now, || format!("fault: {fault:?} on {target:?}, old {:?}", self.nemesis.old));
+        trace::tell(self.now, || {
+            format!("fault: {fault:?} on {target:?}, old {:?}", self.nemesis.old)
+        });
         if let Some(old) = self.still_old() {
             return self.strike_beside(old, fault);
         }
@@ -178,15 +178,16 @@ impl World {
         boards[self.rng.usize(..boards.len())]
     }
 
-    /// A random board. In half of the cases it is the leader, if there is one, because faults of the leader matter most. In a world
-    /// with many learners, it is a source instead.
+    /// A random board. In half of the cases it is the leader, if there is one, because faults of
+    /// the leader matter most. In a world with many learners, it is a source instead.
     fn one(&mut self) -> NodeId {
         if let Some(target) = self.nemesis.target {
             return target;
         }
         if self.knobs.learners > 0 {
             let any = self.any();
-            let source = self.boards[&any].running.as_ref().and_then(|running| running.node().source());
+            let source =
+                self.boards[&any].running.as_ref().and_then(|running| running.node().source());
             return source
                 .filter(|id| Some(*id) != self.newest_leader() && !self.boards[id].lost)
                 .unwrap_or(any);
@@ -198,7 +199,8 @@ impl World {
     }
 
     pub(super) fn newest_leader(&self) -> Option<NodeId> {
-        let nodes = self.boards.values().filter_map(|board| Some(board.running.as_ref()?.replica.node()));
+        let nodes =
+            self.boards.values().filter_map(|board| Some(board.running.as_ref()?.replica.node()));
         let leaders = nodes.filter(|node| node.role() == Role::Leader);
         leaders.max_by_key(|node| node.term()).map(|node| node.id())
     }
@@ -222,8 +224,9 @@ impl World {
         self.schedule(lasts, Happening::Strikes(Fault::Heal));
     }
 
-    /// A brownout. First, the leader is cut off and has a slow disk. Then it is connected again, and the next leader is cut off
-    /// from all others except the first. Then all boards lose power, and the last leader is the last to get it back.
+    /// A brownout. First, the leader is cut off and has a slow disk. Then it is connected again,
+    /// and the next leader is cut off from all others except the first. Then all boards lose power,
+    /// and the last leader is the last to get it back.
     fn brownout(&mut self) {
         let Some(first) = self.newest_leader() else { return };
         self.report.brownouts += 1;
@@ -247,20 +250,25 @@ impl World {
         self.wires.heal();
         for victim in self.with_disk() {
             self.cut_power(victim);
-            let down = if victim == last { self.rng.u64(..6 * SECOND) } else { self.rng.u64(..50 * MILLI) };
+            let down = if victim == last {
+                self.rng.u64(..6 * SECOND)
+            } else {
+                self.rng.u64(..50 * MILLI)
+            };
             self.schedule(down, Happening::Start(victim));
         }
     }
 
-    /// The connections of a board end and are made again. To the others, it looks as if the board's process had ended.
+    /// The connections of a board end and are made again. To the others, it looks as if the board's
+    /// process had ended.
     fn reset(&mut self) {
         let lost = self.one();
         self.report.resets += 1;
         self.tell_of_loss(lost);
     }
 
-    /// An operator changes the timeouts of the cluster. Each board applies the change at its own time, some only after the next
-    /// change.
+    /// An operator changes the timeouts of the cluster. Each board applies the change at its own
+    /// time, some only after the next change.
     fn retime_all(&mut self) {
         self.timing = Timing::draw(&mut self.rng);
         for board in self.with_disk() {
@@ -275,7 +283,11 @@ impl World {
         for victim in victims {
             self.cut_power(victim);
             // Often, the board is back before the others have noticed.
-            let down = if self.rng.bool() { self.rng.u64(..50 * MILLI) } else { self.rng.u64(..4 * SECOND) };
+            let down = if self.rng.bool() {
+                self.rng.u64(..50 * MILLI)
+            } else {
+                self.rng.u64(..4 * SECOND)
+            };
             self.schedule(down, Happening::Start(victim));
         }
     }
@@ -346,8 +358,9 @@ impl World {
         self.nemesis.old.map(|(id, _)| id)
     }
 
-    /// The guarantees for one board with old storage hold only if all others run. So the only faults in this time are that this
-    /// board loses power again, that another one becomes leader, that a disk is slow, or that connections are reset.
+    /// The guarantees for one board with old storage hold only if all others run. So the only
+    /// faults in this time are that this board loses power again, that another one becomes leader,
+    /// that a disk is slow, or that connections are reset.
     fn strike_beside(&mut self, old: NodeId, fault: Fault) -> Verdict {
         match fault {
             Fault::Crash => {
@@ -363,7 +376,8 @@ impl World {
         Ok(())
     }
 
-    /// Copies the storage now, and restores the copy after the board has acknowledged its next few entries.
+    /// Copies the storage now, and restores the copy after the board has acknowledged its next few
+    /// entries.
     fn copy_and_restore_soon(&mut self, victim: NodeId) {
         let is_running = self.boards[&victim].running.is_some();
         self.nemesis.image =
@@ -384,14 +398,18 @@ impl World {
     fn go_back(&mut self) {
         let voters: Vec<NodeId> = self.committed_membership().voters.into_iter().collect();
         // Learners too, where they are sources.
-        let learners = self.committed_membership().learners.into_iter().filter(|_| self.knobs.learners > 0);
+        let learners =
+            self.committed_membership().learners.into_iter().filter(|_| self.knobs.learners > 0);
         let victims: Vec<NodeId> = voters.iter().copied().chain(learners).collect();
         let Some((victim, image)) = self.nemesis.image.take() else {
             // A leader counts its own disk without a message, so its loss is the hardest to notice.
             let leader = self.newest_leader().filter(|id| voters.contains(id) && self.rng.bool());
             let victim = leader.unwrap_or_else(|| victims[self.rng.usize(..victims.len())]);
-            let image = self.boards[&victim].running.is_some().then(|| self.copy_storage(victim)).flatten();
-            trace::tell(self.now, || format!("the storage of {victim} is copied: {}", image.is_some()));
+            let image =
+                self.boards[&victim].running.is_some().then(|| self.copy_storage(victim)).flatten();
+            trace::tell(self.now, || {
+                format!("the storage of {victim} is copied: {}", image.is_some())
+            });
             self.nemesis.image = image.map(|image| (victim, image));
             return;
         };
@@ -402,10 +420,11 @@ impl World {
         self.report.went_back += 1;
         let now = self.now;
         self.boards.values_mut().for_each(|board| board.recover(now));
-        // After restarts, no running board may know how much is committed. And the leader can still commit its last entries with
-        // acknowledgements that the victim is about to forget.
+        // After restarts, no running board may know how much is committed. And the leader can still
+        // commit its last entries with acknowledgements that the victim is about to forget.
         let leader = self.newest_leader().and_then(|id| self.boards[&id].running.as_ref());
-        let until = self.safety.end().max(leader.map_or(Index(0), |running| running.node().last().index));
+        let until =
+            self.safety.end().max(leader.map_or(Index(0), |running| running.node().last().index));
         self.nemesis.old = Some((victim, until));
         self.go_back_to(victim, image);
         let down = self.rng.u64(..SECOND);
@@ -417,7 +436,10 @@ impl World {
         let is_up = |id: &NodeId| {
             let board = &self.boards[id];
             board.paused_until <= self.now
-                && board.running.as_ref().is_some_and(|running| running.node().is_leader_confirmed())
+                && board
+                    .running
+                    .as_ref()
+                    .is_some_and(|running| running.node().is_leader_confirmed())
         };
         let is_linked = |a: &NodeId| voters.iter().all(|b| !self.wires.is_cut(*a, *b));
         voters.len() > 2 && voters.iter().all(|id| is_up(id) && is_linked(id))
@@ -440,12 +462,17 @@ impl World {
 
     fn lose_disk(&mut self) {
         let members = self.committed_membership();
-        // If the cluster chooses its voters automatically, a lost board remains a member, but becomes a learner.
+        // If the cluster chooses its voters automatically, a lost board remains a member, but
+        // becomes a learner.
         let chooses = self.knobs.autopilot.is_some();
-        let is_replaced =
-            |lost: &NodeId| members.removed.contains(lost) || chooses && !members.voters.contains(lost);
+        let is_replaced = |lost: &NodeId| {
+            members.removed.contains(lost) || chooses && !members.voters.contains(lost)
+        };
         self.nemesis.lost = self.nemesis.lost.filter(|lost| !is_replaced(lost));
-        if self.nemesis.lost.is_some() || members.voters.len() < 3 || self.boards.len() >= BOARDS_MAX {
+        if self.nemesis.lost.is_some()
+            || members.voters.len() < 3
+            || self.boards.len() >= BOARDS_MAX
+        {
             return;
         }
         let victim = self.one();
@@ -457,15 +484,17 @@ impl World {
         }
     }
 
-    /// For clusters that choose their voters automatically: tells whether one voter may be lost now. All voters must be
-    /// available, and none may be about to be demoted. Otherwise, a leader that does not know of the loss yet could demote
-    /// another voter as well, and the cluster would have lost its majority for good.
+    /// For clusters that choose their voters automatically: tells whether one voter may be lost
+    /// now. All voters must be available, and none may be about to be demoted. Otherwise, a leader
+    /// that does not know of the loss yet could demote another voter as well, and the cluster would
+    /// have lost its majority for good.
     fn can_be_missed(&self, members: &Membership) -> bool {
         let Some(autopilot) = self.knobs.autopilot else { return true };
         let voters = &members.voters;
         let is_known = |id: &NodeId| {
             self.boards.get(id).is_some_and(|board| {
-                let members_there = board.running.as_ref().map(|running| running.replica.node().membership());
+                let members_there =
+                    board.running.as_ref().map(|running| running.replica.node().membership());
                 members_there == Some(members) && board.paused_until <= self.now
             })
         };
@@ -494,7 +523,8 @@ impl World {
 
     fn draw_change(&mut self, members: &Membership) -> Option<MembershipChange> {
         let newcomer = NodeId(self.boards.len() as u64 + 1);
-        let may_grow = self.boards.len() < BOARDS_MAX && members.voters.len() + members.learners.len() < 8;
+        let may_grow =
+            self.boards.len() < BOARDS_MAX && members.voters.len() + members.learners.len() < 8;
         if self.knobs.autopilot.is_some() {
             return may_grow.then_some(MembershipChange::AddLearner(newcomer));
         }

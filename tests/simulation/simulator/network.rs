@@ -30,8 +30,8 @@ impl Wires {
         self.cut.clear();
     }
 
-    /// Adds a random fault: the boards are cut into two groups, or one board is cut off in both directions or only in one, or a
-    /// single connection is cut.
+    /// Adds a random fault: the boards are cut into two groups, or one board is cut off in both
+    /// directions or only in one, or a single connection is cut.
     pub fn cut_somewhere(&mut self, boards: &[NodeId], rng: &mut fastrand::Rng) {
         if boards.len() < 2 {
             return;
@@ -51,7 +51,10 @@ impl Wires {
     /// These boards can reach each other, but no others.
     pub fn isolate(&mut self, some: &[NodeId], boards: &[NodeId]) {
         for &one in some {
-            boards.iter().filter(|other| !some.contains(other)).for_each(|&other| self.cut_both(one, other));
+            boards
+                .iter()
+                .filter(|other| !some.contains(other))
+                .for_each(|&other| self.cut_both(one, other));
         }
     }
 

@@ -1,36 +1,30 @@
-//! Autopilot in the simulated clusters. Each leader checks the members and requests the changes that autopilot advises. A judge
-//! compares them with the real state of the network and the boards, which no leader knows exactly.
+//! Autopilot in the simulated clusters. Each leader checks the members and requests the changes
+//! that autopilot advises. A judge compares them with the real state of the network and the boards,
+//! which no leader knows exactly.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use solder_base::types::{Bytes, Membership, NodeId, RoleChange, Term};
-use solder_core::{
-    autopilot::{Advice, Autopilot, AutopilotSettings, MembershipStep, Observation},
-    raft::{Node, Role},
-    replica::Event,
-};
+use solder_core::autopilot::{Advice, Autopilot, AutopilotSettings, MembershipStep, Observation};
+use solder_core::raft::{Node, Role};
+use solder_core::replica::Event;
 
-use super::{
-    Micros,
-    boards::Board,
-    checkers::{
-        Verdict,
-        roles::{self, Mesh, Roles},
-    },
-    clients::Asker,
-    knobs::SECOND,
-    network::Wires,
-    world::World,
-};
+use super::Micros;
+use super::boards::Board;
+use super::checkers::Verdict;
+use super::checkers::roles::{self, Mesh, Roles};
+use super::clients::Asker;
+use super::knobs::SECOND;
+use super::network::Wires;
+use super::world::World;
 
-/// A member counts as reachable if it was heard from within this time. Learners that have caught up are contacted rarely
-/// (`Board::seldom`), so they have that much longer.
+/// A member counts as reachable if it was heard from within this time. Learners that have caught up
+/// are contacted rarely (`Board::seldom`), so they have that much longer.
 const HEARD_WITHIN: Micros = 2 * SECOND;
 
-/// The greatest age of a leader's information about voters: the sum of a slow message, a pause, and `HEARD_WITHIN`.
+/// The greatest age of a leader's information about voters: the sum of a slow message, a pause, and
+/// `HEARD_WITHIN`.
 pub(super) const BLIND_MAX: Micros = 12 * SECOND;
 
 const LOOK_EVERY: Micros = SECOND;
@@ -55,11 +49,18 @@ impl Pilot {
     }
 }
 
-fn sightings(node: &Node, pilot: &Pilot, wires: &Wires, now: Micros, seldom: Micros) -> Vec<Observation> {
+fn sightings(
+    node: &Node,
+    pilot: &Pilot,
+    wires: &Wires,
+    now: Micros,
+    seldom: Micros,
+) -> Vec<Observation> {
     let members = node.membership();
     let sighting = |id| {
         let is_me = id == node.id();
-        let within = if members.voters.contains(&id) { HEARD_WITHIN } else { HEARD_WITHIN + seldom };
+        let within =
+            if members.voters.contains(&id) { HEARD_WITHIN } else { HEARD_WITHIN + seldom };
         let has_source = node.is_responsive(id) && node.progress_of(id).is_none();
         let is_reachable =
             is_me || has_source || pilot.reaches(id, now, within) && !node.is_peer_rolled_back(id);
@@ -114,7 +115,8 @@ impl World {
         pilot.looked_at = Some(now);
         let seen = sightings(node, pilot, &self.wires, now, seldom);
         let members = node.membership().clone();
-        let Advice { step, .. } = pilot.autopilot.advise(Duration::from_micros(now), &settings, id, &seen);
+        let Advice { step, .. } =
+            pilot.autopilot.advise(Duration::from_micros(now), &settings, id, &seen);
         match step {
             Some((step, why)) => {
                 let has_waited = now - pilot.term_since >= knobs.replace_after;
@@ -122,16 +124,19 @@ impl World {
                     members.voters.len() % 2 == 1 && members.voters.len() <= knobs.voters_max;
                 self.check_connections(id, &seen, step, is_replacement, has_waited)
                     .map_err(|reason| format!("{id} asks for {step:?} ({why}): {reason}"))?;
-                let blind =
-                    if matches!(step, MembershipStep::Promote(_)) { BLIND_MAX + seldom } else { BLIND_MAX };
+                let blind = if matches!(step, MembershipStep::Promote(_)) {
+                    BLIND_MAX + seldom
+                } else {
+                    BLIND_MAX
+                };
                 self.take_step(id, &members, step, why, blind)
             }
             None => Ok(()),
         }
     }
 
-    /// Checks a step against the connections between the followers that the leader reaches. `is_replacement` is false if the
-    /// number of voters is a reason for a demotion.
+    /// Checks a step against the connections between the followers that the leader reaches.
+    /// `is_replacement` is false if the number of voters is a reason for a demotion.
     fn check_connections(
         &mut self,
         leader: NodeId,
@@ -145,8 +150,11 @@ impl World {
             reached.filter(|member| member.is_voter == is_voter).map(|member| member.id).collect()
         };
         let are_connected = |one, other| self.wires.are_connected(one, other);
-        let mesh =
-            Mesh { voters: followers(true), learners: followers(false), are_connected: &are_connected };
+        let mesh = Mesh {
+            voters: followers(true),
+            learners: followers(false),
+            are_connected: &are_connected,
+        };
         match step {
             MembershipStep::Promote(id) if !mesh.reaches_voters(id, None) => {
                 Err("it cannot reach a voter".into())
@@ -154,7 +162,9 @@ impl World {
             MembershipStep::Demote(id) if is_replacement && mesh.voters.contains(&id) => {
                 self.report.disconnected_replaced += 1;
                 let is_right = has_waited && mesh.has_better_learner(id);
-                is_right.then_some(()).ok_or_else(|| "it is too early, or no learner is better".into())
+                is_right
+                    .then_some(())
+                    .ok_or_else(|| "it is too early, or no learner is better".into())
             }
             _ => Ok(()),
         }
@@ -163,22 +173,27 @@ impl World {
     /// Leaves out the first voter, so that the cluster can elect its first leader.
     pub(super) fn put_behind_nat(&mut self) {
         let Some(knobs) = self.knobs.autopilot.filter(|knobs| knobs.behind_nat > 0) else { return };
-        self.wires.behind_nat = self.rng.choose_multiple(self.genesis.members().skip(1), knobs.behind_nat);
+        self.wires.behind_nat =
+            self.rng.choose_multiple(self.genesis.members().skip(1), knobs.behind_nat);
     }
 
-    /// Long after the faults have stopped: checks that no voter lacks a connection that a learner in its place would have.
+    /// Long after the faults have stopped: checks that no voter lacks a connection that a learner
+    /// in its place would have.
     pub(super) fn voters_are_connected(&self) -> Verdict {
         let leader = self.newest_leader().ok_or("no leader")?;
-        let members = self.boards[&leader].running.as_ref().expect("it leads").replica.node().membership();
+        let members =
+            self.boards[&leader].running.as_ref().expect("it leads").replica.node().membership();
         let are_connected = |one, other| self.wires.are_connected(one, other);
-        let reached =
-            |ids: &BTreeSet<NodeId>| ids.iter().copied().filter(|id| are_connected(leader, *id)).collect();
+        let reached = |ids: &BTreeSet<NodeId>| {
+            ids.iter().copied().filter(|id| are_connected(leader, *id)).collect()
+        };
         let (voters, learners) = (reached(&members.voters), reached(&members.learners));
         let mesh = Mesh { voters, learners, are_connected: &are_connected };
         match mesh.voters.iter().find(|id| mesh.has_better_learner(**id)) {
-            Some(id) => {
-                Err(format!("{id} still votes: {members:?}, behind NAT: {:?}", self.wires.behind_nat))
-            }
+            Some(id) => Err(format!(
+                "{id} still votes: {members:?}, behind NAT: {:?}",
+                self.wires.behind_nat
+            )),
             None => Ok(()),
         }
     }
@@ -193,11 +208,13 @@ impl World {
     ) -> Verdict {
         let since = self.now.saturating_sub(blind);
         let links = &self.links;
-        let was_there =
-            |id| id == leader || links.get(&(leader, id)).is_some_and(|linked_at| *linked_at >= since);
+        let was_there = |id| {
+            id == leader || links.get(&(leader, id)).is_some_and(|linked_at| *linked_at >= since)
+        };
         let change = step.change();
-        let after =
-            members.with_change(change).ok_or_else(|| format!("{change:?} does not fit {members:?}"))?;
+        let after = members
+            .with_change(change)
+            .ok_or_else(|| format!("{change:?} does not fit {members:?}"))?;
         roles::step(&members.voters, &after.voters, was_there)
             .map_err(|reason| format!("{leader} asks for {change:?} ({why}): {reason}"))?;
         self.report.roles_changed += 1;
@@ -211,7 +228,8 @@ impl World {
     fn note_links(&mut self, id: NodeId) {
         let is_up = |board: &Board| board.running.is_some() && board.paused_until <= self.now;
         let others = self.boards.values().filter(|board| board.id != id && is_up(board));
-        let linked = others.map(|board| board.id).filter(|other| self.wires.are_connected(id, *other));
+        let linked =
+            others.map(|board| board.id).filter(|other| self.wires.are_connected(id, *other));
         let linked: Vec<NodeId> = linked.collect();
         self.links.extend(linked.into_iter().map(|other| ((id, other), self.now)));
     }
@@ -219,9 +237,12 @@ impl World {
     /// After the faults have stopped: checks that the roles are right.
     pub(super) fn roles_are_settled(&self) -> Result<(), String> {
         let Some(knobs) = self.knobs.autopilot else { return Ok(()) };
-        let nodes = self.boards.values().filter_map(|board| Some(board.running.as_ref()?.replica.node()));
+        let nodes =
+            self.boards.values().filter_map(|board| Some(board.running.as_ref()?.replica.node()));
         let leaders = nodes.filter(|node| node.role() == Role::Leader);
-        let Some(leader) = leaders.max_by_key(|node| node.term()) else { return Err("no leader".into()) };
+        let Some(leader) = leaders.max_by_key(|node| node.term()) else {
+            return Err("no leader".into());
+        };
         let members = leader.membership();
         let is_lost = |id: &&NodeId| self.boards.get(*id).is_none_or(|board| board.lost);
         let roles = Roles {

@@ -1,34 +1,34 @@
 //! Stories: situations that occur too rarely at random are played scene by scene.
 //!
-//! A story checks the boards every millisecond, and does what its next scene needs. If a scene does not come about in time, the
-//! story gives up: all boards get power, the network is repaired, and the story begins again.
+//! A story checks the boards every millisecond, and does what its next scene needs. If a scene does
+//! not come about in time, the story gives up: all boards get power, the network is repaired, and
+//! the story begins again.
 
 use solder_base::types::{Index, NodeId};
-use solder_core::{
-    raft::{Node, Role},
-    replica::Event,
-};
+use solder_core::raft::{Node, Role};
+use solder_core::replica::Event;
 
-use super::{
-    Micros,
-    boards::{Image, Running},
-    checkers::{Verdict, history::Op},
-    clients::{Asked, Asker},
-    knobs::{MILLI, SECOND},
-    nemesis::Fault,
-    world::{Happening, World},
-};
+use super::Micros;
+use super::boards::{Image, Running};
+use super::checkers::Verdict;
+use super::checkers::history::Op;
+use super::clients::{Asked, Asker};
+use super::knobs::{MILLI, SECOND};
+use super::nemesis::Fault;
+use super::world::{Happening, World};
 
 /// All stories need three boards.
 #[derive(Clone, Copy, Debug)]
 pub enum Story {
-    /// Raft thesis, figure 3.7: an entry of an older term reaches a majority, and then a board that never had the entry is
-    /// elected.
+    /// Raft thesis, figure 3.7: an entry of an older term reaches a majority, and then a board that
+    /// never had the entry is elected.
     FigureEight,
-    /// A leader with a slow clock is suspended after its round of heartbeats was answered. Meanwhile, others lead and write.
+    /// A leader with a slow clock is suspended after its round of heartbeats was answered.
+    /// Meanwhile, others lead and write.
     StandingLeader,
-    /// Two of three boards commit entries, and the storage of one of them is replaced with a copy from before. Then the other one
-    /// is cut off, and the third, which has none of the entries, asks for votes.
+    /// Two of three boards commit entries, and the storage of one of them is replaced with a copy
+    /// from before. Then the other one is cut off, and the third, which has none of the entries,
+    /// asks for votes.
     OldVoter,
 }
 
@@ -73,7 +73,8 @@ enum Scene {
     StandsStill,
     /// The storage of one board has been copied, and another one is cut off.
     Copied(Cast),
-    /// The storage has been replaced with the copy. The first board, which has all entries, is cut off.
+    /// The storage has been replaced with the copy. The first board, which has all entries, is cut
+    /// off.
     Alone,
 }
 
@@ -136,8 +137,11 @@ impl World {
         match scene {
             Scene::Peace if lasts > SECOND => Ok(self.copy_one()),
             Scene::Copied(cast) => {
-                let has_more = |node: &Node| node.role() == Role::Leader && node.commit().0 > cast.only.0 + 2;
-                let Some(image) = self.tale.image.take_if(|_| lasts > UNDER_WAY) else { return Ok(None) };
+                let has_more =
+                    |node: &Node| node.role() == Role::Leader && node.commit().0 > cast.only.0 + 2;
+                let Some(image) = self.tale.image.take_if(|_| lasts > UNDER_WAY) else {
+                    return Ok(None);
+                };
                 if !self.node(cast.first).is_some_and(has_more) {
                     self.tale.image = Some(image);
                     return Ok(None);
@@ -206,7 +210,8 @@ impl World {
         Some(Scene::Orphans { first, only: known.next() })
     }
 
-    /// The new leader is cut off. The third board loses power, and with it every message to it; its vote is already on its disk.
+    /// The new leader is cut off. The third board loses power, and with it every message to it; its
+    /// vote is already on its disk.
     fn hide_successor(&mut self, first: NodeId, only: Index) -> Option<Scene> {
         let second = self.newest_leader()?;
         let third = self.with_disk().into_iter().find(|id| *id != first && *id != second)?;
@@ -226,8 +231,8 @@ impl World {
         Ok(Some(Scene::Return(cast)))
     }
 
-    /// Waits until the third board has the entries that only the first had, but nothing of the first's new term. Then both lose
-    /// power.
+    /// Waits until the third board has the entries that only the first had, but nothing of the
+    /// first's new term. Then both lose power.
     fn cut_before_own_entry(&mut self, cast: Cast) -> Option<Scene> {
         let first = self.node(cast.first)?;
         let has_it = first.progress_of(cast.third)?.matched >= cast.only;
@@ -243,7 +248,9 @@ impl World {
         let leads = self.newest_leader();
         let ticks = self.boards[&SLOW].ticks;
         match scene {
-            Scene::Peace | Scene::HandingOver if leads == Some(SLOW) => Ok(Some(Scene::Leads { ticks })),
+            Scene::Peace | Scene::HandingOver if leads == Some(SLOW) => {
+                Ok(Some(Scene::Leads { ticks }))
+            }
             Scene::Peace => match leads {
                 Some(leader) => {
                     let request = self.take(leader, Asker::Operator, None);
@@ -264,12 +271,13 @@ impl World {
     }
 
     fn is_asked_to_read(&self, board: NodeId) -> bool {
-        let reads = |asked: &Asked| asked.board == board && matches!(asked.op, Some(Op::Get { .. }));
+        let reads =
+            |asked: &Asked| asked.board == board && matches!(asked.op, Some(Op::Get { .. }));
         self.requests.values().any(reads)
     }
 
-    /// Suspends the slow board until just before its next tick, which would begin another round. Once its heartbeats have
-    /// arrived, the others are told that its process has ended.
+    /// Suspends the slow board until just before its next tick, which would begin another round.
+    /// Once its heartbeats have arrived, the others are told that its process has ended.
     fn stand_still(&mut self) -> Scene {
         let until = self.now + self.boards[&SLOW].tick() - 3 * MILLI;
         self.board(SLOW).paused_until = until;

@@ -1,9 +1,11 @@
 //! Prints what happens in a run, if the environment has `TRACE`: for one seed at a time.
 
-use std::{env, sync::LazyLock};
+use std::env;
+use std::sync::LazyLock;
 
 use solder_base::types::NodeId;
-use solder_core::{raft::Node, replica::Effect};
+use solder_core::raft::Node;
+use solder_core::replica::Effect;
 
 use super::Micros;
 
@@ -25,10 +27,13 @@ pub(super) fn tell(now: Micros, what: impl FnOnce() -> String) {
 /// What a board knows and holds, in short.
 pub(super) fn state(node: &Node) -> String {
     let (role, term, vote) = (node.role(), node.term(), node.status().vote);
-    let vote =
-        vote.map_or_else(|| "-".into(), |id| if id.0 == u64::MAX { "old".into() } else { id.to_string() });
+    let vote = vote.map_or_else(
+        || "-".into(),
+        |id| if id.0 == u64::MAX { "old".into() } else { id.to_string() },
+    );
     let leader = node.leader().map_or_else(|| "-".into(), |id| id.to_string());
-    let (last, durable, commit, applied) = (node.last(), node.durable(), node.commit(), node.applied_index());
+    let (last, durable, commit, applied) =
+        (node.last(), node.durable(), node.commit(), node.applied_index());
     let trust = if node.is_leader_confirmed() { "" } else { ", follows none" };
     let old = if node.is_rolled_back() { ", old" } else { "" };
     format!(
@@ -38,7 +43,14 @@ pub(super) fn state(node: &Node) -> String {
 }
 
 /// A board has handled an event. Ticks that changed nothing are left out.
-pub(super) fn handled(now: Micros, id: NodeId, event: &str, before: &str, node: &Node, effects: &[Effect]) {
+pub(super) fn handled(
+    now: Micros,
+    id: NodeId,
+    event: &str,
+    before: &str,
+    node: &Node,
+    effects: &[Effect],
+) {
     let after = state(node);
     if event == "Tick" && effects.is_empty() && after == before {
         return;

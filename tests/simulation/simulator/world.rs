@@ -1,37 +1,30 @@
 //! The queue of events in the order of virtual time, and the two halves of a run.
 
-use std::{
-    cmp::{Ordering, Reverse},
-    collections::{BTreeMap, BinaryHeap},
-};
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use solder_base::types::{Bugs, Membership, NodeId, Revision};
 use solder_core::replica::{Event, PeerMessage, RequestId};
 
-use super::{
-    Micros,
-    boards::{self, Board, Content, Step},
-    checkers::{
-        Verdict,
-        history::History,
-        linearizable,
-        progress::{Deadline, Standing},
-        raft_safety::{Safety, View},
-        truth::Truth,
-    },
-    clients::{Arrival, Asked, Client, Follower, Told},
-    knobs::{Disk, Knobs, MILLI, Network, SECOND, Timing},
-    nemesis::{Fault, Nemesis},
-    network::{self, Wires},
-    stories::Tale,
-};
+use super::Micros;
+use super::boards::{self, Board, Content, Step};
+use super::checkers::history::History;
+use super::checkers::progress::{Deadline, Standing};
+use super::checkers::raft_safety::{Safety, View};
+use super::checkers::truth::Truth;
+use super::checkers::{Verdict, linearizable};
+use super::clients::{Arrival, Asked, Client, Follower, Told};
+use super::knobs::{Disk, Knobs, MILLI, Network, SECOND, Timing};
+use super::nemesis::{Fault, Nemesis};
+use super::network::{self, Wires};
+use super::stories::Tale;
 
-/// The time limit after the last fault for all boards to serve again and to agree. Elections, repeated calls of clients and whole
-/// transfers in small pieces take at most a quarter of it.
+/// The time limit after the last fault for all boards to serve again and to agree. Elections,
+/// repeated calls of clients and whole transfers in small pieces take at most a quarter of it.
 const RECOVERY: Micros = 120 * SECOND;
 
-/// The limit for the steps of a run. A run takes a few thousand steps, rarely a hundred thousand. With more, something repeats
-/// endlessly.
+/// The limit for the steps of a run. A run takes a few thousand steps, rarely a hundred thousand.
+/// With more, something repeats endlessly.
 const STEPS_MAX: u64 = 5_000_000;
 
 /// The statistics of a run, from which a test can see whether enough has happened.
@@ -73,7 +66,8 @@ pub struct Report {
     pub retimed: u64,
     /// How often a leader without free space transferred the leadership.
     pub relieved: u64,
-    /// The changes that autopilot requested. `demoted` counts those that turned a voter into a learner.
+    /// The changes that autopilot requested. `demoted` counts those that turned a voter into a
+    /// learner.
     pub roles_changed: u64,
     pub demoted: u64,
     /// The demotions of voters that lacked a connection to another voter.
@@ -86,11 +80,13 @@ pub struct Report {
     /// How often a board with a full card had to write entries although a majority had room.
     pub fed_full: u64,
     pub cards_full: u64,
-    /// Entries that sources have sent, those of them that a learner sent, and requests to return to the leader.
+    /// Entries that sources have sent, those of them that a learner sent, and requests to return to
+    /// the leader.
     pub relayed: u64,
     pub relayed_by_learners: u64,
     pub returns: u64,
-    /// In swarm worlds: members whose log differed from a new leader's, and faults aimed at such members or at new leaders.
+    /// In swarm worlds: members whose log differed from a new leader's, and faults aimed at such
+    /// members or at new leaders.
     pub diverged: u64,
     pub ambushes: u64,
 }
@@ -284,7 +280,8 @@ impl Eq for Scheduled {}
 impl World {
     pub(super) fn new(seed: u64, knobs: Knobs, bugs: Bugs) -> Result<World, String> {
         let mut world = World {
-            // Not the sequence that was used to draw the settings, so that equal settings can occur with different events.
+            // Not the sequence that was used to draw the settings, so that equal settings can occur
+            // with different events.
             rng: fastrand::Rng::with_seed(seed ^ 0x0050_1DE2),
             bugs,
             now: 0,
@@ -320,7 +317,8 @@ impl World {
     fn found(&mut self) -> Verdict {
         let voters = self.knobs.voters;
         self.genesis = Membership::from_voters((1..=voters).map(NodeId));
-        let learners = self.knobs.learners + self.knobs.autopilot.map_or(0, |autopilot| autopilot.learners);
+        let learners =
+            self.knobs.learners + self.knobs.autopilot.map_or(0, |autopilot| autopilot.learners);
         self.genesis.learners.extend((voters + 1..=voters + learners).map(NodeId));
         for id in self.genesis.members().collect::<Vec<NodeId>>() {
             self.add_board(id, self.genesis.clone());
@@ -348,7 +346,8 @@ impl World {
         if !self.wires.behind_nat.is_empty() {
             self.run_until(self.now + RECOVERY / 2)?;
             self.voters_are_connected()?;
-            // A leader behind NAT cuts off the other boards behind NAT, and all boards must serve in the end.
+            // A leader behind NAT cuts off the other boards behind NAT, and all boards must serve
+            // in the end.
             self.wires.behind_nat.clear();
         }
         let calm_since = self.now;
@@ -391,8 +390,8 @@ impl World {
 
     fn happens(&mut self, happening: Happening) -> Verdict {
         if let Some(until) = self.held_up(&happening) {
-            // The steps of a board's own threads keep their order, and so do messages on one connection. Everything else may
-            // arrive in any order.
+            // The steps of a board's own threads keep their order, and so do messages on one
+            // connection. Everything else may arrive in any order.
             let delay = match &happening {
                 Happening::OnBoard { .. } => 0,
                 Happening::Arrives(message) => {
@@ -521,14 +520,18 @@ impl World {
     }
 
     fn followers_are_done(&self) -> Result<bool, String> {
-        let behind = self.followers.iter().any(|follower| follower.watcher.next() <= self.truth.last());
+        let behind =
+            self.followers.iter().any(|follower| follower.watcher.next() <= self.truth.last());
         match behind {
             true => Ok(false),
-            false => self.followers.iter().try_for_each(|f| f.watcher.finish(&self.truth)).map(|()| true),
+            false => {
+                self.followers.iter().try_for_each(|f| f.watcher.finish(&self.truth)).map(|()| true)
+            }
         }
     }
 
-    /// Checks that everything acknowledged is still there, that no report was left unchecked, and that no request waits forever.
+    /// Checks that everything acknowledged is still there, that no report was left unchecked, and
+    /// that no request waits forever.
     fn finish(&self) -> Verdict {
         let members = self.standings();
         let running = |id| self.boards[&id].running.as_ref().expect("it stands");
@@ -541,7 +544,11 @@ impl World {
         for member in &members {
             let revision = running(member.node).store.revision();
             if revision != self.truth.last() {
-                return Err(format!("{} is at {revision}, {} was reached", member.node, self.truth.last()));
+                return Err(format!(
+                    "{} is at {revision}, {} was reached",
+                    member.node,
+                    self.truth.last()
+                ));
             }
         }
         if self.safety.unchecked() > 0 {
@@ -555,7 +562,9 @@ impl World {
         // The largest value, and what is added by rounding when the timeouts change.
         let ticks_max = 110;
         match self.requests.values().find(|asked| ticks_since(asked) > ticks_max) {
-            Some(asked) => Err(format!("{} has not answered in {} ticks", asked.board, ticks_since(asked))),
+            Some(asked) => {
+                Err(format!("{} has not answered in {} ticks", asked.board, ticks_since(asked)))
+            }
             None => Ok(()),
         }
     }

@@ -1,17 +1,13 @@
 //! Writers that record their answers, and the comparison of these records with the store.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
-use crate::support::{
-    client::{Client, Rows, Trouble},
-    follower::Change,
-};
+use crate::support::client::{Client, Rows, Trouble};
+use crate::support::follower::Change;
 
 /// The common prefix of all keys.
 pub(crate) const PREFIX: &[u8] = b"w/";
@@ -65,8 +61,14 @@ impl Writer {
         (0..count).map(|number| Writer { number, next: 0, value_bytes }).collect()
     }
 
-    /// Writes until the connection breaks or `stop` is set. After `ending`, broken connections are expected.
-    pub(crate) fn run(&mut self, address: SocketAddr, ending: &AtomicBool, stop: &AtomicBool) -> Outcome {
+    /// Writes until the connection breaks or `stop` is set. After `ending`, broken connections are
+    /// expected.
+    pub(crate) fn run(
+        &mut self,
+        address: SocketAddr,
+        ending: &AtomicBool,
+        stop: &AtomicBool,
+    ) -> Outcome {
         let mut client = Client::new(address);
         let mut outcome = Outcome::default();
         while !stop.load(Ordering::Relaxed) {
@@ -123,19 +125,28 @@ impl Book {
         self.last
     }
 
-    /// Compares the clients' puts since the last time with the watch's events since then, and both with the current content.
+    /// Compares the clients' puts since the last time with the watch's events since then, and both
+    /// with the current content.
     pub(crate) fn audit(&mut self, attempts: &[Attempt], changes: &[Change], there: &Rows) {
         let first = self.last + 1;
         for change in changes {
-            assert_eq!(change.revision, self.last + 1, "the watch has a gap or repeats itself: {change:?}");
+            assert_eq!(
+                change.revision,
+                self.last + 1,
+                "the watch has a gap or repeats itself: {change:?}"
+            );
             self.last = change.revision;
         }
-        assert_eq!(there.revision, self.last, "the store's revision is not that of the last change");
+        assert_eq!(
+            there.revision, self.last,
+            "the store's revision is not that of the last change"
+        );
         let mut by_value = BTreeMap::new();
         for attempt in attempts {
             by_value.insert(&attempt.value, attempt);
             let Some(revision) = attempt.acknowledged else { continue };
-            let change = usize::try_from(revision - first).ok().and_then(|place| changes.get(place));
+            let change =
+                usize::try_from(revision - first).ok().and_then(|place| changes.get(place));
             let told = change.map(|change| (&change.key, change.value.as_ref()));
             assert_eq!(
                 told,
@@ -144,11 +155,14 @@ impl Book {
             );
         }
         for change in changes {
-            let value =
-                change.value.as_ref().unwrap_or_else(|| panic!("a delete without a request: {change:?}"));
+            let value = change
+                .value
+                .as_ref()
+                .unwrap_or_else(|| panic!("a delete without a request: {change:?}"));
             // Each value is removed here, since a put has only one effect.
-            let attempt =
-                by_value.remove(value).unwrap_or_else(|| panic!("written by no put, or twice: {change:?}"));
+            let attempt = by_value
+                .remove(value)
+                .unwrap_or_else(|| panic!("written by no put, or twice: {change:?}"));
             assert!(
                 attempt.acknowledged.is_none_or(|revision| revision == change.revision)
                     && attempt.key == change.key,
@@ -157,7 +171,8 @@ impl Book {
             );
             self.state.insert(change.key.clone(), (value.clone(), change.revision));
         }
-        let rows = there.rows.iter().map(|row| (row.key.clone(), (row.value.clone(), row.modified)));
+        let rows =
+            there.rows.iter().map(|row| (row.key.clone(), (row.value.clone(), row.modified)));
         let rows: BTreeMap<_, _> = rows.collect();
         for (key, want) in &self.state {
             let name = String::from_utf8_lossy(key);
@@ -209,7 +224,8 @@ mod tests {
     fn consistent_records_are_accepted() {
         assert_eq!(audit(&[], &[], 1, &[]), None);
         let told = [change(2, "a", "1"), change(3, "b", "2"), change(4, "a", "3")];
-        let tried = || [attempt("a", "1", Some(2)), attempt("b", "2", Some(3)), attempt("b", "4", None)];
+        let tried =
+            || [attempt("a", "1", Some(2)), attempt("b", "2", Some(3)), attempt("b", "4", None)];
         let unknown = [attempt("a", "3", None)];
         let tried: Vec<Attempt> = tried().into_iter().chain(unknown).collect();
         assert_eq!(audit(&tried, &told, 4, &[("a", "3", 4), ("b", "2", 3)]), None);

@@ -1,30 +1,27 @@
-//! Acknowledged writes are kept: the running binary is killed, stopped, and run on a full disk, with 64 writers.
+//! Acknowledged writes are kept: the running binary is killed, stopped, and run on a full disk,
+//! with 64 writers.
 //!
-//! After every round the store must have every acknowledged put with its value and revision. Its revision must not have gone
-//! back, and a watch that continued through the round must have got every revision once. A put without an answer may have
-//! happened or not.
+//! After every round the store must have every acknowledged put with its value and revision. Its
+//! revision must not have gone back, and a watch that continued through the round must have got
+//! every revision once. A put without an answer may have happened or not.
 //!
-//! `ROUNDS=50` is for the long run. Full disks are file systems in memory, which only root can mount. Without root, those tests
-//! print that they are skipped.
+//! `ROUNDS=50` is for the long run. Full disks are file systems in memory, which only root can
+//! mount. Without root, those tests print that they are skipped.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    thread,
-    time::{Duration, Instant},
-};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tempfile::TempDir;
 
 use super::crash::book::{Book, Outcome, PREFIX, Put, Writer};
+use crate::support::client::{Client, Trouble};
+use crate::support::disk::SmallDisk;
+use crate::support::follower::Follower;
+use crate::support::server::{Server, is_etcd};
+use crate::support::skip;
 use crate::support::wait::until_ok;
-use crate::support::{
-    client::{Client, Trouble},
-    disk::SmallDisk,
-    follower::Follower,
-    server::{Server, is_etcd},
-    skip,
-};
 
 mod book;
 
@@ -81,7 +78,10 @@ impl Scene {
     }
 
     /// Runs all writers while `meanwhile` goes on. They end with it at the latest.
-    fn write(&mut self, meanwhile: impl FnOnce(&mut Server, &mut fastrand::Rng, &AtomicBool)) -> Outcome {
+    fn write(
+        &mut self,
+        meanwhile: impl FnOnce(&mut Server, &mut fastrand::Rng, &AtomicBool),
+    ) -> Outcome {
         let (ending, stop) = (AtomicBool::new(false), AtomicBool::new(false));
         let address = self.server.address();
         thread::scope(|scope| {
@@ -99,13 +99,28 @@ impl Scene {
 
     /// Once the server serves again, checks that its content matches the record.
     fn audit(&mut self, outcome: &Outcome) {
-        assert!(outcome.odd.is_empty(), "without a reason: {:?}", &outcome.odd[..outcome.odd.len().min(5)]);
+        assert!(
+            outcome.odd.is_empty(),
+            "without a reason: {:?}",
+            &outcome.odd[..outcome.odd.len().min(5)]
+        );
         let there = self.server.client().prefix(PREFIX).expect("reads go on");
-        assert!(there.revision >= self.book.last(), "from {} back to {}", self.book.last(), there.revision);
+        assert!(
+            there.revision >= self.book.last(),
+            "from {} back to {}",
+            self.book.last(),
+            there.revision
+        );
         let changes = self.follower.reach(there.revision);
         // An earlier process sent many of these events. The current one must know all of them.
-        let anew = Follower::new(self.server.address(), PREFIX, self.book.last() + 1).reach(there.revision);
-        assert!(anew == changes, "{} changes were told, {} are in the history", changes.len(), anew.len());
+        let anew = Follower::new(self.server.address(), PREFIX, self.book.last() + 1)
+            .reach(there.revision);
+        assert!(
+            anew == changes,
+            "{} changes were told, {} are in the history",
+            changes.len(),
+            anew.len()
+        );
         self.book.audit(&outcome.attempts, &changes, &there);
     }
 }
@@ -128,11 +143,14 @@ fn flushing_often() -> &'static [&'static str] {
     if is_etcd() { &[] } else { &["--flush-interval=50ms"] }
 }
 
-/// Waits until the writers have done something, however slow this machine is, and then for some time.
+/// Waits until the writers have done something, however slow this machine is, and then for some
+/// time.
 fn work_on(server: &Server, from: i64, rng: &mut fastrand::Rng) {
-    until_ok(PATIENCE, || match server.client().get(b"x").map_or(from, |rows| rows.revision) - from {
-        PUTS.. => Ok(()),
-        puts => Err(format!("only {puts} of {PUTS} puts")),
+    until_ok(PATIENCE, || {
+        match server.client().get(b"x").map_or(from, |rows| rows.revision) - from {
+            PUTS.. => Ok(()),
+            puts => Err(format!("only {puts} of {PUTS} puts")),
+        }
     });
     thread::sleep(some_time(rng));
 }
@@ -211,7 +229,8 @@ fn assert_clear(outcome: &Outcome) {
 fn disarm(client: &mut Client) {
     let alarms = client.call("/v3/maintenance/alarm", &json!({})).expect("alarms can be asked for");
     for alarm in alarms["alarms"].as_array().into_iter().flatten() {
-        let request = json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
+        let request =
+            json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
         match client.call("/v3/maintenance/alarm", &request) {
             // The server has not noticed the space yet.
             Err(Trouble::Refused { status: 429, .. }) => return,
@@ -220,7 +239,8 @@ fn disarm(client: &mut Client) {
     }
 }
 
-/// Once there is space again, a put must succeed soon. The alarm may come back until the server has noticed the space.
+/// Once there is space again, a put must succeed soon. The alarm may come back until the server has
+/// noticed the space.
 fn resume(scene: &mut Scene) -> Outcome {
     let mut client = scene.server.client();
     let mut outcome = Outcome::default();
@@ -234,13 +254,15 @@ fn resume(scene: &mut Scene) -> Outcome {
     outcome
 }
 
-/// Waits until the writers have used up what the server had reserved, which takes a slow machine longer. Some servers find room again
-/// and again in what they free.
+/// Waits until the writers have used up what the server had reserved, which takes a slow machine
+/// longer. Some servers find room again and again in what they free.
 fn until_refused(server: &Server) {
     let deadline = Instant::now() + RESERVED;
     let has_alarm = || {
         let alarms = server.client().call("/v3/maintenance/alarm", &json!({}));
-        alarms.is_ok_and(|alarms| alarms["alarms"].as_array().is_some_and(|alarms| !alarms.is_empty()))
+        alarms.is_ok_and(|alarms| {
+            alarms["alarms"].as_array().is_some_and(|alarms| !alarms.is_empty())
+        })
     };
     while !has_alarm() && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(20));

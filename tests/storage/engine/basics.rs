@@ -1,8 +1,8 @@
 //! The basic functions of a member.
 
 use solder_base::types::{
-    Command, DeleteRangeRequest, Error, KeyRange, OpOutcome, Outcome, RangeRequest, Revision, TxnOp,
-    TxnRequest,
+    Command, DeleteRangeRequest, Error, KeyRange, OpOutcome, Outcome, RangeRequest, Revision,
+    TxnOp, TxnRequest,
 };
 
 use super::fixture::{get, options, put, put_of, rows, with};
@@ -41,10 +41,12 @@ fn a_long_range_comes_in_slices_at_one_revision() {
         let tasks: Vec<_> = (0..KEYS)
             .map(|number| {
                 let member = member.clone();
-                executor.spawn(async move { put(&member, &format!("key{number:05}"), "value").await })
+                executor
+                    .spawn(async move { put(&member, &format!("key{number:05}"), "value").await })
             })
             .collect();
-        // The member rejects some puts as overload. Retry them only after all others have finished, so the queue is empty.
+        // The member rejects some puts as overload. Retry them only after all others have finished,
+        // so the queue is empty.
         let mut rejected = Vec::new();
         for (number, task) in tasks.into_iter().enumerate() {
             if let Err(error) = task.await {
@@ -58,11 +60,17 @@ fn a_long_range_comes_in_slices_at_one_revision() {
         let request = RangeRequest { range: KeyRange::prefix(b"key"), ..RangeRequest::default() };
         let mut reader = member.range(request, false).await.unwrap();
         let first = reader.next().await.unwrap();
-        assert!(first.rows.len() <= 1000 && first.end.is_none(), "{} rows at once", first.rows.len());
+        assert!(
+            first.rows.len() <= 1000 && first.end.is_none(),
+            "{} rows at once",
+            first.rows.len()
+        );
         // Changes meanwhile do not affect the range, not even a compaction.
         let all = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
         let deleted = member.propose(Command::DeleteRange(all)).await.unwrap();
-        assert!(matches!(&deleted.outcome, Outcome::Delete(delete) if delete.deleted == KEYS as u64));
+        assert!(
+            matches!(&deleted.outcome, Outcome::Delete(delete) if delete.deleted == KEYS as u64)
+        );
         member.compact(member.header().revision, false).await.unwrap();
         let mut count = first.rows.len();
         loop {
@@ -83,7 +91,8 @@ fn the_places_in_an_outcome_can_be_read() {
     let dir = tempfile::tempdir().unwrap();
     with(options(dir.path()), |member, _| async move {
         put(&member, "a", "before").await.unwrap();
-        let range = TxnOp::Range(RangeRequest { range: KeyRange::all(), ..RangeRequest::default() });
+        let range =
+            TxnOp::Range(RangeRequest { range: KeyRange::all(), ..RangeRequest::default() });
         let Command::Put(mut inner) = put_of("a", "after") else { unreachable!() };
         inner.prev_kv = true;
         let success = vec![range.clone(), TxnOp::Put(inner), range];

@@ -1,10 +1,8 @@
 //! Data directories: created, locked, refused.
 
-use std::{
-    fs,
-    os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
-};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 
 use futures_lite::future;
 use solder_base::types::{ClusterId, NodeId};
@@ -41,13 +39,15 @@ fn foreign_files_are_not_touched() {
     fs::write(dir.path().join("letter.txt"), "dear board").unwrap();
     let text = refusal(dir.path());
     assert!(text.contains("\"letter.txt\" but no member.toml"), "{text}");
-    let names: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().file_name()).collect();
+    let names: Vec<_> =
+        fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().file_name()).collect();
     assert_eq!(names, ["letter.txt"]);
     let text = refusal(&dir.path().join("letter.txt"));
     assert!(text.contains("not a directory"), "{text}");
 }
 
-/// The power failed once a joining board had its id. At the next start, its settings are those of a founder.
+/// The power failed once a joining board had its id. At the next start, its settings are those of a
+/// founder.
 #[test]
 fn a_joining_board_founds_no_cluster() {
     let dir = tempfile::tempdir().unwrap();
@@ -94,7 +94,8 @@ fn an_interrupted_first_start_is_continued() {
 
 /// The lines of a member.toml: those except `starts`, and the marks in `starts`.
 fn starts(text: &str) -> (Vec<&str>, Vec<&str>) {
-    let (starts, others): (Vec<&str>, _) = text.lines().partition(|line| line.starts_with("starts = ["));
+    let (starts, others): (Vec<&str>, _) =
+        text.lines().partition(|line| line.starts_with("starts = ["));
     let marks = starts.iter().flat_map(|line| line.split('"')).filter(|word| word.contains('-'));
     (others, marks.collect())
 }
@@ -114,9 +115,12 @@ fn a_foreign_member_toml_is_refused() {
     let text = refusal(dir.path());
     assert!(text.contains(path.to_str().unwrap()) && text.contains("format 2"), "{text}");
 
-    for bad in
-        ["", "format = ", "format = 1\n", "format = 1\ncluster_id = \"0\"\nmember_id = \"1\"\nname = \"\"\n"]
-    {
+    for bad in [
+        "",
+        "format = ",
+        "format = 1\n",
+        "format = 1\ncluster_id = \"0\"\nmember_id = \"1\"\nname = \"\"\n",
+    ] {
         let (dir, _) = with_member_toml(|_| bad.into());
         let text = refusal(dir.path());
         assert!(text.contains("member.toml is damaged"), "{bad:?}: {text}");
@@ -151,7 +155,11 @@ fn ids_are_made_from_urls_and_token_and_stay() {
     let first = ids(|_| {}, dirs[0].path());
     assert_eq!(ids(|_| {}, dirs[1].path()), first);
     assert_ne!(ids(|options| options.cluster_token = "another".into(), dirs[2].path()), first);
-    let moved = ids(|options| options.peer_urls = vec!["http://elsewhere:2380".into()], dirs[0].path());
+    let moved =
+        ids(|options| options.peer_urls = vec!["http://elsewhere:2380".into()], dirs[0].path());
     assert_eq!(moved, first, "given once");
-    with(options(dirs[0].path()), |member, _| async move { assert_eq!(get(&member, "a").await, None) });
+    with(
+        options(dirs[0].path()),
+        |member, _| async move { assert_eq!(get(&member, "a").await, None) },
+    );
 }

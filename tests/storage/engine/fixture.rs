@@ -1,6 +1,8 @@
 //! A member for tests.
 
-use std::{path::Path, rc::Rc, time::Duration};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future;
@@ -44,7 +46,10 @@ where
 }
 
 /// Runs a member until it ends.
-pub(crate) fn run_to_end<F>(opened: OpenedMember, test: impl FnOnce(Member) -> F) -> Result<(), FatalError>
+pub(crate) fn run_to_end<F>(
+    opened: OpenedMember,
+    test: impl FnOnce(Member) -> F,
+) -> Result<(), FatalError>
 where
     F: Future<Output = ()>,
 {

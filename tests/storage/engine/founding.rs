@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::types::{
-    AutopilotChange, Command, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest,
+    AutopilotChange, Command, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp,
+    TxnRequest,
 };
 use solder_node::member::{Bootstrap, ClusterSettingsChange, Formation, Member, Options};
 
@@ -50,7 +51,8 @@ async fn refuses_writes(member: &Member) {
 fn no_write_is_acknowledged_before_all_have_joined() {
     let dir = tempfile::tempdir().unwrap();
     with(founder(dir.path()), |member, _| async move { refuses_writes(&member).await });
-    // The same after a restart. Waiting writes are done once the boards that have joined are enough.
+    // The same after a restart. Waiting writes are done once the boards that have joined are
+    // enough.
     with(founder(dir.path()), |member, executor| async move {
         refuses_writes(&member).await;
         let late = member.clone();
@@ -67,19 +69,29 @@ fn no_write_is_acknowledged_before_all_have_joined() {
     with(founder(dir.path()), |member, _| async move {
         assert_eq!(put(&member, "a", "3").await, Ok(Revision(4)));
         let settings = member.membership().cluster_settings().await.unwrap();
-        assert_eq!((settings.voters_max, settings.replace_after_s, settings.learners_max), (5, 60, 100));
+        assert_eq!(
+            (settings.voters_max, settings.replace_after_s, settings.learners_max),
+            (5, 60, 100)
+        );
     });
 }
 
 async fn has_token(member: &Member, token: &str) -> bool {
-    member.joining().invitations().await.expect("it serves").iter().any(|invitee| invitee.id == token)
+    member
+        .joining()
+        .invitations()
+        .await
+        .expect("it serves")
+        .iter()
+        .any(|invitee| invitee.id == token)
 }
 
 fn of(size: u32) -> ClusterSettingsChange {
     ClusterSettingsChange { size: Some(size), ..ClusterSettingsChange::default() }
 }
 
-/// The boards may be switched on weeks apart. The token's lifetime begins when the last one has joined.
+/// The boards may be switched on weeks apart. The token's lifetime begins when the last one has
+/// joined.
 #[test]
 fn a_token_does_not_expire_before_all_have_joined() {
     let dir = tempfile::tempdir().unwrap();
@@ -128,10 +140,12 @@ fn roles_have_reasons() {
         while member.membership().cluster_settings().await.unwrap().voters_max == 0 {
             async_io::Timer::after(Duration::from_millis(10)).await;
         }
-        let (added, _) = member.membership().add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
+        let (added, _) =
+            member.membership().add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
         // A new leader gives the others time to answer.
         let mut whys = Vec::new();
-        while !whys.last().is_some_and(|why: &String| why.starts_with("learner: not reached for ")) {
+        while !whys.last().is_some_and(|why: &String| why.starts_with("learner: not reached for "))
+        {
             async_io::Timer::after(Duration::from_millis(50)).await;
             let roles = member.membership().roles().await.unwrap();
             let role = roles.into_iter().find(|role| role.id == added.id);

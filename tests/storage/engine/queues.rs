@@ -1,10 +1,8 @@
 //! Queues of keys, in which locks and elections wait.
 
 use solder_base::types::{Bytes, LeaseId};
-use solder_node::{
-    member::Member,
-    recipes::{AcquireError, Contender},
-};
+use solder_node::member::Member;
+use solder_node::recipes::{AcquireError, Contender};
 
 use super::fixture::{options, with};
 
@@ -31,7 +29,11 @@ fn a_lease_that_has_ended_has_no_turn_even_if_no_key_is_older() {
         }
         assert_eq!(first.try_acquire().await, Err(AcquireError::KeyDeleted), "the queue is empty");
         let third = place(&member, 3).await;
-        assert_eq!(second.try_acquire().await, Err(AcquireError::KeyDeleted), "a younger key has its turn");
+        assert_eq!(
+            second.try_acquire().await,
+            Err(AcquireError::KeyDeleted),
+            "a younger key has its turn"
+        );
         assert!(third.try_acquire().await.is_ok_and(|turn| turn.is_some()));
     });
 }

@@ -1,6 +1,8 @@
 //! `--force-new-cluster`: recovers a cluster that has lost its majority.
 
-use std::{fs, path::Path, time::Duration};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
 use solder_base::types::{ClusterId, Command, NodeId};
 use solder_node::member::{self, Bootstrap, InitialCluster, Options};
@@ -12,8 +14,8 @@ fn forced(dir: &Path) -> Options {
     Options { force_new_cluster: true, ..options(dir) }
 }
 
-/// A member with one key in its database and one only in its log, and a second voter that is missing. So a further put is in its
-/// log, but not committed.
+/// A member with one key in its database and one only in its log, and a second voter that is
+/// missing. So a further put is in its log, but not committed.
 fn lost() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     with(options(dir.path()), |member, _| async move {
@@ -26,7 +28,8 @@ fn lost() -> TempDir {
         member.propose(grant).await.unwrap();
         member.membership().add(vec!["http://10.0.0.2:2380".into()], false).await.unwrap();
         let late = member.clone();
-        let never = executor.spawn(async move { late.propose(put_of("never committed", "1")).await.is_ok() });
+        let never = executor
+            .spawn(async move { late.propose(put_of("never committed", "1")).await.is_ok() });
         smol::Timer::after(Duration::from_millis(200)).await;
         assert!(!never.is_finished(), "the put was committed without a majority");
     });
@@ -55,7 +58,8 @@ fn serves(options: Options) -> Seen {
 #[test]
 fn a_survivor_becomes_a_new_cluster_only_once() {
     let dir = lost();
-    let (old, me) = member::open(options(dir.path())).map(|opened| (opened.ids().0, opened.ids().1)).unwrap();
+    let (old, me) =
+        member::open(options(dir.path())).map(|opened| (opened.ids().0, opened.ids().1)).unwrap();
     let seen = serves(forced(dir.path()));
     assert_eq!(seen.members, [me]);
     assert_ne!(seen.cluster, old, "old peers are refused");
@@ -90,7 +94,8 @@ fn without_data_nothing_is_created() {
 fn a_founder_without_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let url = |port: u16| vec![format!("http://127.0.0.1:{port}")];
-    let members: InitialCluster = [("a".into(), url(1)), ("b".into(), url(2)), ("c".into(), url(3))].into();
+    let members: InitialCluster =
+        [("a".into(), url(1)), ("b".into(), url(2)), ("c".into(), url(3))].into();
     let me = Options {
         name: "a".into(),
         peer_urls: url(1),

@@ -1,6 +1,8 @@
 //! Disks that are full, failing or slow, and the ways to stop a member.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future;
@@ -48,7 +50,12 @@ impl Twins {
         let dir = tempfile::tempdir().unwrap();
         let mut options = options(dir.path());
         change(&mut options);
-        Twins { options, _dir: dir, disk: SimDisk::new(), database: Arc::new(store::SimBackend::new()) }
+        Twins {
+            options,
+            _dir: dir,
+            disk: SimDisk::new(),
+            database: Arc::new(store::SimBackend::new()),
+        }
     }
 
     fn open(&self) -> member::OpenedMember {
@@ -68,7 +75,9 @@ fn many_writers_share_a_sync() {
         let tasks: Vec<_> = (0..WRITERS)
             .map(|number| {
                 let member = member.clone();
-                executor.spawn(async move { put(&member, &format!("key{number}"), "value").await.unwrap() })
+                executor.spawn(async move {
+                    put(&member, &format!("key{number}"), "value").await.unwrap()
+                })
             })
             .collect();
         let mut revisions = Vec::new();
@@ -128,13 +137,15 @@ fn a_full_log_refuses_and_goes_on() {
         let value = "v".repeat(100_000);
         // While the database takes the entries, the log uses its segments again.
         for number in 0..200 {
-            // On a busy machine, the writer can outrun the flush. The WAL is then full until the flush has finished.
+            // On a busy machine, the writer can outrun the flush. The WAL is then full until the
+            // flush has finished.
             if put(&member, &format!("more{number}"), &value).await.is_err() {
                 put_in_the_end(&member).await;
             }
         }
         database.set_fault(Some(Fault::Full));
-        // If the last flush is still behind, the WAL is full already. Let the flush finish, and fill the database again.
+        // If the last flush is still behind, the WAL is full already. Let the flush finish, and
+        // fill the database again.
         let mut attempts = 0;
         while put(&member, "key0", &value).await.is_err() {
             attempts += 1;
@@ -201,7 +212,8 @@ fn requests_after_the_stop_are_refused() {
     .unwrap();
 }
 
-/// A compaction is usually not physical, and a physical one waits only for the member that was asked.
+/// A compaction is usually not physical, and a physical one waits only for the member that was
+/// asked.
 #[test]
 fn defragmenting_right_after_a_compaction_gives_its_room() {
     let dir = tempfile::tempdir().unwrap();
@@ -240,7 +252,10 @@ fn no_put_exceeds_the_quota() {
         while member.maintenance().alarms().await.unwrap() != [own] {}
         assert_eq!(put(&member, "small", "1").await, Err(Error::NoSpace));
         let delete = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
-        assert!(member.propose(Command::DeleteRange(delete)).await.is_ok(), "what gives room is taken");
+        assert!(
+            member.propose(Command::DeleteRange(delete)).await.is_ok(),
+            "what gives room is taken"
+        );
         member.compact(member.header().revision, true).await.unwrap();
         polled_all_the_time(member.maintenance().defragment()).await.unwrap();
         let size = member.maintenance().status().db_size_bytes;

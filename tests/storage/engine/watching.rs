@@ -1,20 +1,20 @@
 //! Watches and leases of a member.
 
-use std::{
-    cell::RefCell,
-    collections::BTreeMap,
-    path::Path,
-    rc::Rc,
-    thread,
-    time::{Duration, Instant},
-};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
 use solder_base::types::{
     Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_node::member::{Member, Options, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
+use solder_node::member::{
+    Member, Options, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
+};
 
 use super::fixture::{get, introduced, options, put, put_of, with};
 
@@ -56,7 +56,10 @@ fn told(message: &WatchMessage) -> Vec<(KeyRev, String, Option<String>)> {
 }
 
 /// Takes messages up to one with this revision.
-async fn until(stream: &mut WatchStream, revision: Revision) -> Vec<(KeyRev, String, Option<String>)> {
+async fn until(
+    stream: &mut WatchStream,
+    revision: Revision,
+) -> Vec<(KeyRev, String, Option<String>)> {
     let mut all = Vec::new();
     while all.last().is_none_or(|(rev, ..): &(KeyRev, _, _)| rev.main < revision) {
         all.extend(told(&next(stream).await));
@@ -106,13 +109,16 @@ fn a_hundred_watchers_share_each_event() {
         let tasks: Vec<_> = (0..100)
             .map(|_| {
                 let mut stream = member.watch_stream();
-                stream.create(WatchId(0), watch(KeyRange::prefix(b"k"), 0)).expect("no private keys");
+                stream
+                    .create(WatchId(0), watch(KeyRange::prefix(b"k"), 0))
+                    .expect("no private keys");
                 executor.spawn(async move { until(&mut stream, Revision(201)).await })
             })
             .collect();
         let mut expected = Vec::new();
         for number in 0..200 {
-            let revision = put(&member, &format!("k{}", number % 7), &number.to_string()).await.unwrap();
+            let revision =
+                put(&member, &format!("k{}", number % 7), &number.to_string()).await.unwrap();
             let key = format!("k{}", number % 7);
             expected.push((KeyRev { main: revision, sub: 0 }, key, Some(number.to_string())));
         }
@@ -141,7 +147,8 @@ fn a_slow_watcher_misses_nothing_and_delays_no_other() {
         assert_eq!(slow.synced(), None);
         let all = until(&mut slow, Revision(301)).await;
         let keys: Vec<_> = all.iter().map(|(rev, key, _)| (rev.main.0, key.clone())).collect();
-        let expected: Vec<_> = (0..300).map(|number| (number + 2, format!("k{number:03}"))).collect();
+        let expected: Vec<_> =
+            (0..300).map(|number| (number + 2, format!("k{number:03}"))).collect();
         assert_eq!(keys, expected);
         put(&member, "k", "live").await.unwrap();
         assert_eq!(told(&next(&mut slow).await).len(), 1);
@@ -208,7 +215,8 @@ fn revisions_come_whole_and_histories_end_where_they_are_compacted() {
         stream.create(WatchId(2), watch(KeyRange::all(), 2)).expect("no private keys");
         let message = next(&mut stream).await;
         assert!(
-            matches!(message.payload, WatchUpdate::Compacted(Revision(3))) && message.watch == WatchId(2)
+            matches!(message.payload, WatchUpdate::Compacted(Revision(3)))
+                && message.watch == WatchId(2)
         );
         stream.create(WatchId(3), watch(KeyRange::single(b"k00"), 3)).expect("no private keys");
         assert_eq!(until(&mut stream, Revision(4)).await.len(), 2);
@@ -274,7 +282,8 @@ fn a_burst_of_events_is_sent_from_history() {
     });
 }
 
-/// The same, but everything is compacted before a watcher that was up to date could read it from history.
+/// The same, but everything is compacted before a watcher that was up to date could read it from
+/// history.
 #[test]
 fn live_watchers_do_not_lose_events_to_compactions() {
     const PUTS: i64 = 20;
@@ -369,15 +378,21 @@ fn progress_is_sent_when_there_are_no_events() {
         let mut stream = member.watch_stream();
         let progress_notify = Some(Duration::from_millis(150));
         stream
-            .create(WatchId(1), WatchRequest { progress_notify, ..watch(KeyRange::single(b"a"), 0) })
+            .create(
+                WatchId(1),
+                WatchRequest { progress_notify, ..watch(KeyRange::single(b"a"), 0) },
+            )
             .expect("no private keys");
         let message = next(&mut stream).await;
-        assert!(matches!(message.payload, WatchUpdate::Progress) && message.revision == Revision(2));
+        assert!(
+            matches!(message.payload, WatchUpdate::Progress) && message.revision == Revision(2)
+        );
         assert!(started.elapsed() >= Duration::from_millis(150));
     });
 }
 
-/// The hub discards history that no watcher reads within 100 ms. The time that the scan took must not count.
+/// The hub discards history that no watcher reads within 100 ms. The time that the scan took must
+/// not count.
 #[test]
 fn history_is_delivered_even_if_every_scan_is_slow() {
     let dir = tempfile::tempdir().unwrap();
@@ -427,12 +442,16 @@ fn an_expired_lease_deletes_its_keys() {
         put_with(&member, "b", lease).await;
         put_with(&member, "a", lease).await;
         let time = member.leases().time_to_live(lease, true).await.unwrap().unwrap();
-        assert_eq!((time.ttl_s, time.granted_ttl_s, time.keys), (0, 1, vec!["a".into(), "b".into()]));
+        assert_eq!(
+            (time.ttl_s, time.granted_ttl_s, time.keys),
+            (0, 1, vec!["a".into(), "b".into()])
+        );
         let all = until(&mut stream, Revision(4)).await;
         let took = requested_at.elapsed();
-        assert!(
-            all.ends_with(&[(KeyRev::new(4, 0), "a".into(), None), (KeyRev::new(4, 1), "b".into(), None)])
-        );
+        assert!(all.ends_with(&[
+            (KeyRev::new(4, 0), "a".into(), None),
+            (KeyRev::new(4, 1), "b".into(), None)
+        ]));
         assert!(took >= Duration::from_secs(1), "too early: {took:?}");
         assert!(member.leases().time_to_live(lease, false).await.unwrap().is_none());
         assert_eq!(member.leases().keep_alive(lease).await, Ok(None));
@@ -492,11 +511,19 @@ fn after_a_restart_leases_have_their_recorded_time() {
     with(options(dir.path()), |member, _| async move {
         let mut left = BTreeMap::new();
         for lease in [short, long, renewed] {
-            let time = member.leases().time_to_live(lease, false).await.unwrap().expect("it has not run out");
+            let time = member
+                .leases()
+                .time_to_live(lease, false)
+                .await
+                .unwrap()
+                .expect("it has not run out");
             left.insert(lease, time.ttl_s);
         }
         assert!((1..=2).contains(&left[&short]), "counted anew: {left:?}");
-        assert!((96..=98).contains(&left[&long]), "two seconds had gone by when it was recorded: {left:?}");
+        assert!(
+            (96..=98).contains(&left[&long]),
+            "two seconds had gone by when it was recorded: {left:?}"
+        );
         assert!((98..=100).contains(&left[&renewed]), "{left:?}");
         soon("the end of the short one", async {
             while member.leases().time_to_live(short, false).await.unwrap().is_some() {
@@ -513,11 +540,18 @@ fn a_lease_id_can_be_granted_once() {
     with(options(dir.path()), |member, _| async move {
         assert_eq!(member.leases().grant(LeaseId(-5), 60).await, Ok((LeaseId(-5), 60)));
         assert_eq!(member.leases().grant(LeaseId(-5), 60).await, Err(Error::LeaseExists));
-        assert_eq!(member.leases().grant(LeaseId(6), 9_000_000_001).await, Err(Error::LeaseTtlTooLarge));
+        assert_eq!(
+            member.leases().grant(LeaseId(6), 9_000_000_001).await,
+            Err(Error::LeaseTtlTooLarge)
+        );
         assert_eq!(member.leases().grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
-        assert_eq!(member.leases().grant(LeaseId(7), 9_000_000_000).await, Ok((LeaseId(7), 9_000_000_000)));
+        assert_eq!(
+            member.leases().grant(LeaseId(7), 9_000_000_000).await,
+            Ok((LeaseId(7), 9_000_000_000))
+        );
         assert_eq!(member.leases().list().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
-        let revoked = member.propose(Command::LeaseRevoke { id: LeaseId(-5), only_in: None }).await.unwrap();
+        let revoked =
+            member.propose(Command::LeaseRevoke { id: LeaseId(-5), only_in: None }).await.unwrap();
         assert!(matches!(revoked.outcome, Outcome::LeaseRevoked { revision: Revision(1) }));
     });
 }

@@ -1,14 +1,15 @@
 //! A client that makes random calls, and records the answers.
 
-use std::{net::SocketAddr, sync::Mutex, thread, time::Duration};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
 use solder_base::types::Revision;
 
-use crate::{
-    checkers::history::{Answer, At, CallId, History, Kv, Op},
-    support::client::{Cas, Client, Row, Rows, Trouble, b64, revision},
-};
+use crate::checkers::history::{Answer, At, CallId, History, Kv, Op};
+use crate::support::client::{Cas, Client, Row, Rows, Trouble, b64, revision};
 
 pub(crate) const KEYS: [&[u8]; 5] = [b"h/a", b"h/b", b"h/c", b"h/d", b"h/e"];
 
@@ -52,7 +53,8 @@ impl Clerk {
     pub(crate) fn new(number: u64, addresses: &[SocketAddr], seed: u64) -> Clerk {
         let rng = fastrand::Rng::with_seed(seed ^ (number + 1) << 32);
         // A killed server breaks the connections, so waiting long is useless.
-        let client = |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
+        let client =
+            |address: &SocketAddr| Client::new(*address).patient_for(Duration::from_secs(5));
         let clients = addresses.iter().map(client).collect();
         Clerk { number, clients, excused: &[], rng, values: 0, revision: 1, seen: 0 }
     }
@@ -63,7 +65,8 @@ impl Clerk {
     }
 
     pub(crate) fn patient_for(mut self, patience: Duration) -> Clerk {
-        self.clients = self.clients.into_iter().map(|client| client.patient_for(patience)).collect();
+        self.clients =
+            self.clients.into_iter().map(|client| client.patient_for(patience)).collect();
         self
     }
 
@@ -77,7 +80,9 @@ impl Clerk {
                 let expect = if self.rng.u8(..4) == 0 { 0 } else { self.seen };
                 Op::Cas { key: key.into(), expect: Revision(expect), value: self.value() }
             }
-            60..90 => Op::Get { key: key.into(), at: At::Newest, serializable: self.rng.u8(..4) == 0 },
+            60..90 => {
+                Op::Get { key: key.into(), at: At::Newest, serializable: self.rng.u8(..4) == 0 }
+            }
             90..99 => {
                 let back = self.rng.i64(0..KEPT * 2);
                 let at = At::Revision(Revision((self.revision - back).max(1)));
@@ -108,7 +113,8 @@ impl Clerk {
     }
 
     fn ask(&mut self, book: &Mutex<Book>, op: Op) {
-        let id = book.lock().expect("no thread panics with the lock").invoke(self.number, op.clone());
+        let id =
+            book.lock().expect("no thread panics with the lock").invoke(self.number, op.clone());
         let answer = match self.send(&op) {
             Ok(answer) => answer,
             Err(Trouble::Refused { message, .. }) if message.contains("compacted") => match op {
@@ -166,7 +172,8 @@ impl Clerk {
                 }
             },
             Op::Compact { revision: upto } => {
-                let answer = client.call("/v3/kv/compaction", &json!({"revision": upto.0.to_string()}))?;
+                let answer =
+                    client.call("/v3/kv/compaction", &json!({"revision": upto.0.to_string()}))?;
                 Answer::Compact { revision: Revision(revision(&answer)?) }
             }
         })

@@ -1,4 +1,5 @@
-//! Checks that clients of the running binary see a consistent history, although it is killed again and again.
+//! Checks that clients of the running binary see a consistent history, although it is killed again
+//! and again.
 //!
 //! ```text
 //!   6 clients: put, delete, get, get in the past, compare-and-put, compact  --> History --+
@@ -6,33 +7,24 @@
 //!   a watch from the first revision on                                     --> Truth ----+
 //! ```
 //!
-//! The judge is the simulator's. A call without an answer may have taken effect, once, at any later time. `ROUNDS=50` is for the
-//! long run, and `SEED=..` repeats the clients' calls (not their results).
+//! The judge is the simulator's. A call without an answer may have taken effect, once, at any later
+//! time. `ROUNDS=50` is for the long run, and `SEED=..` repeats the clients' calls (not their
+//! results).
 
-use std::{
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
-    time::Duration,
-};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
 use tempfile::TempDir;
 
 use super::history::clerk::{Book, Clerk, KEYS};
-use crate::{
-    checkers::{
-        linearizable::judge,
-        truth::{EMPTY, Event, Truth},
-    },
-    support::{
-        follower::{Change, Follower},
-        rounds::{env_number, seed},
-        server::Server,
-    },
-};
+use crate::checkers::linearizable::judge;
+use crate::checkers::truth::{EMPTY, Event, Truth};
+use crate::support::follower::{Change, Follower};
+use crate::support::rounds::{env_number, seed};
+use crate::support::server::Server;
 
 pub(crate) mod clerk;
 

@@ -1,29 +1,23 @@
-//! Commands that delete very many keys, with the running binary: no client ever sees a part of one, whenever the power fails, and
-//! none needs more memory than may be pending.
+//! Commands that delete very many keys, with the running binary: no client ever sees a part of one,
+//! whenever the power fails, and none needs more memory than may be pending.
 
-use std::{
-    collections::BTreeSet,
-    env,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    thread::{self, JoinHandle},
-    time::Duration,
-};
+use std::collections::BTreeSet;
+use std::env;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use solder_base::types::Index;
 use solder_core::store::{Lmdb, LmdbOptions, Options, Store};
 use tempfile::TempDir;
 
-use crate::support::{
-    client::{Client, Trouble, b64, prefix_end},
-    follower::Follower,
-    hold::Hold,
-    server::{Server, free_address, is_etcd},
-    skip,
-};
+use crate::support::client::{Client, Trouble, b64, prefix_end};
+use crate::support::follower::Follower;
+use crate::support::hold::Hold;
+use crate::support::server::{Server, free_address, is_etcd};
+use crate::support::skip;
 
 const PREFIX: &[u8] = b"big/";
 
@@ -34,8 +28,8 @@ const SOME: usize = 30_000;
 
 const LEASE: i64 = 7;
 
-/// The memory of a server at work with a few clients, including what the allocator keeps. Pending changes are part of it. (All of
-/// these keys would need 30 MB.)
+/// The memory of a server at work with a few clients, including what the allocator keeps. Pending
+/// changes are part of it. (All of these keys would need 30 MB.)
 const MEMORY_BYTES: u64 = 12 << 20;
 
 /// So little that a delete has a hundred parts.
@@ -64,7 +58,8 @@ fn count(client: &mut Client) -> Result<i64, Trouble> {
     Ok(client.range(&request)?.count)
 }
 
-/// Counts the keys again and again, over changing connections. The count must be that of all keys, and then 0.
+/// Counts the keys again and again, over changing connections. The count must be that of all keys,
+/// and then 0.
 struct Reader {
     stop: Arc<AtomicBool>,
     reads: Arc<AtomicU64>,
@@ -73,7 +68,8 @@ struct Reader {
 
 impl Reader {
     fn new(server: &Server, keys: usize) -> Reader {
-        let (mut client, stop, reads) = (server.client(), Arc::<AtomicBool>::default(), Arc::default());
+        let (mut client, stop, reads) =
+            (server.client(), Arc::<AtomicBool>::default(), Arc::default());
         let (told, counted) = (stop.clone(), Arc::<AtomicU64>::clone(&reads));
         let thread = thread::spawn(move || {
             let mut gone = false;
@@ -100,18 +96,21 @@ impl Reader {
     }
 }
 
-/// After a stop in order the database has all that was acknowledged, so the next command that is half done in it is a new one.
+/// After a stop in order the database has all that was acknowledged, so the next command that is
+/// half done in it is a new one.
 fn flush(server: &mut Server) {
     server.terminate();
     server.start();
 }
 
-/// The command that is half done in a data directory that no process has open, and how many keys it has changed.
+/// The command that is half done in a data directory that no process has open, and how many keys it
+/// has changed.
 fn half_done(server: &Server) -> Option<(Index, u32)> {
     let db = server.data_dir().join("db");
-    let lmdb = Lmdb::open(&db, &LmdbOptions::default()).expect("the database of a server that was killed");
-    let store =
-        Store::open(Arc::new(lmdb), Options::default()).expect("the store of a server that was killed");
+    let lmdb =
+        Lmdb::open(&db, &LmdbOptions::default()).expect("the database of a server that was killed");
+    let store = Store::open(Arc::new(lmdb), Options::default())
+        .expect("the store of a server that was killed");
     store.partly_applied().map(|(entry, changes)| (entry.index, changes))
 }
 
@@ -145,7 +144,10 @@ fn a_delete_that_is_interrupted_often_is_one_delete() {
     server.kill();
     server.start();
     println!("changes that were done at each kill: {done:?}");
-    assert!(done.iter().collect::<BTreeSet<_>>().len() > 1, "no progress between the kills: {done:?}");
+    assert!(
+        done.iter().collect::<BTreeSet<_>>().len() > 1,
+        "no progress between the kills: {done:?}"
+    );
     assert!(done.is_sorted(), "finished changes were repeated: {done:?}");
     // Its connection was cut.
     delete.join().expect("no panic").expect_err("the server was killed before it answered");
@@ -173,7 +175,8 @@ fn a_half_done_delete_is_finished_after_force_new_cluster() {
         let dir = home.path().join(format!("n{number}"));
         std::fs::create_dir_all(&dir).expect("a directory");
         let (name, url) = (format!("--name=n{number}"), &urls[number]);
-        let peers = ["listen-peer-urls", "initial-advertise-peer-urls"].map(|flag| format!("--{flag}={url}"));
+        let peers = ["listen-peer-urls", "initial-advertise-peer-urls"]
+            .map(|flag| format!("--{flag}={url}"));
         let flags = [&name, &cluster, &peers[0], &peers[1]].map(String::as_str);
         Server::stopped(&dir, &[&flags[..], &SMALL, more].concat())
     };
@@ -202,9 +205,17 @@ fn a_half_done_delete_is_finished_after_force_new_cluster() {
     left.start();
     let mut client = left.client().patient_for(PATIENCE);
     assert_eq!(count(&mut client).expect("it serves"), 0, "the delete must be complete");
-    assert_eq!(client.put(b"x", b"1").expect("it writes"), before + 2, "the delete must take one revision");
+    assert_eq!(
+        client.put(b"x", b"1").expect("it writes"),
+        before + 2,
+        "the delete must take one revision"
+    );
     let told = Follower::new(left.address(), PREFIX, before + 1).reach(before + 1);
-    assert_eq!(told.iter().filter(|change| change.revision == before + 1).count(), SOME, "each once");
+    assert_eq!(
+        told.iter().filter(|change| change.revision == before + 1).count(),
+        SOME,
+        "each once"
+    );
     left.terminate();
     assert_eq!(half_done(&left), None);
 }
@@ -241,7 +252,9 @@ fn check_memory(what: &str, path: &str, body: &Value, lease: i64) {
     let server = Server::with(&["--pending-bytes-max=1MiB"]);
     let mut client = server.client().patient_for(PATIENCE);
     if lease != 0 {
-        client.call("/v3/lease/grant", &json!({"ID": lease.to_string(), "TTL": "10000"})).expect("a lease");
+        client
+            .call("/v3/lease/grant", &json!({"ID": lease.to_string(), "TTL": "10000"}))
+            .expect("a lease");
     }
     put_all(&mut client, KEYS, lease);
     let reader = Reader::new(&server, KEYS);
@@ -257,10 +270,15 @@ fn check_memory(what: &str, path: &str, body: &Value, lease: i64) {
         });
     });
     let reads = reader.finish();
-    println!("{what}: {} KB at most, bound {} KB; {reads} reads meanwhile", most / 1024, MEMORY_BYTES / 1024);
+    println!(
+        "{what}: {} KB at most, bound {} KB; {reads} reads meanwhile",
+        most / 1024,
+        MEMORY_BYTES / 1024
+    );
     assert!(reads > 0, "no read was answered");
     // With an emulated processor, the memory is the emulator's.
-    let is_judged = !is_etcd() && env::var_os("SOLDER_RUNNER").is_none_or(|runner| runner.is_empty());
+    let is_judged =
+        !is_etcd() && env::var_os("SOLDER_RUNNER").is_none_or(|runner| runner.is_empty());
     assert!(
         !is_judged || most <= MEMORY_BYTES,
         "{what}: {most} bytes of memory, {MEMORY_BYTES} are its bound"

@@ -1,11 +1,8 @@
-use std::{
-    fs,
-    io::ErrorKind,
-    os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
-    process::{Output, Stdio},
-    thread,
-};
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::{fs, thread};
 
 use solder_base::types::{
     Command, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, PutRequest,
@@ -16,7 +13,10 @@ use super::fixture::{Model, entry, hard_state, members, open, options};
 use crate::support::{runner, skip};
 
 fn found(path: &Path, options: &Options) -> Model {
-    open(WalDirectory::open(path).expect("a directory"), options, 0, 1).expect("a good log").1.into()
+    open(WalDirectory::open(path).expect("a directory"), options, 0, 1)
+        .expect("a good log")
+        .1
+        .into()
 }
 
 /// Writes a log with entries in several segments.
@@ -47,7 +47,8 @@ fn story() -> Vec<Vec<Record>> {
 
 fn put(term: u64, index: u64, value: &str) -> Record {
     let key = format!("key/{index}");
-    let request = PutRequest { key: key.as_str().into(), value: value.into(), ..PutRequest::default() };
+    let request =
+        PutRequest { key: key.as_str().into(), value: value.into(), ..PutRequest::default() };
     let id = ProposalId { origin: NodeId(1), number: index };
     let payload = Payload::Command { id, data: Command::Put(request).encode() };
     Record::Entry(solder_base::types::Entry { id: EntryId::new(term, index), payload })
@@ -83,8 +84,10 @@ fn a_real_directory_keeps_a_log() {
     let path = directory.path().join("wal");
     let model = written(&path, &options(5), &members());
     assert_eq!(found(&path, &options(5)), model);
-    let mut names: Vec<_> =
-        fs::read_dir(&path).expect("a directory").map(|file| file.expect("a file").file_name()).collect();
+    let mut names: Vec<_> = fs::read_dir(&path)
+        .expect("a directory")
+        .map(|file| file.expect("a file").file_name())
+        .collect();
     names.sort();
     assert_eq!(names, ["00.seg", "01.seg", "02.seg", "03.seg", "04.seg"]);
 }
@@ -97,20 +100,25 @@ fn an_unfinished_segment_is_removed() {
     fs::write(&half, [0; 5000]).expect("a file");
     fs::write(directory.path().join("notes.txt"), "not ours").expect("a file");
     // Reading beside the owner changes nothing.
-    let seen = WalDirectory::open_read_only(directory.path()).expect("readable").list().expect("readable");
+    let seen =
+        WalDirectory::open_read_only(directory.path()).expect("readable").list().expect("readable");
     assert!(half.exists() && !seen.iter().any(|(slot, _)| *slot == Slot(7)), "{seen:?}");
     assert_eq!(found(directory.path(), &options(5)), model);
     assert!(!half.exists());
     assert!(directory.path().join("notes.txt").exists());
 }
 
-/// Until the last piece is written, the slot does not exist. If its maker gives up, nothing is left of it.
+/// Until the last piece is written, the slot does not exist. If its maker gives up, nothing is left
+/// of it.
 #[test]
 fn a_slot_is_made_in_pieces_beside_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut disk = WalDirectory::open(directory.path()).expect("a new log");
-    let names =
-        || fs::read_dir(directory.path()).expect("readable").map(|file| file.expect("a file").file_name());
+    let names = || {
+        fs::read_dir(directory.path())
+            .expect("readable")
+            .map(|file| file.expect("a file").file_name())
+    };
     let slot = disk.allocate_later(Slot(3), 1 << 20).expect("it can be made by others");
     let mut pieces = 0;
     let made = slot.create(&mut || {
@@ -143,7 +151,8 @@ fn an_allocated_slot_has_all_its_blocks() {
     assert_eq!(disk.list().expect("readable"), []);
 }
 
-/// The file system fills up in the middle of a new segment. Nothing of that segment stays, and it is made once there is space.
+/// The file system fills up in the middle of a new segment. Nothing of that segment stays, and it
+/// is made once there is space.
 #[test]
 fn a_real_disk_that_is_full() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -162,12 +171,14 @@ fn a_real_disk_that_is_full() {
     let _unmount = Unmount(directory.path().into());
     let path = directory.path().join("wal");
     let options = options(10);
-    let (mut wal, _) =
-        open(WalDirectory::open(&path).expect("a directory"), &options, 0, 1).expect("room for one");
+    let (mut wal, _) = open(WalDirectory::open(&path).expect("a directory"), &options, 0, 1)
+        .expect("room for one");
     let full = wal.ensure_spare().expect_err("half of a segment is left").to_string();
     assert!(full.contains(&format!("{} needs 40960 more bytes", path.display())), "{full}");
-    let names: Vec<_> =
-        fs::read_dir(&path).expect("readable").map(|file| file.expect("a file").file_name()).collect();
+    let names: Vec<_> = fs::read_dir(&path)
+        .expect("readable")
+        .map(|file| file.expect("a file").file_name())
+        .collect();
     assert_eq!(names, ["00.seg"]);
     let group: Vec<Record> = (1..=8).map(|index| entry(1, index, 4000)).collect();
     wal.write(&group[..7], &members()).expect("room");
@@ -197,13 +208,19 @@ impl Drop for Unmount {
 fn damage_in_real_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let model = written(directory.path(), &options(5), &members());
-    let files: Vec<PathBuf> = (0..4).map(|slot| directory.path().join(format!("{slot:02}.seg"))).collect();
+    let files: Vec<PathBuf> =
+        (0..4).map(|slot| directory.path().join(format!("{slot:02}.seg"))).collect();
     let copies: Vec<Vec<u8>> = files.iter().map(|file| fs::read(file).expect("a file")).collect();
     let (mut refused, mut cut, mut whole) = (0, 0, 0);
     for (file, copy) in files.iter().zip(&copies) {
         for at in (0..copy.len()).step_by(1009) {
             damage(file, at, 1);
-            match open(WalDirectory::open(directory.path()).expect("a directory"), &options(5), 0, 1) {
+            match open(
+                WalDirectory::open(directory.path()).expect("a directory"),
+                &options(5),
+                0,
+                1,
+            ) {
                 Err(error) => {
                     assert!(error.to_string().contains(&file.display().to_string()), "{error}");
                     refused += 1;
@@ -302,7 +319,8 @@ fn salvage_asks_first_and_keeps_copies() {
 
     let done = solder(&["salvage", "--give-up"], directory.path());
     assert!(done.status.success(), "{}", stderr(&done));
-    let kept: Vec<EntryId> = found(&wal, &options(5)).entries.iter().map(|entry| entry.id).collect();
+    let kept: Vec<EntryId> =
+        found(&wal, &options(5)).entries.iter().map(|entry| entry.id).collect();
     assert_eq!(kept, [1, 2, 3].map(|index| EntryId::new(1, index)));
     assert_eq!(fs::read(wal.join("01.seg.before-salvage-1")).expect("a copy"), before);
     assert!(wal.join("03.seg.before-salvage-1").exists());
@@ -316,7 +334,11 @@ fn salvage_of_a_truncated_file() {
     // The cut is in the middle of the last batch but one, which needs two blocks.
     let file = directory.path().join("02.seg");
     let cut = 8192 + 4096 + 100;
-    fs::OpenOptions::new().write(true).open(&file).and_then(|file| file.set_len(cut)).expect("a file");
+    fs::OpenOptions::new()
+        .write(true)
+        .open(&file)
+        .and_then(|file| file.set_len(cut))
+        .expect("a file");
     let refused = solder(&["verify"], directory.path());
     assert!(stderr(&refused).contains(&format!("{cut} bytes long")), "{}", stderr(&refused));
     let done = solder(&["salvage", "--give-up"], directory.path());
@@ -340,8 +362,9 @@ fn salvage_is_refused_for_one_of_several_voters() {
     let directory = tempfile::tempdir().expect("a directory");
     let alone = Membership::from_voters([NodeId(1)]);
     written(directory.path(), &options(8), &alone);
-    let (mut wal, _) = open(WalDirectory::open(directory.path()).expect("a directory"), &options(8), 0, 1)
-        .expect("a good log");
+    let (mut wal, _) =
+        open(WalDirectory::open(directory.path()).expect("a directory"), &options(8), 0, 1)
+            .expect("a good log");
     let id = ProposalId { origin: NodeId(1), number: 8 };
     let change = MembershipChange::AddVoter(NodeId(2));
     let payload = Payload::Membership { id, change, info: "".into() };
@@ -353,7 +376,8 @@ fn salvage_is_refused_for_one_of_several_voters() {
     assert!(stderr(&refused).contains("one of 2 voters"), "{}", stderr(&refused));
 }
 
-/// Whatever is damaged: without an explicit request to give up data, commands change nothing, and report the damage in one line.
+/// Whatever is damaged: without an explicit request to give up data, commands change nothing, and
+/// report the damage in one line.
 #[test]
 fn commands_without_give_up_change_nothing() {
     type Spoil = fn(&Path);
@@ -363,7 +387,10 @@ fn commands_without_give_up_change_nothing() {
         (|wal| fs::remove_file(wal.join("01.seg")).expect("a file"), "is missing"),
         (|wal| shorten(&wal.join("02.seg"), 9000), "9000 bytes long"),
         (|wal| shorten(&wal.join("00.seg"), 0), "0 bytes long"),
-        (|wal| (0..5).for_each(|slot| damage(&wal.join(format!("{slot:02}.seg")), 0, 20480)), "no WAL in"),
+        (
+            |wal| (0..5).for_each(|slot| damage(&wal.join(format!("{slot:02}.seg")), 0, 20480)),
+            "no WAL in",
+        ),
         (|wal| fs::write(wal.join("00.seg"), [0xa5; 20480]).expect("room"), ""),
     ];
     for (spoil, message) in cases {
@@ -375,7 +402,11 @@ fn commands_without_give_up_change_nothing() {
             let told = solder(&[command], directory.path());
             let error = stderr(&told);
             assert!(error.contains(message) || command == "salvage", "{command}: {error}");
-            assert_eq!(told.status.code(), Some((!message.is_empty()).into()), "{command}: {error}");
+            assert_eq!(
+                told.status.code(),
+                Some((!message.is_empty()).into()),
+                "{command}: {error}"
+            );
             assert!(error.lines().count() <= 1, "{error}");
         }
         assert_eq!(contents(directory.path()), before);
@@ -383,12 +414,18 @@ fn commands_without_give_up_change_nothing() {
 }
 
 fn shorten(file: &Path, bytes: u64) {
-    fs::OpenOptions::new().write(true).open(file).and_then(|file| file.set_len(bytes)).expect("a file");
+    fs::OpenOptions::new()
+        .write(true)
+        .open(file)
+        .and_then(|file| file.set_len(bytes))
+        .expect("a file");
 }
 
 fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let files = fs::read_dir(directory).expect("a directory").map(|file| file.expect("a file").path());
-    let mut contents: Vec<_> = files.map(|path| (path.clone(), fs::read(path).expect("a file"))).collect();
+    let files =
+        fs::read_dir(directory).expect("a directory").map(|file| file.expect("a file").path());
+    let mut contents: Vec<_> =
+        files.map(|path| (path.clone(), fs::read(path).expect("a file"))).collect();
     contents.sort();
     contents
 }
@@ -420,11 +457,19 @@ fn errors_of_writing_the_output_are_reported() {
     let (reader, closed) = std::io::pipe().expect("a pipe");
     drop(reader);
     let told = to(closed.into(), &["salvage", "--give-up"]);
-    assert_eq!((told.status.code(), stderr(&told).as_str()), (Some(1), ""), "a closed pipe is not reported");
+    assert_eq!(
+        (told.status.code(), stderr(&told).as_str()),
+        (Some(1), ""),
+        "a closed pipe is not reported"
+    );
     for arguments in [&["dump"][..], &["salvage", "--give-up"]] {
         let told = to(full(), arguments);
         assert_eq!(told.status.code(), Some(1), "{arguments:?}");
-        assert!(stderr(&told).contains("cannot write the result: No space left"), "{}", stderr(&told));
+        assert!(
+            stderr(&told).contains("cannot write the result: No space left"),
+            "{}",
+            stderr(&told)
+        );
     }
     assert_eq!(contents(directory.path()), before, "nothing may be given up if the output fails");
 }
@@ -455,7 +500,8 @@ fn reading_beside_the_owner() {
     assert!(verified.contains(&format!("to {ENTRIES}@1")), "{verified}");
 }
 
-/// The files in `tests/data` were written by the version in their path. Every later version must read them.
+/// The files in `tests/data` were written by the version in their path. Every later version must
+/// read them.
 #[test]
 fn logs_of_older_versions_are_read() {
     for sample in ["wal", "wal-2"] {
@@ -485,28 +531,38 @@ fn copy_of(sample: &str) -> tempfile::TempDir {
     directory
 }
 
-/// A build that does not know marks must refuse the log, and not take marks for damage. So a segment that such a build may have
-/// begun never gets one.
+/// A build that does not know marks must refuse the log, and not take marks for damage. So a
+/// segment that such a build may have begun never gets one.
 #[test]
 fn an_older_log_continues_in_a_new_segment() {
     let directory = copy_of("wal");
     let before = contents(directory.path());
-    let (mut wal, _) = open(WalDirectory::open(directory.path()).expect("a directory"), &options(5), 0, 1)
-        .expect("a good log");
-    wal.write(&[put(2, 8, "more"), Record::Committed(EntryId::new(2, 7))], &members()).expect("room");
+    let (mut wal, _) =
+        open(WalDirectory::open(directory.path()).expect("a directory"), &options(5), 0, 1)
+            .expect("a good log");
+    wal.write(&[put(2, 8, "more"), Record::Committed(EntryId::new(2, 7))], &members())
+        .expect("room");
     wal.sync().expect("a good disk");
     drop(wal);
     let after = contents(directory.path());
-    let format = |content: &[u8]| u32::from_le_bytes(content[8..12].try_into().expect("four bytes"));
+    let format =
+        |content: &[u8]| u32::from_le_bytes(content[8..12].try_into().expect("four bytes"));
     let old: Vec<_> = after.iter().filter(|(_, content)| format(content) == 1).collect();
-    assert!(old.len() == 4 && old.iter().all(|file| before.contains(file)), "what was written is as it was");
+    assert!(
+        old.len() == 4 && old.iter().all(|file| before.contains(file)),
+        "what was written is as it was"
+    );
     assert_eq!(after.iter().filter(|(_, content)| format(content) == 2).count(), 1);
     let disk = WalDirectory::open(directory.path()).expect("a directory");
     let (_, recovered) = open(disk, &options(5), 0, 1).expect("a good log");
-    assert_eq!((recovered.last(), recovered.committed), (EntryId::new(2, 8), Some(EntryId::new(2, 7))));
+    assert_eq!(
+        (recovered.last(), recovered.committed),
+        (EntryId::new(2, 8), Some(EntryId::new(2, 7)))
+    );
 }
 
-/// Writes a sample of a new format: `cargo test --test integration -- --ignored write_a_sample`. Existing samples are not changed.
+/// Writes a sample of a new format: `cargo test --test integration -- --ignored write_a_sample`.
+/// Existing samples are not changed.
 #[test]
 #[ignore = "writes into the source tree"]
 fn write_a_sample() {

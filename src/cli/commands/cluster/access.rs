@@ -1,22 +1,27 @@
-//! `solder access`: creates, lists and revokes the access tokens that let a laptop, a phone or another machine use the
-//! store.
+//! `solder access`: creates, lists and revokes the access tokens that let a laptop, a phone or
+//! another machine use the store.
 
-use std::{io::IsTerminal as _, time::Duration};
+use std::io::IsTerminal as _;
+use std::time::Duration;
 
 use clap::Subcommand;
 use solder_base::input;
-use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessStatus, WireEnds};
+use solder_client::rpc::{
+    AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessStatus, WireEnds,
+};
 
 use super::invite::time_left;
-use crate::output::{print::Row, qr};
+use crate::output::print::Row;
+use crate::output::qr;
 use crate::{CliError, CliResult, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
     /// Create an access token
     ///
-    /// Prints a URL for 'solder login' on a laptop, and a QR code that opens the web UI on a phone. The token's secret
-    /// is shown only once. All boards then serve the API and the web UI over HTTPS.
+    /// Prints a URL for 'solder login' on a laptop, and a QR code that opens the web UI on a phone.
+    /// The token's secret is shown only once. All boards then serve the API and the web UI over
+    /// HTTPS.
     New {
         /// The token's name in 'solder access list', for example laptop.
         name: String,
@@ -34,14 +39,14 @@ pub(crate) enum AccessCommand {
     List,
     /// Revoke an access token on all boards
     ///
-    /// The token stops working immediately, but a board that is cut off from the cluster accepts it until the board
-    /// reconnects. Wires and schedules keep working. If the token could write under a prefix, the command lists the
-    /// wires and schedules of the outputs under that prefix.
+    /// The token stops working immediately, but a board that is cut off from the cluster accepts it
+    /// until the board reconnects. Wires and schedules keep working. If the token could write under
+    /// a prefix, the command lists the wires and schedules of the outputs under that prefix.
     Revoke {
         /// The name of the access token.
         name: String,
-        /// Also remove the wires and schedules of the outputs that the token could control. Rejected for a token
-        /// without a prefix.
+        /// Also remove the wires and schedules of the outputs that the token could control.
+        /// Rejected for a token without a prefix.
         #[arg(long)]
         wires: bool,
     },
@@ -57,7 +62,8 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
                 ));
             }
             let (ttl, prefix) = (input::ceil_seconds(ttl), prefix.unwrap_or_default());
-            let request = AccessNewRequest { name, read_only, prefix: prefix.into_bytes().into(), ttl };
+            let request =
+                AccessNewRequest { name, read_only, prefix: prefix.into_bytes().into(), ttl };
             let response = session.client.access_new(&request).await?;
             session.print(&Response::AccessCreated(&response))?;
             print_instructions(&request.name, &response.page);
@@ -81,8 +87,9 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
     Ok(())
 }
 
-/// Explains how to use a new token. Prints to standard error, so that standard output has only the URL for
-/// `solder login`. `web_ui_url` is the sign-in URL for the web UI, and is empty if the board runs an older version.
+/// Explains how to use a new token. Prints to standard error, so that standard output has only the
+/// URL for `solder login`. `web_ui_url` is the sign-in URL for the web UI, and is empty if the
+/// board runs an older version.
 fn print_instructions(name: &str, web_ui_url: &str) {
     if !web_ui_url.is_empty() {
         let code = if std::io::stderr().is_terminal() { qr::render(web_ui_url) } else { None };
@@ -99,11 +106,13 @@ fn print_instructions(name: &str, web_ui_url: &str) {
     );
 }
 
-/// Warns about what outlives a revoked token: wires that keep working, and boards that still accept the token.
+/// Warns about what outlives a revoked token: wires that keep working, and boards that still accept
+/// the token.
 fn warn_after_revoke(revoked: &AccessEndResponse, are_wires_removed: bool) {
     if !are_wires_removed && !revoked.wires.is_empty() {
         let wires = revoked.wires.iter();
-        let wires: Vec<String> = wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();
+        let wires: Vec<String> =
+            wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();
         errln!(
             "these wires switch outputs that the token could control, and they keep working:\n{}\nto remove \
              a wire, run\n  solder gpio wire INPUT OUTPUT --remove",

@@ -1,19 +1,20 @@
-//! Small cluster-wide commands: `alarm`, `move-leader`, `compaction`, `version`, and `cluster` for the cluster
-//! settings.
+//! Small cluster-wide commands: `alarm`, `move-leader`, `compaction`, `version`, and `cluster` for
+//! the cluster settings.
 
 use std::ops::RangeInclusive;
 
 use clap::{Args, Subcommand};
-use solder_base::{input, types::limits};
+use solder_base::input;
+use solder_base::types::limits;
 use solder_client::rpc::{
-    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest, CompactionRequest,
-    MemberListRequest, MoveLeaderRequest,
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest,
+    CompactionRequest, MemberListRequest, MoveLeaderRequest,
 };
 
-use super::{member_id, targets::name_and_id};
-use crate::{
-    CliError, CliResult, Output, Response, Session, go, print_line, support::error::needs_diagnosis, values,
-};
+use super::member_id;
+use super::targets::name_and_id;
+use crate::support::error::needs_diagnosis;
+use crate::{CliError, CliResult, Output, Response, Session, go, print_line, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AlarmCommand {
@@ -37,23 +38,23 @@ pub(crate) struct ClusterSetArgs {
     /// Time between the leader's heartbeats, in milliseconds.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     heartbeat_interval: Option<u32>,
-    /// Time without a heartbeat before a new leader is elected, in milliseconds. Must be at least five heartbeat
-    /// intervals.
+    /// Time without a heartbeat before a new leader is elected, in milliseconds. Must be at least
+    /// five heartbeat intervals.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     election_timeout: Option<u32>,
-    /// Select an odd number of voters automatically, up to N. With 0, you select the voters with 'solder member
-    /// promote'.
+    /// Select an odd number of voters automatically, up to N. With 0, you select the voters with
+    /// 'solder member promote'.
     #[arg(long, value_name = "N", value_parser = values::integer::<u16>(0..=i64::from(limits::VOTERS_MAX)))]
     voters: Option<u16>,
-    /// Replace a voter with a learner after the voter has been unreachable for this time, such as 10m or 1h. Applies
-    /// only if the cluster selects its voters automatically.
+    /// Replace a voter with a learner after the voter has been unreachable for this time, such as
+    /// 10m or 1h. Applies only if the cluster selects its voters automatically.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     replace_after: Option<u32>,
     /// Maximum number of learners (members that store all data but do not vote).
     #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::LEARNERS_MAX)))]
     max_learners: Option<u32>,
-    /// Wait for only N founding boards, and accept writes once they have joined. Applies only while a new cluster is
-    /// waiting for its founding boards.
+    /// Wait for only N founding boards, and accept writes once they have joined. Applies only while
+    /// a new cluster is waiting for its founding boards.
     #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
     size: Option<u32>,
 }
@@ -81,7 +82,8 @@ pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> CliResult
     session.print(&Response::Alarms(&response))
 }
 
-/// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that responds.
+/// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that
+/// responds.
 async fn list_alarms(session: &Session) -> CliResult<AlarmResponse> {
     match session.client.impatient().alarm(&AlarmRequest::default()).await {
         Err(error) if needs_diagnosis(&error) => {
@@ -97,15 +99,18 @@ async fn list_alarms(session: &Session) -> CliResult<AlarmResponse> {
 /// Parses an alarm in a status: `memberID:7 alarm:NOSPACE `.
 fn parse_alarm(error: &str) -> Option<AlarmMember> {
     let (member, alarm) = error.trim().strip_prefix("memberID:")?.split_once(" alarm:")?;
-    let alarm =
-        [AlarmType::NoSpace, AlarmType::Corrupt].into_iter().find(|kind| kind.name() == Some(alarm))?;
+    let alarm = [AlarmType::NoSpace, AlarmType::Corrupt]
+        .into_iter()
+        .find(|kind| kind.name() == Some(alarm))?;
     Some(AlarmMember { member_id: member.parse().ok()?, alarm })
 }
 
 /// Clears the alarms one by one, as etcd's client does.
 async fn disarm(session: &Session) -> CliResult<AlarmResponse> {
     let mut disarmed = AlarmResponse::default();
-    for AlarmMember { member_id, alarm } in session.client.alarm(&AlarmRequest::default()).await?.alarms {
+    for AlarmMember { member_id, alarm } in
+        session.client.alarm(&AlarmRequest::default()).await?.alarms
+    {
         let request = AlarmRequest { action: AlarmAction::Deactivate, member_id, alarm };
         disarmed.alarms.extend(session.client.alarm(&request).await?.alarms);
     }
@@ -116,11 +121,14 @@ pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliRe
     let response = match command {
         ClusterCommand::Get => session.client.cluster_settings().await?,
         ClusterCommand::Set(settings) => {
-            // In the request, 0 leaves a setting unchanged. So `--voters 0` (operators choose) is sent as -1.
+            // In the request, 0 leaves a setting unchanged. So `--voters 0` (operators choose) is
+            // sent as -1.
             let request = ClusterSetRequest {
                 heartbeat_interval: settings.heartbeat_interval.unwrap_or(0),
                 election_timeout: settings.election_timeout.unwrap_or(0),
-                voters: settings.voters.map_or(0, |voters| if voters == 0 { -1 } else { voters.into() }),
+                voters: settings
+                    .voters
+                    .map_or(0, |voters| if voters == 0 { -1 } else { voters.into() }),
                 replace_after: settings.replace_after.unwrap_or(0),
                 max_learners: settings.max_learners.unwrap_or(0),
                 size: settings.size.unwrap_or(0),
@@ -143,7 +151,9 @@ fn seconds(text: &str) -> Result<u32, String> {
     const RANGE: RangeInclusive<u32> = limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX;
     let seconds = values::duration(text)?.as_secs();
     let valid = u32::try_from(seconds).ok().filter(|seconds| RANGE.contains(seconds));
-    valid.ok_or_else(|| format!("must be between {} s and {} days", RANGE.start(), RANGE.end() / 86_400))
+    valid.ok_or_else(|| {
+        format!("must be between {} s and {} days", RANGE.start(), RANGE.end() / 86_400)
+    })
 }
 
 /// Finds the leader among the endpoints and sends it the transfer request.
@@ -153,7 +163,9 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
     let target_id = match (&args.member[..], as_etcdctl) {
         ([id], true) => go::parse_uint(id, 16).map_err(CliError::usage)?,
         (_, true) => return Err(CliError::usage(MISSING)),
-        (members, false) => member_id::resolve(member_id::single(members, MISSING)?, session).await?,
+        (members, false) => {
+            member_id::resolve(member_id::single(members, MISSING)?, session).await?
+        }
     };
     let mut first_error = None;
     for endpoint in session.endpoints() {
@@ -184,7 +196,8 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
     Err(failure.diagnose_if(!as_etcdctl))
 }
 
-/// Returns a suffix for an error message that names the leader and its client URLs. Empty if the leader is unknown.
+/// Returns a suffix for an error message that names the leader and its client URLs. Empty if the
+/// leader is unknown.
 async fn leader_hint(session: &Session) -> String {
     let Ok(status) = session.client.status().await else { return String::new() };
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
@@ -199,7 +212,8 @@ async fn leader_hint(session: &Session) -> String {
 }
 
 pub(crate) async fn compaction(args: CompactionArgs, session: &Session) -> CliResult {
-    let text = args.revision.ok_or_else(|| CliError::usage("compaction command needs 1 argument"))?;
+    let text =
+        args.revision.ok_or_else(|| CliError::usage("compaction command needs 1 argument"))?;
     let revision = go::parse_int(input::unquote(&text), 10)?;
     session.client.compact(&CompactionRequest { revision, physical: args.physical }).await?;
     print_line(format!("compacted revision {revision}"))

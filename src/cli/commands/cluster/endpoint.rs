@@ -1,19 +1,23 @@
-//! `endpoint health|status|hashkv` and `defrag`: commands that send a separate request to each endpoint.
+//! `endpoint health|status|hashkv` and `defrag`: commands that send a separate request to each
+//! endpoint.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
-use solder_base::{signal::join_all, types::append_reason};
+use solder_base::signal::join_all;
+use solder_base::types::append_reason;
 use solder_client::client::{Client, ClientError};
-use solder_client::rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader, conditions::FORMING};
+use solder_client::rpc::conditions::FORMING;
+use solder_client::rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader};
 use solder_node::member;
 
 use super::targets::{self, Target, TargetError};
 use crate::output::print::EndpointHealth;
 use crate::support::error::needs_diagnosis;
 use crate::{
-    CliError, CliResult, Format, Progress, Response, Session, Status, go, print_line, progress, store,
+    CliError, CliResult, Format, Progress, Response, Session, Status, go, print_line, progress,
+    store,
 };
 
 #[derive(Args)]
@@ -79,7 +83,9 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
         failed |= done.is_err();
         match done {
             Ok(_) => outln!("Finished defragmenting etcd member[{endpoint}]"),
-            Err(reason) => target.print_error(format_args!("defragment etcd member[{endpoint}]"), &reason),
+            Err(reason) => {
+                target.print_error(format_args!("defragment etcd member[{endpoint}]"), &reason)
+            }
         }
     }
     if failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
@@ -95,7 +101,8 @@ fn defrag_offline(dir: &Path) -> CliResult {
 
 async fn health(targets: &[Target], session: &Session) -> CliResult {
     // Check all endpoints concurrently, because an unresponsive endpoint takes long to time out.
-    let checks = targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target));
+    let checks =
+        targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target));
     let results = join_all(checks).await;
     session.print(&Response::EndpointHealth(&results))?;
     let is_simple = session.style.format == Format::Simple;
@@ -109,24 +116,28 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
         }
     }
     let failures = results.iter().filter_map(|health| health.failure.as_ref());
-    let misrouted = failures.clone().filter(|failure| matches!(failure, TargetError::Misrouted(_))).count();
+    let misrouted =
+        failures.clone().filter(|failure| matches!(failure, TargetError::Misrouted(_))).count();
     match failures.count() {
         0 => Ok(()),
-        unhealthy if unhealthy == misrouted => {
-            Err(format!("{unhealthy} of {} endpoints cannot be checked from this machine", results.len())
-                .into())
-        }
+        unhealthy if unhealthy == misrouted => Err(format!(
+            "{unhealthy} of {} endpoints cannot be checked from this machine",
+            results.len()
+        )
+        .into()),
         _ => Err(CliError::other("unhealthy cluster")),
     }
 }
 
-/// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active, and the cluster no
-/// longer waits for its founding boards.
+/// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active,
+/// and the cluster no longer waits for its founding boards.
 async fn check_health(client: Client, target: &Target) -> EndpointHealth {
     let started = Instant::now();
     // A member without a leader is unhealthy now, even if it gets one soon.
-    let read =
-        client.impatient().range(&RangeRequest { key: b"health".into(), ..RangeRequest::default() }).await;
+    let read = client
+        .impatient()
+        .range(&RangeRequest { key: b"health".into(), ..RangeRequest::default() })
+        .await;
     let took = started.elapsed();
     let failure = match target.verify(&client, read, |read| &read.header).await {
         Ok(_) => match alarm_error(&client).await {
@@ -134,7 +145,9 @@ async fn check_health(client: Client, target: &Target) -> EndpointHealth {
             error => error.map(TargetError::Failed),
         },
         // This response required consensus, so it counts as healthy.
-        Err(TargetError::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => None,
+        Err(TargetError::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => {
+            None
+        }
         Err(TargetError::Failed(error)) => {
             let reason = if needs_diagnosis(&error) { client.why().await } else { None };
             let diagnosed = reason.map(|reason| append_reason(&error.to_string(), &reason));
@@ -146,7 +159,8 @@ async fn check_health(client: Client, target: &Target) -> EndpointHealth {
     EndpointHealth { endpoint: target.endpoint.to_string(), took, failure }
 }
 
-/// Returns the reason if the cluster accepts reads but no writes because it still waits for its founding boards.
+/// Returns the reason if the cluster accepts reads but no writes because it still waits for its
+/// founding boards.
 async fn forming_error(client: &Client) -> Option<String> {
     let conditions = client.conditions().await.ok()?;
     conditions.iter().find(|condition| condition.is(FORMING)).map(ToString::to_string)
@@ -154,15 +168,16 @@ async fn forming_error(client: &Client) -> Option<String> {
 
 /// Returns an error message if an alarm is active, or if the alarms cannot be listed.
 async fn alarm_error(client: &Client) -> Option<String> {
-    let Ok(active) = client.alarm(&AlarmRequest::default()).await.map(|response| response.alarms) else {
+    let Ok(active) = client.alarm(&AlarmRequest::default()).await.map(|response| response.alarms)
+    else {
         return Some("Unable to fetch the alarm list".to_owned());
     };
     let names = active.iter().map(|alarm| format!("{} ", alarm.alarm.name().unwrap_or("unknown")));
     (!active.is_empty()).then(|| format!("Active Alarm(s): {}", names.collect::<String>()))
 }
 
-/// Queries the targets in turn and prints each failure. Returns the responses, and the last error from a request that
-/// was actually sent.
+/// Queries the targets in turn and prints each failure. Returns the responses, and the last error
+/// from a request that was actually sent.
 async fn query_each<T>(
     targets: &[Target],
     session: &Session,
@@ -191,7 +206,8 @@ async fn status(targets: &[Target], session: &Session) -> CliResult {
     let query = async |client: &Client| client.status().await;
     let (results, _) = query_each(targets, session, "status", query, |status| &status.header).await;
     session.print(&Response::Status(&results))?;
-    let shows_wear = !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
+    let shows_wear =
+        !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
     for (endpoint, status) in &results {
         let wear = status.wear.iter().filter(|_| shows_wear).map(|wear| &wear.text);
         status.notes.iter().chain(wear).for_each(|note| errln!("{endpoint}: {note}"));

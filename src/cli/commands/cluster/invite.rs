@@ -8,7 +8,8 @@ use solder_base::input::{Rounding, format_duration};
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
 use super::card::{self, CardArgs};
-use crate::{CliError, CliResult, Response, Session, output::print::Row, print_line, values};
+use crate::output::print::Row;
+use crate::{CliError, CliResult, Response, Session, print_line, values};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
 
@@ -42,15 +43,15 @@ enum InviteCommand {
 
 #[derive(Args, Default, PartialEq)]
 struct AddArgs {
-    /// Expire the invitation after this time. With 0, it never expires, which suits an image that you write to every
-    /// SD card [default: 24h].
+    /// Expire the invitation after this time. With 0, it never expires, which suits an image that
+    /// you write to every SD card [default: 24h].
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     ttl: Option<Duration>,
     /// Maximum number of boards that can join with the invitation. 0 means no limit.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::integer::<u32>(0..=u32::MAX.into()))]
     uses: u32,
-    /// Role of the new boards. With 'auto', a board becomes a voter when the cluster needs one. With 'replica', a
-    /// board stores all data but never votes.
+    /// Role of the new boards. With 'auto', a board becomes a voter when the cluster needs one.
+    /// With 'replica', a board stores all data but never votes.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Role::Auto)]
     role: Role,
     #[command(flatten)]
@@ -65,12 +66,21 @@ enum Role {
 }
 
 pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
-    // Ignoring the limit in `invite --uses 1 add` would create an invitation for any number of boards.
-    if args.command.is_some() && (args.list || args.revoke.is_some() || args.add != AddArgs::default()) {
-        return Err(CliError::usage("flags must follow the command, as in `solder invite add --uses 1`"));
+    // Ignoring the limit in `invite --uses 1 add` would create an invitation for any number of
+    // boards.
+    if args.command.is_some()
+        && (args.list || args.revoke.is_some() || args.add != AddArgs::default())
+    {
+        return Err(CliError::usage(
+            "flags must follow the command, as in `solder invite add --uses 1`",
+        ));
     }
     let command = args.command.or(args.revoke.map(|id| InviteCommand::Remove { id }));
-    match command.unwrap_or(if args.list { InviteCommand::List } else { InviteCommand::Add(args.add) }) {
+    match command.unwrap_or(if args.list {
+        InviteCommand::List
+    } else {
+        InviteCommand::Add(args.add)
+    }) {
         InviteCommand::Add(args) => add(args, session).await,
         InviteCommand::List => {
             let list = session.client.invites().await?;
@@ -103,7 +113,8 @@ async fn add(args: AddArgs, session: &Session) -> CliResult {
     Ok(())
 }
 
-/// Explains how to use a new invitation. Prints to standard error, so that standard output has only the URL.
+/// Explains how to use a new invitation. Prints to standard error, so that standard output has only
+/// the URL.
 fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
     let boards = match request.uses {
         0 => "any number of boards".to_owned(),
@@ -148,7 +159,8 @@ fn parse_id(text: &str) -> String {
 
 /// Formats a remaining TTL. A negative TTL means `unlimited`.
 pub(super) fn time_left(ttl_s: i64, unlimited: &str) -> String {
-    u64::try_from(ttl_s).map_or(unlimited.to_owned(), |ttl_s| format_duration(ttl_s, Rounding::Nearest))
+    u64::try_from(ttl_s)
+        .map_or(unlimited.to_owned(), |ttl_s| format_duration(ttl_s, Rounding::Nearest))
 }
 
 /// Formats an invitation as a row of `solder invite list`.
@@ -171,8 +183,12 @@ mod tests {
 
     #[test]
     fn what_people_write() {
-        for text in ["89ab", "https://10.0.0.1:2380/join/89ab#00.11", "http://10.0.0.1:2379/89ab/", " 89ab "]
-        {
+        for text in [
+            "89ab",
+            "https://10.0.0.1:2380/join/89ab#00.11",
+            "http://10.0.0.1:2379/89ab/",
+            " 89ab ",
+        ] {
             assert_eq!(parse_id(text), "89ab", "{text}");
         }
     }

@@ -1,4 +1,5 @@
-//! `login` and `logout`: save and delete the access token that commands on this machine use to reach a cluster.
+//! `login` and `logout`: save and delete the access token that commands on this machine use to
+//! reach a cluster.
 //!
 //! ```text
 //!   ~/.config/solder/   0700
@@ -7,26 +8,30 @@
 //! ```
 
 use std::fs::{self, DirBuilder};
+use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-use std::{io, net::IpAddr, path::PathBuf, sync::Arc};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use solder_base::collections::CompactSort as _;
 use solder_base::input::{self, Url};
-use solder_base::system::if_exists;
+use solder_base::system::{if_exists, write_atomic};
 use solder_base::tls::{Trust, pem, sha256};
-use solder_base::{system::write_atomic, types::from_hex};
+use solder_base::types::from_hex;
 use solder_client::client::{Client, Endpoint, Security};
 use solder_client::rpc::{KnownMember, KnownMembersResponse};
 use solder_node::member::{AccessUrl, distinct};
 
-use crate::{CliError, CliResult, GlobalArgs, print_line, support::prompt};
+use crate::support::prompt;
+use crate::{CliError, CliResult, GlobalArgs, print_line};
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
 
-/// Up to this many of the saved addresses are host names, which stay valid when all IP addresses change.
+/// Up to this many of the saved addresses are host names, which stay valid when all IP addresses
+/// change.
 const NAMES_MAX: usize = 3;
 
 const FILE_HEADER: &str =
@@ -34,12 +39,13 @@ const FILE_HEADER: &str =
 
 #[derive(Args)]
 pub(crate) struct LoginArgs {
-    /// The URL from 'solder access new'. Omit it to keep the secret out of your shell history: Solder then prompts for
-    /// the URL or reads it from standard input.
+    /// The URL from 'solder access new'. Omit it to keep the secret out of your shell history:
+    /// Solder then prompts for the URL or reads it from standard input.
     #[arg(hide = true)]
     url: Option<String>,
-    /// Replace the saved list of boards. To get the new list, Solder trusts any board with a certificate from
-    /// the cluster's CA, this time only. Use this after all boards were restored or replaced.
+    /// Replace the saved list of boards. To get the new list, Solder trusts any board with a
+    /// certificate from the cluster's CA, this time only. Use this after all boards were restored
+    /// or replaced.
     #[arg(long, conflicts_with = "url")]
     forget_boards: bool,
 }
@@ -51,9 +57,10 @@ pub(crate) struct Login {
     boards: Vec<String>,
     /// The part after `/access/` of the URL that `solder access new` printed.
     access: String,
-    /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of these keys, because
-    /// a removed or stolen board keeps its certificate. If empty, any certificate signed by the CA is trusted. That
-    /// happens when a board runs version 0.1, which does not publish its key.
+    /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of
+    /// these keys, because a removed or stolen board keeps its certificate. If empty, any
+    /// certificate signed by the CA is trusted. That happens when a board runs version 0.1, which
+    /// does not publish its key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     keys: Vec<String>,
 }
@@ -69,8 +76,9 @@ impl Login {
             text => text.map_err(|error| CliError::file(&path, &error))?,
         };
         let read = toml::from_str(&text).map_err(|error| error.message().to_owned());
-        let unusable =
-            |error| format!("cannot use {}: {error}. Run `solder login` again", path.display()).into();
+        let unusable = |error| {
+            format!("cannot use {}: {error}. Run `solder login` again", path.display()).into()
+        };
         read.and_then(|login: Login| login.url().map(|_| login)).map(Some).map_err(unusable)
     }
 
@@ -83,8 +91,8 @@ impl Login {
         AccessUrl::parse(&format!("https://{}/access/{}", self.boards.join(","), self.access))
     }
 
-    /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored, because the old list is
-    /// still usable.
+    /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored,
+    /// because the old list is still usable.
     pub(crate) async fn refresh(self, client: &Client) {
         let Some(path) = config_dir().map(|dir| dir.join("login.toml")) else { return };
         let Ok(list) = client.known_members().await else { return };
@@ -94,17 +102,21 @@ impl Login {
         }
     }
 
-    /// Updates the addresses and the trusted keys from the member list. The published keys replace the saved keys if at
-    /// least one is published, and either all HTTPS boards have published a key or keys are already saved. Otherwise
-    /// the saved keys stay, so a new login does not lock out a board that runs version 0.1.
+    /// Updates the addresses and the trusted keys from the member list. The published keys replace
+    /// the saved keys if at least one is published, and either all HTTPS boards have published a
+    /// key or keys are already saved. Otherwise the saved keys stay, so a new login does not lock
+    /// out a board that runs version 0.1.
     fn with_members(self, list: &KnownMembersResponse) -> Login {
-        let has_https =
-            |member: &&KnownMember| member.client_urls.iter().any(|url| Url::https_host(url).is_some());
+        let has_https = |member: &&KnownMember| {
+            member.client_urls.iter().any(|url| Url::https_host(url).is_some())
+        };
         let published = list.members.iter().filter(|member| !member.https_key.is_empty());
         let mut published: Vec<String> = published.map(|member| member.https_key.clone()).collect();
-        published.compact_sort();
-        let all_published = list.members.iter().filter(has_https).all(|member| !member.https_key.is_empty());
-        // If all boards have published keys before, a board without one is new and will publish its key soon.
+        published.sort();
+        let all_published =
+            list.members.iter().filter(has_https).all(|member| !member.https_key.is_empty());
+        // If all boards have published keys before, a board without one is new and will publish its
+        // key soon.
         let use_published = !published.is_empty() && (all_published || !self.keys.is_empty());
         let keys = if use_published { published } else { self.keys };
         Login { boards: boards(list, &self.boards), keys, access: self.access }
@@ -130,7 +142,8 @@ impl Login {
     }
 
     fn save(&self, ca: &[u8]) -> CliResult<PathBuf> {
-        let dir = config_dir().ok_or("cannot save the login, because this user has no home directory")?;
+        let dir =
+            config_dir().ok_or("cannot save the login, because this user has no home directory")?;
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.map_err(|error| CliError::file(&dir, &error))?;
         let text = self.to_toml();
@@ -151,7 +164,8 @@ pub(crate) fn endpoints(url: &AccessUrl) -> Result<Vec<Endpoint>, String> {
 
 fn secure_endpoints(url: &AccessUrl, security: Security) -> Result<Vec<Endpoint>, String> {
     let security = Arc::new(security);
-    let endpoint = |host: &String| Ok(format!("https://{host}").parse::<Endpoint>()?.secured(&security));
+    let endpoint =
+        |host: &String| Ok(format!("https://{host}").parse::<Endpoint>()?.secured(&security));
     url.hosts.iter().map(endpoint).collect()
 }
 
@@ -165,11 +179,13 @@ fn authorization(url: &AccessUrl) -> String {
 
 /// `$XDG_CONFIG_HOME/solder`, usually `~/.config/solder`.
 fn config_dir() -> Option<PathBuf> {
-    let set = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let set =
+        std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     Some(set.or_else(|| Some(input::home()?.join(".config")))?.join("solder"))
 }
 
-/// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
+/// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login
+/// would.
 fn forget_boards(globals: &GlobalArgs) -> CliResult {
     let login = Login::load()?.ok_or("not logged in. Run `solder login`")?;
     let login = Login { keys: Vec::new(), ..login };
@@ -180,7 +196,8 @@ fn forget_boards(globals: &GlobalArgs) -> CliResult {
     print_line(format!("updated the list of boards: {}", login.boards.join(", ")))
 }
 
-/// Reads an access token's URL, checks the cluster's CA against the URL's fingerprint ("pin"), and saves the login.
+/// Reads an access token's URL, checks the cluster's CA against the URL's fingerprint ("pin"), and
+/// saves the login.
 pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
     if args.forget_boards {
         return forget_boards(globals);
@@ -209,7 +226,10 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
 }
 
 /// Fetches the cluster's members and its CA certificate.
-async fn fetch_cluster(url: &AccessUrl, globals: &GlobalArgs) -> CliResult<(KnownMembersResponse, Vec<u8>)> {
+async fn fetch_cluster(
+    url: &AccessUrl,
+    globals: &GlobalArgs,
+) -> CliResult<(KnownMembersResponse, Vec<u8>)> {
     let client = Client::new(globals.options(endpoints(url)?));
     let chain = client.certificates().await?;
     let ca = chain.into_iter().find(|der| sha256(der) == url.pin);
@@ -217,8 +237,9 @@ async fn fetch_cluster(url: &AccessUrl, globals: &GlobalArgs) -> CliResult<(Know
     Ok((client.known_members().await?, ca))
 }
 
-/// Builds the list of addresses to save, with IP addresses first and host names last. Within each group, the published
-/// HTTPS addresses come first, then the `known` addresses, then names guessed as `MEMBER.local`.
+/// Builds the list of addresses to save, with IP addresses first and host names last. Within each
+/// group, the published HTTPS addresses come first, then the `known` addresses, then names guessed
+/// as `MEMBER.local`.
 fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
     let (mut published, mut guessed) = (Vec::new(), Vec::new());
     for member in &list.members {
@@ -231,7 +252,8 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
         }
     }
     let all = distinct(published.into_iter().chain(known.iter().cloned()).chain(guessed));
-    let (mut names, mut ips): (Vec<_>, Vec<_>) = all.into_iter().partition(|addr| has_host_name(addr));
+    let (mut names, mut ips): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|addr| has_host_name(addr));
     names.truncate(NAMES_MAX);
     ips.truncate(BOARDS_MAX - names.len());
     [ips, names].concat()
@@ -240,7 +262,10 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
 /// Whether `address` has a host name, such as `kitchen.local:2379`, rather than an IP address.
 fn has_host_name(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_matches(['[', ']']).split('%').next().is_some_and(|host| host.parse::<IpAddr>().is_err())
+    host.trim_matches(['[', ']'])
+        .split('%')
+        .next()
+        .is_some_and(|host| host.parse::<IpAddr>().is_err())
 }
 
 pub(crate) fn logout() -> CliResult {

@@ -1,22 +1,25 @@
 //! `member list|add|remove|update|promote|renew-key`: manages the members of the cluster.
 
 use clap::{Args, Subcommand};
-use solder_base::{input, types::Error};
+use solder_base::input;
+use solder_base::types::Error;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
     ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
     MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
 };
 
-use super::{member_id, peer_url, targets::name_and_id};
+use super::targets::name_and_id;
+use super::{member_id, peer_url};
 use crate::{CliError, CliResult, Format, Output, Response, Session, go};
 
 #[derive(Subcommand)]
 pub(crate) enum MemberCommand {
     /// List the cluster's members.
     List {
-        /// Show each member's lag and source (the member that sends it changes). If the cluster selects its
-        /// voters automatically, they are shown by default, unless you pipe the 'simple' output format.
+        /// Show each member's lag and source (the member that sends it changes). If the cluster
+        /// selects its voters automatically, they are shown by default, unless you pipe the
+        /// 'simple' output format.
         #[arg(long)]
         positions: bool,
         /// Ignored, as in etcdctl.
@@ -25,14 +28,15 @@ pub(crate) enum MemberCommand {
     },
     /// Add a member and print the settings to start it with
     ///
-    /// Use this command with a static member list. If the boards joined with URLs, use 'solder invite' instead.
+    /// Use this command with a static member list. If the boards joined with URLs, use 'solder
+    /// invite' instead.
     Add(MemberAddArgs),
     /// Remove a member permanently.
     Remove {
         /// The member's name or ID.
         member: Vec<String>,
-        /// Also revoke all invitations, so that the member cannot join again. Use this if its SD card is lost or
-        /// stolen.
+        /// Also revoke all invitations, so that the member cannot join again. Use this if its SD
+        /// card is lost or stolen.
         #[arg(long)]
         stolen: bool,
     },
@@ -60,7 +64,8 @@ pub(crate) enum MemberCommand {
 pub(crate) struct MemberAddArgs {
     /// The new member's name.
     name: Vec<String>,
-    /// The URL at which other members connect to the new member: `http://HOST:PORT` or `https://HOST:PORT`.
+    /// The URL at which other members connect to the new member: `http://HOST:PORT` or
+    /// `https://HOST:PORT`.
     #[arg(long, value_name = "URL,..")]
     peer_urls: Option<String>,
     /// Add the member as a learner, which receives all data but does not vote until it is promoted.
@@ -75,13 +80,17 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
         MemberCommand::Add(args) => add(args, session).await,
         MemberCommand::Remove { member, stolen } => {
             // Try the lookup first, because a name may look like an ID.
-            let id = match (resolve_id(&member, session).await, removed_id(&member).filter(|_| stolen)) {
+            let id = match (
+                resolve_id(&member, session).await,
+                removed_id(&member).filter(|_| stolen),
+            ) {
                 (Err(_), Some(id)) => id,
                 (found, _) => found?,
             };
             let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
             let (header, members) = (&response.header, &response.members);
-            let changed = Response::MemberChanged { id, done: "removed from", added: None, header, members };
+            let changed =
+                Response::MemberChanged { id, done: "removed from", added: None, header, members };
             session.print(&changed)?;
             if !session.as_etcdctl {
                 warn_about_card(id, stolen, &response);
@@ -93,7 +102,13 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
             let id = resolve_id(&member, session).await?;
             let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
             let (header, members) = (&response.header, &response.members);
-            session.print(&Response::MemberChanged { id, done: "promoted in", added: None, header, members })
+            session.print(&Response::MemberChanged {
+                id,
+                done: "promoted in",
+                added: None,
+                header,
+                members,
+            })
         }
         MemberCommand::RenewKey { member: None } => renew_key(session).await,
         MemberCommand::RenewKey { member: Some(member) } => {
@@ -104,7 +119,8 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
     }
 }
 
-/// Renews the key of the member at the endpoint, which must be the only endpoint. This request cannot name a member.
+/// Renews the key of the member at the endpoint, which must be the only endpoint. This request
+/// cannot name a member.
 async fn renew_key(session: &Session) -> CliResult {
     if session.endpoints().len() > 1 {
         return Err(CliError::usage(format!(
@@ -118,7 +134,8 @@ async fn renew_key(session: &Session) -> CliResult {
     session.print(&Response::KeyRenewed(id, &response))
 }
 
-/// Parses the argument as an ID without a lookup. A member that is already removed is no longer in the member list.
+/// Parses the argument as an ID without a lookup. A member that is already removed is no longer in
+/// the member list.
 fn removed_id(member: &[String]) -> Option<u64> {
     match member {
         [id] if id.len() > 8 => u64::from_str_radix(id, 16).ok(),
@@ -129,7 +146,8 @@ fn removed_id(member: &[String]) -> Option<u64> {
 /// Tells the user what someone could still do with the removed board's SD card.
 fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
-    // `is_shut_out`: the server has acted on `stolen`. The response also lists the tokens that depend on the old CA.
+    // `is_shut_out`: the server has acted on `stolen`. The response also lists the tokens that
+    // depend on the old CA.
     match (stolen, response.is_shut_out) {
         // Version 0.1 does not know `stolen`.
         (true, false) => errln!(
@@ -168,13 +186,17 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
     } else {
         session.client.cluster_roles().await.unwrap_or_default()
     };
-    // Scripts expect WHY to be the last column, so by default they get no position columns after it.
-    let is_for_script =
-        session.style.format == Format::Simple && !std::io::IsTerminal::is_terminal(&std::io::stdout());
-    // A position tells how far a member's log is behind, and which member sends it entries. Positions are shown with
-    // `--positions`, and by default if the cluster chooses its own voters (only then are there roles).
+    // Scripts expect WHY to be the last column, so by default they get no position columns after
+    // it.
+    let is_for_script = session.style.format == Format::Simple
+        && !std::io::IsTerminal::is_terminal(&std::io::stdout());
+    // A position tells how far a member's log is behind, and which member sends it entries.
+    // Positions are shown with `--positions`, and by default if the cluster chooses its own voters
+    // (only then are there roles).
     let positions = match wants_positions || !roles.roles.is_empty() && !is_for_script {
-        true => session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions,
+        true => {
+            session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions
+        }
         false => Vec::new(),
     };
     // Version 0.1 does not report positions.
@@ -213,7 +235,8 @@ fn single_name(names: &[String]) -> CliResult<&str> {
         [name] => Ok(name),
         names => {
             let urls = names.iter().filter(|name| name.to_lowercase().starts_with("http"));
-            let hint: String = urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
+            let hint: String =
+                urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
             Err(CliError::usage(format!("too many arguments{hint}")))
         }
     }
@@ -229,7 +252,10 @@ fn print_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, mem
     let mut output = Output::new();
     output.line("");
     output.line(format_args!("{prefix}_NAME={}", quote(name)));
-    output.line(format_args!("{prefix}_INITIAL_CLUSTER={}", quote(&Vec::from_iter(cluster).join(","))));
+    output.line(format_args!(
+        "{prefix}_INITIAL_CLUSTER={}",
+        quote(&Vec::from_iter(cluster).join(","))
+    ));
     output.line(format_args!("{prefix}_INITIAL_ADVERTISE_PEER_URLS={}", quote(peer_urls)));
     output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
 }
@@ -244,14 +270,19 @@ async fn update(member: &[String], peer_urls: Option<String>, session: &Session)
     session.print(&Response::MemberChanged { id, done: "updated in", added: None, header, members })
 }
 
-/// If an add or update failed because another member already has one of the peer URLs, names that member in the error.
+/// If an add or update failed because another member already has one of the peer URLs, names that
+/// member in the error.
 async fn explain_conflict<T>(
     result: Result<T, ClientError>,
     urls: &[String],
     session: &Session,
 ) -> CliResult<T> {
     let error = match result {
-        Err(error) if !session.as_etcdctl && error.to_string() == Error::PeerUrlExists.to_string() => error,
+        Err(error)
+            if !session.as_etcdctl && error.to_string() == Error::PeerUrlExists.to_string() =>
+        {
+            error
+        }
         result => return Ok(result?),
     };
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
@@ -267,14 +298,16 @@ async fn explain_conflict<T>(
 async fn resolve_id(members: &[String], session: &Session) -> CliResult<u64> {
     const MISSING: &str = "member ID is not provided";
     match (members, session.as_etcdctl) {
-        ([member], true) => go::parse_uint(member, 16)
-            .map_err(|error| CliError::usage(format!("bad member ID arg ({error}), expecting ID in Hex"))),
+        ([member], true) => go::parse_uint(member, 16).map_err(|error| {
+            CliError::usage(format!("bad member ID arg ({error}), expecting ID in Hex"))
+        }),
         (_, true) => Err(CliError::usage(MISSING)),
         (members, false) => member_id::resolve(member_id::single(members, MISSING)?, session).await,
     }
 }
 
-/// Splits and validates a list of peer URLs. Errors have the wording of etcd's client, which also checks URLs locally.
+/// Splits and validates a list of peer URLs. Errors have the wording of etcd's client, which also
+/// checks URLs locally.
 fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> CliResult<Vec<String>> {
     if urls.is_empty() {
         return Err(CliError::usage("member peer urls not provided"));

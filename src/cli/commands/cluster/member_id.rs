@@ -11,7 +11,8 @@ const ID_DIGITS_MIN: usize = 9;
 
 /// The id of the member that `text` names.
 pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
-    let list = session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
+    let list =
+        session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
     match (list, parse_id(text)) {
         (Ok(list), _) => match_member(text, &list.members).map_err(CliError::usage),
         // The command itself will report the problem.
@@ -25,7 +26,10 @@ pub(crate) fn single<'a>(members: &'a [String], missing: &str) -> CliResult<&'a 
     match members {
         [member] => Ok(member),
         [] => Err(CliError::usage(format!("{missing}. Pass a member's name or ID"))),
-        several => Err(CliError::usage(format!("expected one member name or ID, but got {}", several.len()))),
+        several => Err(CliError::usage(format!(
+            "expected one member name or ID, but got {}",
+            several.len()
+        ))),
     }
 }
 
@@ -33,8 +37,9 @@ fn parse_id(text: &str) -> Option<u64> {
     go::parse_uint(input::strip_hex_prefix(text), 16).ok()
 }
 
-/// Finds the one member that `text` names. An exact name wins over a name that differs only in case.
-/// `text` is tried both as a name and as a hexadecimal ID. It is an error if that matches several members.
+/// Finds the one member that `text` names. An exact name wins over a name that differs only in
+/// case. `text` is tried both as a name and as a hexadecimal ID. It is an error if that matches
+/// several members.
 fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
     // A member that has never served has no name.
     let filter_by = |is_match: &dyn Fn(&str) -> bool| {
@@ -54,9 +59,10 @@ fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
         ([], None) => match id.filter(|_| text.len() >= ID_DIGITS_MIN) {
             // It may be the ID of a removed member. Let the server decide.
             Some(id) => Ok(id),
-            None => {
-                Err(format!("no member is named {text:?}. The members are {}", describe_all(members.iter())))
-            }
+            None => Err(format!(
+                "no member is named {text:?}. The members are {}",
+                describe_all(members.iter())
+            )),
         },
         (named, None) => {
             let named = describe_all(named.iter().copied());
@@ -72,7 +78,8 @@ fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
 }
 
 fn describe_all<'a>(members: impl Iterator<Item = &'a Member>) -> String {
-    let describe = |member: &Member| format!("{} at {}", name_and_id(member), member.peer_urls.join(","));
+    let describe =
+        |member: &Member| format!("{} at {}", name_and_id(member), member.peer_urls.join(","));
     members.map(describe).collect::<Vec<_>>().join("; ")
 }
 
@@ -119,7 +126,10 @@ mod tests {
                 "attic",
                 "several members are named \"attic\". Use an ID instead: attic (d) at http://13:1; attic (e)",
             ),
-            ("shedd", "no member is named \"shedd\". The members are shed (8e9e05c52164694d) at http://"),
+            (
+                "shedd",
+                "no member is named \"shedd\". The members are shed (8e9e05c52164694d) at http://",
+            ),
             ("beef", "no member is named \"beef\". The members are shed (8e9e05c52164694d)"),
             ("", "no member is named \"\". The members are"),
         ] {

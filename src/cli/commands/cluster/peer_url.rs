@@ -1,9 +1,10 @@
-//! Validates peer URLs on the client, as etcdctl does. Mirrors etcd's `types.NewURLs` and the common errors of Go's
-//! `url.Parse`.
+//! Validates peer URLs on the client, as etcdctl does. Mirrors etcd's `types.NewURLs` and the
+//! common errors of Go's `url.Parse`.
 
 use crate::go;
 
-/// Errors have etcdctl's wording. Unix sockets pass, as in etcdctl, although the server rejects them.
+/// Errors have etcdctl's wording. Unix sockets pass, as in etcdctl, although the server rejects
+/// them.
 pub(crate) fn check(text: &str) -> Result<(), String> {
     let url = text.trim();
     let (scheme, rest) = match url.split_once(':') {
@@ -39,7 +40,8 @@ fn check_authority(url: &str, rest: &str) -> Result<(), String> {
     }
     let port = match host.strip_prefix('[') {
         Some(inner) => {
-            let (_, port) = inner.split_once(']').ok_or_else(|| parse_error(url, "missing ']' in host"))?;
+            let (_, port) =
+                inner.split_once(']').ok_or_else(|| parse_error(url, "missing ']' in host"))?;
             port.strip_prefix(':')
         }
         None => host.split_once(':').map(|(_, port)| port).filter(|port| !port.contains(':')),
@@ -62,11 +64,16 @@ mod tests {
     /// The expected messages come from etcdctl 3.5.30.
     #[test]
     fn what_etcdctl_says_of_urls() {
-        for good in ["http://a:", "http://[::1]:1", "HTTP://a:1", "http://a:1?x", "http://u@a:1", "unix:/a"] {
+        for good in
+            ["http://a:", "http://[::1]:1", "HTTP://a:1", "http://a:1?x", "http://u@a:1", "unix:/a"]
+        {
             assert_eq!(check(good), Ok(()), "{good}");
         }
         for (url, message) in [
-            ("127.0.0.1:2380", "parse \"127.0.0.1:2380\": first path segment in URL cannot contain colon"),
+            (
+                "127.0.0.1:2380",
+                "parse \"127.0.0.1:2380\": first path segment in URL cannot contain colon",
+            ),
             ("localhost:2380", "URL scheme must be http, https, unix, or unixs: localhost:2380"),
             ("http://a:x", "parse \"http://a:x\": invalid port \":x\" after host"),
             ("http://a:1/", "URL must not contain a path: http://a:1/"),
@@ -79,7 +86,10 @@ mod tests {
             ("", "URL scheme must be http, https, unix, or unixs: "),
             (" http://a ", "URL address does not have the form \"host:port\": http://a"),
             ("http://a b:1", "parse \"http://a b:1\": invalid character \" \" in host name"),
-            ("ht tp://a:1", "parse \"ht tp://a:1\": first path segment in URL cannot contain colon"),
+            (
+                "ht tp://a:1",
+                "parse \"ht tp://a:1\": first path segment in URL cannot contain colon",
+            ),
             ("http://", "URL address does not have the form \"host:port\": http://"),
         ] {
             assert_eq!(check(url), Err(message.to_owned()), "{url}");

@@ -1,14 +1,14 @@
-//! `status`: shows the health of boards, devices and services. The server decides what is wrong, and this file only
-//! prints it.
+//! `status`: shows the health of boards, devices and services. The server decides what is wrong,
+//! and this file only prints it.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use solder_base::collections::CompactSort as _;
 use solder_client::client::ClientError;
 use solder_client::rpc::{Condition, conditions};
 use solder_server::api::summarize;
 
-use crate::{CliError, CliResult, Format, Output, Session, Status, support::systemd::server_down};
+use crate::support::systemd::server_down;
+use crate::{CliError, CliResult, Format, Output, Session, Status};
 
 /// The parts of `/page/overview` that the text output shows. `--json` prints the whole response.
 #[derive(Default, Deserialize)]
@@ -28,7 +28,8 @@ struct BoardStatus {
     name: String,
     role: String,
     state: String,
-    /// The estimated lifetime of the board's SD card. If it is missing, the write rate in `written` is shown instead.
+    /// The estimated lifetime of the board's SD card. If it is missing, the write rate in `written`
+    /// is shown instead.
     card: Option<String>,
     written: Option<String>,
 }
@@ -55,18 +56,22 @@ impl StatusOverview {
         let mut output = Output::new();
         output.single_line(&self.summary);
         // Boards that are offline ("away") or need attention come first.
-        self.boards
-            .compact_sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
+        self.boards.sort_by_key(|board| {
+            (!["away", "warning"].contains(&&*board.state), board.name.clone())
+        });
         output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
         let devices: Vec<&Value> =
             self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
-        // The last reports of an offline board stay valid for another minute, so also check the board's state.
+        // The last reports of an offline board stay valid for another minute, so also check the
+        // board's state.
         let is_offline = |item: &Value| {
             self.boards.iter().any(|board| board.state == "away" && item["board"] == *board.name)
         };
-        let offline =
-            devices.iter().filter(|item| is_offline(item) || item["device"]["health"] == "away").count();
+        let offline = devices
+            .iter()
+            .filter(|item| is_offline(item) || item["device"]["health"] == "away")
+            .count();
         let states = [
             (self.count(conditions::DEVICE_FAILED), "failed"),
             (self.count(conditions::DEVICE_THROTTLED), "throttled"),
@@ -102,18 +107,27 @@ fn print_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize,
 pub(crate) async fn run(session: &Session) -> CliResult {
     let is_json = session.style.format == Format::Json;
     let to_cli_error = |error: ClientError| match &error {
-        ClientError::Refused { message, .. } if message.contains("answered 404") => CliError::other(
-            "this server is too old for this command. Use `solder endpoint health` and `solder member list`",
-        ),
+        ClientError::Refused { message, .. } if message.contains("answered 404") => {
+            CliError::other(
+                "this server is too old for this command. Use `solder endpoint health` and `solder member list`",
+            )
+        }
         ClientError::Unreachable(tried) if is_json => {
-            Output::new().line(json!({ "conditions": [server_down(tried.iter().map(|(at, _)| &**at))] }));
+            Output::new()
+                .line(json!({ "conditions": [server_down(tried.iter().map(|(at, _)| &**at))] }));
             error.into()
         }
         _ => error.into(),
     };
-    let text = session.client.page_of_led("GET", "/page/overview", session.client.options().command_timeout);
-    let invalid = |error| CliError::other(format_args!("the server's response is invalid: {error}"));
-    let mut json = Value::Object(serde_json::from_str(&text.await.map_err(to_cli_error)?).map_err(invalid)?);
+    let text = session.client.page_of_led(
+        "GET",
+        "/page/overview",
+        session.client.options().command_timeout,
+    );
+    let invalid =
+        |error| CliError::other(format_args!("the server's response is invalid: {error}"));
+    let mut json =
+        Value::Object(serde_json::from_str(&text.await.map_err(to_cli_error)?).map_err(invalid)?);
     // A server of early 0.2.0 sends no conditions.
     if json["conditions"].is_null() {
         summarize(&mut json);
@@ -134,7 +148,10 @@ fn web_ui_hint(session: &Session) -> String {
     match session.endpoints() {
         [endpoint, ..] if !endpoint.is_tls() => {
             let address = endpoint.to_string();
-            format!("web UI: http://{} on this machine, or {phone}", address.trim_start_matches("http://"))
+            format!(
+                "web UI: http://{} on this machine, or {phone}",
+                address.trim_start_matches("http://")
+            )
         }
         _ => format!("web UI: {phone} or in another browser"),
     }

@@ -1,9 +1,9 @@
-//! Finds the endpoints for commands that query each endpoint separately. These come from `--endpoints` or, with
-//! `--cluster`, from the members' published client URLs.
+//! Finds the endpoints for commands that query each endpoint separately. These come from
+//! `--endpoints` or, with `--cluster`, from the members' published client URLs.
 //!
-//! A published URL may lead to a different member. `http://localhost:2379` leads to the board that runs the command,
-//! and a shared host name leads to any board with that name. So the member ID in each response is compared with the
-//! expected ID, and no board is counted twice.
+//! A published URL may lead to a different member. `http://localhost:2379` leads to the board that
+//! runs the command, and a shared host name leads to any board with that name. So the member ID in
+//! each response is compared with the expected ID, and no board is counted twice.
 
 use std::fmt::Display;
 
@@ -12,7 +12,8 @@ use solder_client::client::{Client, ClientError, Endpoint};
 use solder_client::rpc::{Member, ResponseHeader};
 use solder_node::member;
 
-use crate::{CliResult, Session, support::systemd::server_down};
+use crate::support::systemd::server_down;
+use crate::{CliResult, Session};
 
 /// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
@@ -21,8 +22,8 @@ pub(crate) struct Target {
     pub(crate) member: Option<Member>,
     /// The other members report it as unreachable.
     is_down: bool,
-    /// Another member may respond at this endpoint, so an extra request checks the ID after an error. etcdctl does not
-    /// do this.
+    /// Another member may respond at this endpoint, so an extra request checks the ID after an
+    /// error. etcdctl does not do this.
     needs_id_check: bool,
 }
 
@@ -42,16 +43,23 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
         let given = session.endpoints().iter().cloned();
         return Ok(given.map(|endpoint| Target::new(endpoint, None)).collect());
     }
-    let failed =
-        |error: &dyn Display| format!("failed to fetch endpoints from etcd cluster member list: {error}");
+    let failed = |error: &dyn Display| {
+        format!("failed to fetch endpoints from etcd cluster member list: {error}")
+    };
     let list = session.members().await.map_err(|error| failed(&error))?;
-    let published =
-        list.members.iter().flat_map(|member| member.client_urls.iter().map(move |url| (member, url)));
-    let endpoints = published.clone().map(|(_, url)| url.parse().map_err(|error: String| failed(&error)));
+    let published = list
+        .members
+        .iter()
+        .flat_map(|member| member.client_urls.iter().map(move |url| (member, url)));
+    let endpoints =
+        published.clone().map(|(_, url)| url.parse().map_err(|error: String| failed(&error)));
     let endpoints = session.with_security(endpoints.collect::<Result<_, _>>()?).await;
     let members = published.clone().map(|(member, _)| Some(member.clone()));
-    let mut targets: Vec<Target> =
-        endpoints.into_iter().zip(members).map(|(endpoint, member)| Target::new(endpoint, member)).collect();
+    let mut targets: Vec<Target> = endpoints
+        .into_iter()
+        .zip(members)
+        .map(|(endpoint, member)| Target::new(endpoint, member))
+        .collect();
     // A replacement board often has the address of the board that it replaced.
     let urls: Vec<&String> = published.map(|(_, url)| url).collect();
     let is_ambiguous = |target: &Target| {
@@ -84,7 +92,8 @@ impl Target {
         let is_unreachable = matches!(result, Err(ClientError::Unreachable(_)));
         let responder = match &result {
             Ok(result) => header(result).clone(),
-            // An error response has no member ID. A status response has one, even if the member is unhealthy.
+            // An error response has no member ID. A status response has one, even if the member is
+            // unhealthy.
             Err(_) if self.needs_id_check && !is_unreachable => {
                 client.status().await.ok().and_then(|status| status.header)
             }
@@ -98,17 +107,20 @@ impl Target {
         }
     }
 
-    /// Explains why the endpoint does not lead to its member, if it does not. `responder` is the ID of the responder.
+    /// Explains why the endpoint does not lead to its member, if it does not. `responder` is the ID
+    /// of the responder.
     ///
-    /// That is the case if another member responded, or if a loopback URL is unreachable and its member runs on another
-    /// machine. An endpoint from `--endpoints` has no expected member, so it is never misrouted.
+    /// That is the case if another member responded, or if a loopback URL is unreachable and its
+    /// member runs on another machine. An endpoint from `--endpoints` has no expected member, so it
+    /// is never misrouted.
     fn misrouting(&self, responder: Option<u64>, is_unreachable: bool) -> Option<String> {
         let member = self.member.as_ref()?;
         let (name, url, id) = (name_and_id(member), &self.endpoint, member.id);
         let responder = responder.unwrap_or(id);
         let is_another = responder != id;
         // The URL is a loopback address without a server, and the member runs on another machine.
-        let is_remote = || is_unreachable && !member.peer_urls.iter().any(|url| member::is_local_url(url));
+        let is_remote =
+            || is_unreachable && !member.peer_urls.iter().any(|url| member::is_local_url(url));
         match self.is_loopback() {
             true if self.is_down && (is_another || is_remote()) => Some(format!(
                 "{name} is unreachable from the other members. Check that it is running and that its \
@@ -130,7 +142,8 @@ impl Target {
         }
     }
 
-    /// Prints why there is no response. `operation` names the operation, for the "Failed to" message.
+    /// Prints why there is no response. `operation` names the operation, for the "Failed to"
+    /// message.
     pub(crate) fn print_error(&self, operation: impl Display, reason: &TargetError) {
         match reason {
             TargetError::Failed(error) => errln!("Failed to {operation} ({})", self.explain(error)),
@@ -180,8 +193,12 @@ mod tests {
     use super::*;
 
     fn target(url: &str, peer_url: &str) -> Target {
-        let member =
-            Member { id: 0xb, name: "shed".into(), peer_urls: vec![peer_url.into()], ..Member::default() };
+        let member = Member {
+            id: 0xb,
+            name: "shed".into(),
+            peer_urls: vec![peer_url.into()],
+            ..Member::default()
+        };
         Target::new(url.parse().expect("an endpoint"), Some(member))
     }
 
@@ -194,9 +211,16 @@ mod tests {
             })
         };
         for url in ["http://localhost:2379", "http://127.0.0.1:2379", "http://[::1]:2379"] {
-            assert_eq!(target(url, away).misrouting(Some(0xb), false), None, "{url}: its own answer");
+            assert_eq!(
+                target(url, away).misrouting(Some(0xb), false),
+                None,
+                "{url}: its own answer"
+            );
             assert!(only_itself(target(url, away).misrouting(Some(0xa), false)), "{url}");
-            assert!(only_itself(target(url, away).misrouting(None, true)), "{url}: nothing listens there");
+            assert!(
+                only_itself(target(url, away).misrouting(None, true)),
+                "{url}: nothing listens there"
+            );
             let here = target(url, "http://127.0.0.1:2380");
             assert_eq!(here.misrouting(None, true), None, "{url}: that member is down");
         }
@@ -204,7 +228,10 @@ mod tests {
         let reason = down.misrouting(Some(0xa), false).expect("another answered");
         assert!(reason.starts_with("shed (b) is unreachable from the other members"), "{reason}");
         let named = target("http://raspberrypi:2379", away);
-        assert_eq!((named.misrouting(Some(0xb), false), named.misrouting(None, true)), (None, None));
+        assert_eq!(
+            (named.misrouting(Some(0xb), false), named.misrouting(None, true)),
+            (None, None)
+        );
         let reason = named.misrouting(Some(0xa), false).expect("another answered");
         assert!(
             reason.contains("leads to member a. Start the skipped member with its own address"),
@@ -219,7 +246,9 @@ mod tests {
         let refused = ClientError::Unreachable(vec![(String::new(), "connection refused".into())]);
         let reason = replaced.explain(&refused);
         assert!(
-            reason.starts_with("cannot connect to shed (b) at http://10.0.0.2:2379: connection refused"),
+            reason.starts_with(
+                "cannot connect to shed (b) at http://10.0.0.2:2379: connection refused"
+            ),
             "{reason}"
         );
         let given = Target { member: None, ..named };

@@ -1,4 +1,5 @@
-//! `auth`, `user` and `role`: manages etcd-style users and roles, with etcdctl's commands and messages.
+//! `auth`, `user` and `role`: manages etcd-style users and roles, with etcdctl's commands and
+//! messages.
 
 use std::fmt::Display;
 
@@ -8,20 +9,22 @@ use solder_client::client::{Client, ClientError, Options};
 use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
-    AuthUserRevokeRoleRequest, Permission, PermissionType, UserAddOptions,
+    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
+    AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, Permission, PermissionType,
+    UserAddOptions,
 };
 use solder_node::member::{CONSOLE, prove_console, withdraw_console};
 
-use crate::support::{error::needs_login, prompt, systemd};
+use crate::support::error::needs_login;
+use crate::support::{prompt, systemd};
 use crate::{CliError, CliResult, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AuthCommand {
     /// Enable authentication
     ///
-    /// Every client then needs a user or an access token, including commands that run on the boards. Existing
-    /// invitations are revoked. The user root must exist and have the role root.
+    /// Every client then needs a user or an access token, including commands that run on the
+    /// boards. Existing invitations are revoked. The user root must exist and have the role root.
     Enable,
     /// Disable authentication
     ///
@@ -37,13 +40,14 @@ pub(crate) enum UserCommand {
     ///
     /// By default, Solder prompts for the password.
     Add {
-        /// The user's name. NAME:PASSWORD also sets the password, but leaves it in your shell history.
+        /// The user's name. NAME:PASSWORD also sets the password, but leaves it in your shell
+        /// history.
         name: String,
         /// Use this password instead of prompting, for example in a script.
         #[arg(long, value_name = "PASSWORD")]
         new_user_password: Option<String>,
-        /// Create the user without a password. The user logs in with a client certificate whose common name is the
-        /// user's name.
+        /// Create the user without a password. The user logs in with a client certificate whose
+        /// common name is the user's name.
         #[arg(long, conflicts_with = "new_user_password")]
         no_password: bool,
         #[command(flatten)]
@@ -152,11 +156,13 @@ pub(crate) struct KeyRangeArgs {
 }
 
 impl KeyRangeArgs {
-    /// Builds etcd's key range. A range end of `\0` means "no upper limit", and the key `\0` is the first possible key.
+    /// Builds etcd's key range. A range end of `\0` means "no upper limit", and the key `\0` is the
+    /// first possible key.
     fn range(&self) -> CliResult<KeyRange> {
         let key = self.key.as_bytes();
         let first = if key.is_empty() { b"\0" } else { key };
-        let unexpected_end = |flag| CliError::usage(format!("unexpected endkey argument with {flag} flag"));
+        let unexpected_end =
+            |flag| CliError::usage(format!("unexpected endkey argument with {flag} flag"));
         match (&self.end, self.prefix, self.from_key) {
             (Some(_), true, _) => Err(unexpected_end("--prefix")),
             (Some(_), _, true) => Err(unexpected_end("--from-key")),
@@ -167,7 +173,8 @@ impl KeyRangeArgs {
         }
     }
 
-    /// Returns a warning if the key looks like a glob pattern or a directory. etcd supports neither.
+    /// Returns a warning if the key looks like a glob pattern or a directory. etcd supports
+    /// neither.
     fn warning(&self) -> Option<String> {
         let (key, start) = (&self.key, self.key.trim_end_matches('*'));
         match (self.end.is_some() || self.from_key, self.prefix) {
@@ -193,14 +200,20 @@ const ADVICE: [(AuthError, &str); 8] = [
     (AuthError::RootRoleMissing, "run `solder user grant-role root root`"),
     (AuthError::UserExists, "`solder user passwd NAME` changes its password"),
     (AuthError::UserNotFound, "`solder user list` shows all users"),
-    (AuthError::RoleNotFound, "`solder role list` shows all roles, and `solder role add NAME` adds one"),
+    (
+        AuthError::RoleNotFound,
+        "`solder role list` shows all roles, and `solder role add NAME` adds one",
+    ),
     (AuthError::RoleNotGranted, "`solder user get NAME` shows the user's roles"),
     (
         AuthError::PermissionNotGranted,
         "pass exactly the key or range that was granted, including any --prefix. `solder role get NAME` \
          shows the role's permissions",
     ),
-    (AuthError::InvalidChange, "the user root and its role are needed while authentication is enabled"),
+    (
+        AuthError::InvalidChange,
+        "the user root and its role are needed while authentication is enabled",
+    ),
 ];
 
 /// Appends the matching entry of `ADVICE`, if there is one.
@@ -230,14 +243,16 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
             client.auth_disable().await?;
             outln!("Authentication Disabled");
         }
-        AuthCommand::Status => return session.print(&Response::AuthStatus(&client.auth_status().await?)),
+        AuthCommand::Status => {
+            return session.print(&Response::AuthStatus(&client.auth_status().await?));
+        }
     }
     Ok(())
 }
 
-/// Changes a password without a login, which root on a board may do (see `prove_console`). Returns `None` if this
-/// user cannot write to the server's data directory.
-/// Write access to that directory is the proof.
+/// Changes a password without a login, which root on a board may do (see `prove_console`). Returns
+/// `None` if this user cannot write to the server's data directory. Write access to that directory
+/// is the proof.
 async fn change_via_console(
     request: &AuthUserChangePasswordRequest,
     client: &Client,
@@ -254,7 +269,8 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         UserCommand::Add { name, new_user_password, no_password, input } => {
-            // `NAME:PASSWORD` is split only if no flag decides the password. Otherwise the colon is part of the name.
+            // `NAME:PASSWORD` is split only if no flag decides the password. Otherwise the colon is
+            // part of the name.
             let (name, password) = match name.split_once(':') {
                 Some((name, password)) if new_user_password.is_none() && !no_password => {
                     (name.to_owned(), Some(password.to_owned()))
@@ -271,8 +287,14 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             };
             let options = Some(UserAddOptions { no_password });
             let request = AuthUserAddRequest { name: name.clone(), password, options };
-            print_change(session, &client.user_add(&request).await?, format_args!("User {name} created"))?;
-            if let Some((start, _)) = name.split_once(':').filter(|_| !no_password && !session.as_etcdctl) {
+            print_change(
+                session,
+                &client.user_add(&request).await?,
+                format_args!("User {name} created"),
+            )?;
+            if let Some((start, _)) =
+                name.split_once(':').filter(|_| !no_password && !session.as_etcdctl)
+            {
                 errln!(
                     "Warning: the user name {name:?} contains a colon, so --user and `curl -u` will read it \
                      as {start:?}. Prefer a name without a colon"
@@ -281,7 +303,8 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             Ok(())
         }
         UserCommand::Delete { name } => {
-            let response = client.user_delete(&AuthUserDeleteRequest { name: name.clone() }).await?;
+            let response =
+                client.user_delete(&AuthUserDeleteRequest { name: name.clone() }).await?;
             print_change(session, &response, format_args!("User {name} deleted"))
         }
         UserCommand::Get { name, detail } => {
@@ -300,7 +323,8 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
         UserCommand::Passwd { name, input } => {
             let password = prompt::new_password(&name, input.interactive)?;
             let request = AuthUserChangePasswordRequest { name, password };
-            // If the server requires a login and none was given, retry as the board's administrator.
+            // If the server requires a login and none was given, retry as the board's
+            // administrator.
             let is_anonymous = client.options().authorization.is_none();
             let response = match client.user_change_password(&request).await {
                 Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
@@ -331,7 +355,8 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
             print_change(session, &response, format_args!("Role {name} created"))
         }
         RoleCommand::Delete { name } => {
-            let response = client.role_delete(&AuthRoleDeleteRequest { role: name.clone() }).await?;
+            let response =
+                client.role_delete(&AuthRoleDeleteRequest { role: name.clone() }).await?;
             print_change(session, &response, format_args!("Role {name} deleted"))
         }
         RoleCommand::Get { name } => show_role(session, name).await,
@@ -369,7 +394,9 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
             let (end, first) = (String::from_utf8_lossy(&range_end).into_owned(), &keys.key);
             let line = match end.as_str() {
                 "" => format!("Permission of key {first} is revoked from role {role}"),
-                "\0" => format!("Permission of range [{first}, <open ended> is revoked from role {role}"),
+                "\0" => format!(
+                    "Permission of range [{first}, <open ended> is revoked from role {role}"
+                ),
                 end => format!("Permission of range [{first}, {end}) is revoked from role {role}"),
             };
             let request = AuthRoleRevokePermissionRequest { role, key, range_end };
@@ -388,12 +415,15 @@ fn print_change(session: &Session, response: &AuthChangeResponse, line: impl Dis
     session.print(&Response::AuthChanged(&line.to_string(), response))
 }
 
-/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for it.
+/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for
+/// it.
 pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
     match (user.split_once(':'), password) {
         (Some(_), None) => Ok(user.to_owned()),
         (None, Some(password)) => Ok(format!("{user}:{password}")),
-        (None, None) => prompt::read_password("Password: ").map(|password| format!("{user}:{password}")),
+        (None, None) => {
+            prompt::read_password("Password: ").map(|password| format!("{user}:{password}"))
+        }
         (Some(_), Some(_)) => Err(CliError::usage(
             "the password was given twice. With --password, pass only the name to --user",
         )),

@@ -1,32 +1,40 @@
-//! `solder service`: registers services on this board, and lists, watches or resolves the services of all boards.
+//! `solder service`: registers services on this board, and lists, watches or resolves the services
+//! of all boards.
 //!
-//! A service is a name, such as `web`. Each board that serves it has one instance, stored in a key under
-//! `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local board, which runs the health
-//! checks and writes that key. `list`, `resolve` and `watch` can use any board.
+//! A service is a name, such as `web`. Each board that serves it has one instance, stored in a key
+//! under `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local
+//! board, which runs the health checks and writes that key. `list`, `resolve` and `watch` can use
+//! any board.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command as Process;
 use std::time::{Duration, Instant};
-use std::{ffi::OsString, net::SocketAddr};
 
 use async_io::Timer;
 use clap::{Args, Subcommand};
 use futures_lite::future::or;
-use solder_base::collections::VecMap;
-use solder_base::{system::is_own_address, types::KeyRange};
+use solder_base::system::is_own_address;
+use solder_base::types::KeyRange;
 use solder_client::client::{ClientError, Endpoint, PlainRequest, ask_plain};
 use solder_client::rpc::{EventType, RangeResponse};
-use solder_edge::services::{Instance, SERVICES_PREFIX, Service, ServiceListing, parse_key, validate_name};
+use solder_edge::services::{
+    Instance, SERVICES_PREFIX, Service, ServiceListing, parse_key, validate_name,
+};
 use solder_node::member::distinct;
 
-use crate::support::{error::needs_diagnosis, systemd::server_down};
+use crate::support::error::needs_diagnosis;
+use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, Format, Output, Session, child, go, print_line, store};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The heartbeat interval of `service run`. The service counts as healthy until three heartbeats are missed.
+/// The heartbeat interval of `service run`. The service counts as healthy until three heartbeats
+/// are missed.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
@@ -64,8 +72,8 @@ pub(crate) enum ServiceCommand {
     },
     /// Run a command and register it as a service until it exits
     ///
-    /// The service is healthy as long as the command runs, so 'service run' rejects --check, --interval, --timeout and
-    /// --failures.
+    /// The service is healthy as long as the command runs, so 'service run' rejects --check,
+    /// --interval, --timeout and --failures.
     Run {
         #[command(flatten)]
         description: ServiceArgs,
@@ -77,7 +85,8 @@ pub(crate) enum ServiceCommand {
 
 #[derive(Args)]
 pub(crate) struct ServiceArgs {
-    /// The service's name. For example, clients reach a service named web on port 8080 at `http://web.local:8080`.
+    /// The service's name. For example, clients reach a service named web on port 8080 at
+    /// `http://web.local:8080`.
     service: String,
     /// The port that the service listens on.
     #[arg(long, value_name = "PORT")]
@@ -85,11 +94,12 @@ pub(crate) struct ServiceArgs {
     /// Register a UDP service instead of a TCP service.
     #[arg(long)]
     udp: bool,
-    /// The service's IP address, if it runs on another machine. With 'service add', also pass '--check off'.
+    /// The service's IP address, if it runs on another machine. With 'service add', also pass
+    /// '--check off'.
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
-    /// The health check: a URL, a path, tcp, unit:nginx.service, heartbeat or off. Rejected by 'service run'
-    /// [default: tcp, or off with --udp or without --port].
+    /// The health check: a URL, a path, tcp, unit:nginx.service, heartbeat or off. Rejected by
+    /// 'service run' [default: tcp, or off with --udp or without --port].
     #[arg(long, value_name = "CHECK")]
     check: Option<String>,
     /// Time between health checks. Rejected by 'service run' [default: 10s].
@@ -98,10 +108,12 @@ pub(crate) struct ServiceArgs {
     /// Time limit for one health check. Rejected by 'service run' [default: 5s].
     #[arg(long, value_name = "TIME")]
     timeout: Option<String>,
-    /// Number of consecutive failed checks that makes the service unhealthy. Rejected by 'service run' [default: 2].
+    /// Number of consecutive failed checks that makes the service unhealthy. Rejected by 'service
+    /// run' [default: 2].
     #[arg(long, value_name = "N")]
     failures: Option<String>,
-    /// Add a tag, which is also a DNS name: v2.web.solder.internal resolves to the instances of web with the tag v2.
+    /// Add a tag, which is also a DNS name: v2.web.solder.internal resolves to the instances of web
+    /// with the tag v2.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
     /// How often this instance is listed first, relative to other instances [default: 1].
@@ -114,7 +126,7 @@ pub(crate) struct ServiceArgs {
 
 impl ServiceArgs {
     /// Returns the flags and `extra` as key-value pairs, named as in the config file.
-    fn pairs(&self, extra: &[(&str, &str)]) -> VecMap<String, String> {
+    fn pairs(&self, extra: &[(&str, &str)]) -> BTreeMap<String, String> {
         let (tags, meta) = (self.tags.join(","), self.meta.join(","));
         let given = [
             ("port", self.port.as_deref()),
@@ -135,7 +147,7 @@ impl ServiceArgs {
 }
 
 /// The body of a request.
-fn body(pairs: &VecMap<String, String>) -> String {
+fn body(pairs: &BTreeMap<String, String>) -> String {
     serde_json::to_string(pairs).expect("texts")
 }
 
@@ -163,7 +175,9 @@ pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult
         ServiceCommand::List { service } => list(service.as_deref(), session).await,
         ServiceCommand::Resolve { service } => resolve(&service, session).await,
         ServiceCommand::Watch { service } => watch(service.as_deref(), session).await,
-        ServiceCommand::Run { description, command } => run_command(description, &command, session).await,
+        ServiceCommand::Run { description, command } => {
+            run_command(description, &command, session).await
+        }
     }
 }
 
@@ -174,8 +188,8 @@ struct LocalBoard<'a> {
 }
 
 impl LocalBoard<'_> {
-    /// Picks the endpoint on this machine, or else the only endpoint. A service belongs to one board, so the choice
-    /// must be unambiguous.
+    /// Picks the endpoint on this machine, or else the only endpoint. A service belongs to one
+    /// board, so the choice must be unambiguous.
     async fn find(session: &Session) -> CliResult<LocalBoard<'_>> {
         let timeout = session.client.options().command_timeout;
         for endpoint in session.endpoints() {
@@ -195,7 +209,13 @@ impl LocalBoard<'_> {
 
     /// Sends a request about a service. Returns the body of a successful response.
     /// `suffix` is appended to the path `/services/NAME`. `suffix` and `body` may be empty.
-    async fn request(&self, method: &str, service: &str, suffix: &str, body: &str) -> CliResult<String> {
+    async fn request(
+        &self,
+        method: &str,
+        service: &str,
+        suffix: &str,
+        body: &str,
+    ) -> CliResult<String> {
         let name = validate_name(service).map_err(CliError::usage)?;
         self.send(method, &format!("/services/{name}{suffix}"), body).await
     }
@@ -211,9 +231,10 @@ impl LocalBoard<'_> {
         match response.status {
             200 => Ok(text),
             // The generic response for an unknown path, as opposed to an error about this service.
-            404 if text.starts_with("404") => {
-                Err(CliError::other(format!("{} runs a version of Solder without services", self.endpoint)))
-            }
+            404 if text.starts_with("404") => Err(CliError::other(format!(
+                "{} runs a version of Solder without services",
+                self.endpoint
+            ))),
             _ => Err(CliError::other(text)),
         }
     }
@@ -228,7 +249,9 @@ impl LocalBoard<'_> {
             if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
                 return print_line(match instance.healthy {
                     true => format!("{name} is served by {board} at {}", address_text(&instance)),
-                    false => format!("{name} was added to {board}, but is unhealthy: {}", instance.error),
+                    false => {
+                        format!("{name} was added to {board}, but is unhealthy: {}", instance.error)
+                    }
                 });
             }
             Timer::after(POLL_INTERVAL).await;
@@ -271,14 +294,15 @@ fn summary(instance: &Instance) -> String {
     format!("({}): {}", address_text(instance), health_text(instance))
 }
 
-/// Gets the listing from the server instead of from the keys. The server also knows the services of offline boards, and
-/// probes services itself if its data is stale.
+/// Gets the listing from the server instead of from the keys. The server also knows the services of
+/// offline boards, and probes services itself if its data is stale.
 ///
 /// The keys are read first. They are the fallback if the server responds with 404.
 async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<ServiceListing> {
     let request = store::range_at(range(service)?, 0);
     let path = format!("/{}", String::from_utf8_lossy(&request.key).trim_end_matches('/'));
-    // For one service, the server returns only its instances. The name is then taken from the end of `path`.
+    // For one service, the server returns only its instances. The name is then taken from the end
+    // of `path`.
     let parse = |text: &str| match service {
         Some(_) => serde_json::from_str(text).map(|instances| {
             ServiceListing::from([(path[SERVICES_PREFIX.len() + 1..].to_owned(), instances)])
@@ -312,7 +336,13 @@ async fn list(service: Option<&str>, session: &Session) -> CliResult {
     let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
     for (service, instances) in fetch_listing(service, session).await? {
         let row = |(board, instance): (String, Instance)| {
-            [service.clone(), board, address_text(&instance), instance.tags.join(","), health_text(&instance)]
+            [
+                service.clone(),
+                board,
+                address_text(&instance),
+                instance.tags.join(","),
+                health_text(&instance),
+            ]
         };
         rows.extend(instances.into_iter().map(row));
     }
@@ -329,14 +359,19 @@ async fn list(service: Option<&str>, session: &Session) -> CliResult {
 }
 
 async fn resolve(service: &str, session: &Session) -> CliResult {
-    let all: Vec<Instance> =
-        fetch_listing(Some(service), session).await?.into_values().flat_map(VecMap::into_values).collect();
+    let all: Vec<Instance> = fetch_listing(Some(service), session)
+        .await?
+        .into_values()
+        .flat_map(BTreeMap::into_values)
+        .collect();
     let mut output = Output::new();
     // Several boards can register the same address, for example that of a printer.
     let addresses = distinct(all.iter().filter(|instance| instance.healthy).map(address_text));
     addresses.iter().for_each(|address| output.line(address));
     match (addresses.len(), all.len()) {
-        (0, 0) => Err(CliError::other(format!("no board serves {service}. See `solder service list`"))),
+        (0, 0) => {
+            Err(CliError::other(format!("no board serves {service}. See `solder service list`")))
+        }
         (0, _) => Err(CliError::other(format!(
             "no instance of {service} is healthy. See `solder service list {service}`"
         ))),
@@ -355,7 +390,10 @@ async fn watch(service: Option<&str>, session: &Session) -> CliResult {
     loop {
         let response = changes.next().await?;
         if response.canceled {
-            return Err(CliError::other(format!("the watch has ended: {}", response.cancel_reason)));
+            return Err(CliError::other(format!(
+                "the watch has ended: {}",
+                response.cancel_reason
+            )));
         }
         for event in response.events {
             let kv = event.kv.unwrap_or_default();
@@ -370,33 +408,48 @@ async fn watch(service: Option<&str>, session: &Session) -> CliResult {
     }
 }
 
-/// Runs a command and registers it as a service until it exits. If this process is killed, the board notices the
-/// missing heartbeats.
+/// Runs a command and registers it as a service until it exits. If this process is killed, the
+/// board notices the missing heartbeats.
 ///
-/// An invalid description is rejected before the command starts. Later errors from the board do not stop the command,
-/// which may need to run while the server restarts.
-async fn run_command(description: ServiceArgs, command: &[OsString], session: &Session) -> CliResult {
+/// An invalid description is rejected before the command starts. Later errors from the board do not
+/// stop the command, which may need to run while the server restarts.
+async fn run_command(
+    description: ServiceArgs,
+    command: &[OsString],
+    session: &Session,
+) -> CliResult {
     let ServiceArgs { check, interval, timeout, failures, .. } = &description;
-    let given = [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
+    let given =
+        [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
     if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {
-        let message = format_args!("the service is healthy as long as the command runs. Omit --{flag}");
+        let message =
+            format_args!("the service is healthy as long as the command runs. Omit --{flag}");
         return Err(CliError::usage(message));
     }
     let interval = format!("{}s", HEARTBEAT_INTERVAL.as_secs());
-    let extra = [("temporary", "true"), ("check", "heartbeat"), ("interval", &*interval), ("failures", "3")];
+    let extra = [
+        ("temporary", "true"),
+        ("check", "heartbeat"),
+        ("interval", &*interval),
+        ("failures", "3"),
+    ];
     let pairs = description.pairs(&extra);
     validate_name(&description.service).map_err(CliError::usage)?;
-    // `false`: the description is not from the board's config file, so it may not name a check program.
+    // `false`: the description is not from the board's config file, so it may not name a check
+    // program.
     Service::parse(&pairs, false).map_err(CliError::usage)?;
     let (board, body) = (LocalBoard::find(session).await?, body(&pairs));
-    // On a stop signal, wait for the command to exit, so that the service can be removed immediately afterwards.
+    // On a stop signal, wait for the command to exit, so that the service can be removed
+    // immediately afterwards.
     let mut signals = child::stop_signals()?;
     let (_, exit) = child::spawn(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
     let (mut is_added, mut last_error) = (false, None);
     let heartbeats = async {
         loop {
-            // A restarted server forgets temporary services, so register again if the heartbeat fails.
-            is_added = is_added && board.request("PUT", &description.service, "/pass", "").await.is_ok();
+            // A restarted server forgets temporary services, so register again if the heartbeat
+            // fails.
+            is_added =
+                is_added && board.request("PUT", &description.service, "/pass", "").await.is_ok();
             if !is_added {
                 match board.request("PUT", &description.service, "", &body).await {
                     Ok(_) => is_added = true,
@@ -418,9 +471,9 @@ async fn run_command(description: ServiceArgs, command: &[OsString], session: &S
     match status {
         Ok(status) if status.success() => Ok(()),
         // Exit as a shell would: with the command's status, or 128 plus the signal number.
-        Ok(status) => {
-            std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
-        }
+        Ok(status) => std::process::exit(
+            status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()),
+        ),
         Err(error) => Err(CliError::other(go::reason(&error))),
     }
 }

@@ -1,4 +1,5 @@
-//! Conditional writes: turns `--if-absent`, `--if-value`, `--if-rev` and `--if-locked` into a transaction.
+//! Conditional writes: turns `--if-absent`, `--if-value`, `--if-rev` and `--if-locked` into a
+//! transaction.
 
 use std::ffi::OsString;
 
@@ -52,25 +53,33 @@ impl WriteCondition {
     /// The comparisons; none if there is no condition.
     pub(crate) fn compares(&self, key: &Bytes) -> Vec<Compare> {
         let absent = self.absent.then(|| equal(key, CompareTarget::Create, CreateRevision(0)));
-        let value = self.value.as_ref().map(|value| equal(key, CompareTarget::Value, Value(os_bytes(value))));
+        let value = self
+            .value
+            .as_ref()
+            .map(|value| equal(key, CompareTarget::Value, Value(os_bytes(value))));
         let revision = self.revision.map(|rev| equal(key, CompareTarget::Mod, ModRevision(rev)));
         let lock = self.lock.as_ref();
-        let lock = lock.map(|lock| equal(&lock.key, CompareTarget::Create, CreateRevision(lock.revision)));
+        let lock =
+            lock.map(|lock| equal(&lock.key, CompareTarget::Create, CreateRevision(lock.revision)));
         absent.into_iter().chain(value).chain(revision).chain(lock).collect()
     }
 }
 
-/// Runs `operation` if the condition holds. Otherwise returns an error that says why the condition failed.
+/// Runs `operation` if the condition holds. Otherwise returns an error that says why the condition
+/// failed.
 pub(crate) async fn txn(
     condition: &WriteCondition,
     operation: RequestOp,
     key: &Bytes,
     session: &Session,
 ) -> CliResult<TxnResponse> {
-    let get = |key: &Bytes| RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
+    let get = |key: &Bytes| {
+        RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() })
+    };
     let lock = condition.lock.as_ref();
     let reads = [Some(key), lock.map(|lock| &lock.key)].into_iter().flatten().map(get).collect();
-    let request = TxnRequest { compare: condition.compares(key), success: vec![operation], failure: reads };
+    let request =
+        TxnRequest { compare: condition.compares(key), success: vec![operation], failure: reads };
     let response = session.client.txn(&request).await?;
     match lock {
         _ if response.succeeded => Ok(response),

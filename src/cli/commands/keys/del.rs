@@ -1,15 +1,19 @@
-//! `del KEY [RANGE_END]`: deletes keys. Adds `--if-value` and `--if-rev`, which etcdctl does not have.
+//! `del KEY [RANGE_END]`: deletes keys. Adds `--if-value` and `--if-rev`, which etcdctl does not
+//! have.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
 use solder_base::types::KeyRange;
-use solder_client::rpc::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RequestOp, ResponseOp};
+use solder_client::rpc::{
+    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RequestOp, ResponseOp,
+};
 
 use super::condition::{self, WriteCondition};
 use super::get::key_range;
-use crate::{CliError, CliResult, Response, Session, support::prompt};
+use crate::support::prompt;
+use crate::{CliError, CliResult, Response, Session};
 
 /// The flags of etcdctl's `del`, which `txn` also accepts.
 #[derive(Args)]
@@ -45,14 +49,16 @@ pub(crate) struct DelArgs {
 }
 
 pub(crate) async fn run(args: DelArgs, session: &Session) -> CliResult {
-    let condition = WriteCondition { absent: false, value: args.if_value, revision: args.if_rev, lock: None };
+    let condition =
+        WriteCondition { absent: false, value: args.if_value, revision: args.if_rev, lock: None };
     let request = args.basic.request()?;
     if condition.compares(&request.key).is_empty() {
         confirm_delete_all(&request, session).await?;
         return session.print(&Response::Delete(&session.client.delete_range(&request).await?));
     }
     let key = request.key.clone();
-    let response = condition::txn(&condition, RequestOp::DeleteRange(request), &key, session).await?;
+    let response =
+        condition::txn(&condition, RequestOp::DeleteRange(request), &key, session).await?;
     let deleted = match response.responses.into_iter().next() {
         Some(ResponseOp::DeleteRange(deleted)) => deleted,
         _ => DeleteRangeResponse::default(),
@@ -60,8 +66,8 @@ pub(crate) async fn run(args: DelArgs, session: &Session) -> CliResult {
     session.print(&Response::Delete(&DeleteRangeResponse { header: response.header, ..deleted }))
 }
 
-/// Asks for confirmation before deleting all keys, which `del "$PREFIX" --prefix` does if the variable is empty.
-/// Does not prompt unless standard input is a terminal.
+/// Asks for confirmation before deleting all keys, which `del "$PREFIX" --prefix` does if the
+/// variable is empty. Does not prompt unless standard input is a terminal.
 async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> CliResult {
     let KeyRange { key, range_end } = KeyRange::all();
     if (&request.key, &request.range_end) != (&key, &range_end) || !io::stdin().is_terminal() {

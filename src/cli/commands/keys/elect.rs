@@ -1,6 +1,8 @@
-//! `elect NAME VALUE` campaigns in an election and leads until it is stopped. `elect --listen NAME` prints each leader.
+//! `elect NAME VALUE` campaigns in an election and leads until it is stopped. `elect --listen NAME`
+//! prints each leader.
 
-use std::{ffi::OsString, time::Duration};
+use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
 use futures_lite::future::or;
@@ -53,7 +55,8 @@ async fn observe(name: &Bytes, session: &Session) -> CliResult {
         let mut leaders = session.client.leaders(name);
         loop {
             let LeaderResponse { header, kv } = leaders.next().await?;
-            let response = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
+            let response =
+                RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
             session.print(&Response::Get(&response))?;
         }
     };

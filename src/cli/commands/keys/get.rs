@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use solder_base::{input, types::KeyRange};
+use solder_base::input;
+use solder_base::types::KeyRange;
 use solder_client::rpc::{RangeRequest, SortOrder, SortTarget};
 
-use crate::{
-    CliError, CliResult, Format, Output, Response, Session, Status, go, os_bytes, output::print::Style,
-};
+use crate::output::print::Style;
+use crate::{CliError, CliResult, Format, Output, Response, Session, Status, go, os_bytes};
 
 #[derive(Args)]
 pub(crate) struct GetArgs {
@@ -34,8 +34,8 @@ pub(crate) struct GetArgs {
     /// Get the keys as they were at this revision.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     rev: i64,
-    /// Read consistency: linearizable (l) or serializable (s). A serializable read works without a leader, but returns
-    /// the board's local data, which may be out of date.
+    /// Read consistency: linearizable (l) or serializable (s). A serializable read works without a
+    /// leader, but returns the board's local data, which may be out of date.
     #[arg(long, default_value = "l")]
     consistency: String,
     /// Get only the keys, without their values.
@@ -88,7 +88,8 @@ impl GetArgs {
             "l" | "linearizable" => false,
             "s" | "serializable" => true,
             other => {
-                let message = format!("unknown consistency flag {}. Use l or s", go::quote(other.as_bytes()));
+                let message =
+                    format!("unknown consistency flag {}. Use l or s", go::quote(other.as_bytes()));
                 return Err(CliError::new(Status::BadFeature, message));
             }
         };

@@ -1,4 +1,5 @@
-//! `lease grant|revoke|timetolive|list|keep-alive`: manages leases, with etcdctl's messages and exit statuses.
+//! `lease grant|revoke|timetolive|list|keep-alive`: manages leases, with etcdctl's messages and
+//! exit statuses.
 
 use clap::Subcommand;
 use solder_base::input;
@@ -11,8 +12,8 @@ use crate::{CliError, CliResult, Response, Session, Status, go, print_line};
 pub(crate) enum LeaseCommand {
     /// Create a lease.
     Grant {
-        /// Time until the lease expires unless it is kept alive: a number of seconds, or a duration such as 10min or
-        /// 1d.
+        /// Time until the lease expires unless it is kept alive: a number of seconds, or a duration
+        /// such as 10min or 1d.
         ttl: Option<String>,
     },
     /// Revoke a lease and delete its keys.
@@ -45,16 +46,21 @@ pub(crate) async fn run(command: LeaseCommand, session: &Session) -> CliResult {
         LeaseCommand::Grant { ttl } => {
             let request = LeaseGrantRequest { ttl: parse_ttl(ttl, session.as_etcdctl)?, id: 0 };
             let response = session.client.lease_grant(&request).await;
-            session.print(&Response::Grant(&response.map_err(|error| lease_error("grant", &error))?))
+            session
+                .print(&Response::Grant(&response.map_err(|error| lease_error("grant", &error))?))
         }
         LeaseCommand::Revoke { id } => {
             let id = parse_id(id, "lease revoke command needs 1 argument")?;
             let response = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
-            session.print(&Response::Revoke(id, &response.map_err(|error| lease_error("revoke", &error))?))
+            session.print(&Response::Revoke(
+                id,
+                &response.map_err(|error| lease_error("revoke", &error))?,
+            ))
         }
         LeaseCommand::Timetolive { id, keys } => {
             let id = parse_id(id, "lease timetolive command needs lease ID as argument")?;
-            let response = session.client.lease_time_to_live(&LeaseTimeToLiveRequest { id, keys }).await;
+            let response =
+                session.client.lease_time_to_live(&LeaseTimeToLiveRequest { id, keys }).await;
             let response = response.map_err(bad_connection)?;
             session.print(&Response::TimeToLive { response: &response, keys })
         }
@@ -66,7 +72,8 @@ pub(crate) async fn run(command: LeaseCommand, session: &Session) -> CliResult {
     }
 }
 
-/// Parses a TTL into seconds. In etcdctl mode, negative numbers are passed on and errors have etcdctl's wording.
+/// Parses a TTL into seconds. In etcdctl mode, negative numbers are passed on and errors have
+/// etcdctl's wording.
 fn parse_ttl(ttl: Option<String>, as_etcdctl: bool) -> CliResult<i64> {
     let ttl = ttl.ok_or_else(|| CliError::usage("lease grant command needs TTL argument"))?;
     let number = go::parse_int(&ttl, 10);
@@ -106,6 +113,7 @@ async fn keep_alive(id: i64, session: &Session) -> CliResult {
 
 fn parse_id(id: Option<String>, missing: &str) -> CliResult<i64> {
     let id = id.ok_or_else(|| CliError::usage(missing))?;
-    go::parse_int(input::strip_hex_prefix(&id), 16)
-        .map_err(|error| CliError::usage(format!("bad lease ID arg ({error}), expecting ID in Hex")))
+    go::parse_int(input::strip_hex_prefix(&id), 16).map_err(|error| {
+        CliError::usage(format!("bad lease ID arg ({error}), expecting ID in Hex"))
+    })
 }

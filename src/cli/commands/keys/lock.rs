@@ -1,22 +1,29 @@
 //! `lock NAME [COMMAND]`: holds a lock until it is stopped, or while a command runs.
 //!
-//! Clients wait in line. A `Turn` is one client's place in that line: a key on a lease that this process renews. The
-//! lock is lost if the lease cannot be renewed. `solder elect` shares `with_lock` and `hold`.
+//! Clients wait in line. A `Turn` is one client's place in that line: a key on a lease that this
+//! process renews. The lock is lost if the lease cannot be renewed. `solder elect` shares
+//! `with_lock` and `hold`.
 
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
+use std::future::pending;
+use std::os::unix::ffi::OsStrExt as _;
+use std::pin::Pin;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
-use std::{cell::Cell, future::pending, os::unix::ffi::OsStrExt as _, pin::Pin};
 
 use async_io::Timer;
 use async_signal::Signals;
 use clap::Args;
 use futures_lite::future::or;
-use solder_base::{input, types::Bytes};
+use solder_base::input;
+use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
 
-use crate::{CliError, CliResult, Format, Output, Response, Session, Status, child, go, os_bytes, values};
+use crate::{
+    CliError, CliResult, Format, Output, Response, Session, Status, child, go, os_bytes, values,
+};
 
 #[derive(Args)]
 pub(crate) struct LockArgs {
@@ -28,9 +35,9 @@ pub(crate) struct LockArgs {
     /// Maximum time to wait for the lock [default: no limit].
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration)]
     wait: Option<Duration>,
-    /// The command to run while the lock is held. It receives SOLDER_LOCK_KEY and SOLDER_LOCK_REVISION, the fencing
-    /// revision, which increases each time the lock is acquired. ETCD_LOCK_KEY and ETCD_LOCK_REV are also set, as in
-    /// etcdctl.
+    /// The command to run while the lock is held. It receives SOLDER_LOCK_KEY and
+    /// SOLDER_LOCK_REVISION, the fencing revision, which increases each time the lock is acquired.
+    /// ETCD_LOCK_KEY and ETCD_LOCK_REV are also set, as in etcdctl.
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }
@@ -39,7 +46,8 @@ pub(crate) struct LockArgs {
 pub(crate) const KEY_VAR: &str = "SOLDER_LOCK_KEY";
 pub(crate) const REVISION_VAR: &str = "SOLDER_LOCK_REVISION";
 
-/// A future that resolves when the lock or leadership is lost, as opposed to released by this process.
+/// A future that resolves when the lock or leadership is lost, as opposed to released by this
+/// process.
 pub(crate) type LockLost<'a> = Pin<&'a mut dyn Future<Output = ClientError>>;
 
 pub(crate) async fn run(args: LockArgs, session: &Session) -> CliResult {
@@ -58,8 +66,9 @@ pub(crate) async fn run(args: LockArgs, session: &Session) -> CliResult {
     .and_then(|status| status.map_or(Ok(()), exit_like_child))
 }
 
-/// Acquires a lock or leadership, runs `body`, and releases it immediately, whether or not `body` succeeds.
-/// `ttl` is how long it stays held if this process dies. `max_wait` limits the wait to acquire it.
+/// Acquires a lock or leadership, runs `body`, and releases it immediately, whether or not `body`
+/// succeeds. `ttl` is how long it stays held if this process dies. `max_wait` limits the wait to
+/// acquire it.
 pub(crate) async fn with_lock<T>(
     session: &Session,
     name: &OsString,
@@ -82,8 +91,8 @@ pub(crate) async fn with_lock<T>(
         Err(failure) => Err(failure),
     };
     drop(lost);
-    // The lease will expire anyway, so skip the release. Callers take the exit of this process to mean that the lock is
-    // no longer held, so the exit must not be delayed.
+    // The lease will expire anyway, so skip the release. Callers take the exit of this process to
+    // mean that the lock is no longer held, so the exit must not be delayed.
     if is_lost.get() {
         return done;
     }
@@ -100,7 +109,8 @@ pub(crate) async fn with_lock<T>(
 /// The delay between retries while the cluster has no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Grants the lease with which to queue. If `max_wait` is set, retries transient errors for that long.
+/// Grants the lease with which to queue. If `max_wait` is set, retries transient errors for that
+/// long.
 async fn enqueue<'a>(
     session: &'a Session,
     name: &OsString,
@@ -111,7 +121,9 @@ async fn enqueue<'a>(
     let deadline = max_wait.and_then(|wait| Instant::now().checked_add(wait));
     loop {
         match session.client.turn(&os_bytes(name), value.clone(), ttl_s).await {
-            Err(error) if error.is_transient() && deadline.is_some_and(|at| Instant::now() < at) => {
+            Err(error)
+                if error.is_transient() && deadline.is_some_and(|at| Instant::now() < at) =>
+            {
                 Timer::after(RETRY_DELAY).await;
             }
             result => return Ok(result?),
@@ -130,7 +142,8 @@ async fn timed_out<T>(name: &OsString, max_wait: Option<Duration>) -> CliResult<
     Err(CliError::other(format!("did not get the lock {name} within {time}")))
 }
 
-/// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted while waiting.
+/// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted
+/// while waiting.
 async fn canceled<T>(signals: &mut Signals) -> CliResult<T> {
     child::wait_for_stop(signals).await?;
     Err(CliError::other("context canceled"))
@@ -147,7 +160,8 @@ pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult
     or(child::wait_for_stop(signals), lost).await
 }
 
-/// Prints the lock's key as `get` does. Prints the fencing revision where etcdctl's `lock` prints an empty value.
+/// Prints the lock's key as `get` does. Prints the fencing revision where etcdctl's `lock` prints
+/// an empty value.
 fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     match held.kvs.first() {
         Some(kv) if session.style.format == Format::Simple && !session.as_etcdctl => {
@@ -160,7 +174,8 @@ fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     }
 }
 
-/// Runs the command until it exits. Sends it SIGTERM if the lock is lost, because another client may now hold the lock.
+/// Runs the command until it exits. Sends it SIGTERM if the lock is lost, because another client
+/// may now hold the lock.
 async fn execute(
     argv: &[OsString],
     held: &RangeResponse,
@@ -171,13 +186,17 @@ async fn execute(
     let is_lost = Cell::new(false);
     let terminate = async {
         let error = lost.await;
-        errln!("Error: {error}. Stopping the command, because another client may get the lock soon");
+        errln!(
+            "Error: {error}. Stopping the command, because another client may get the lock soon"
+        );
         is_lost.set(true);
         child::terminate(id);
         pending().await
     };
     match or(exit, terminate).await {
-        Err(error) => Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error)))),
+        Err(error) => {
+            Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error))))
+        }
         Ok(_) if is_lost.get() => Err(CliError::silent(Status::Error)),
         Ok(status) => Ok(status),
     }

@@ -67,7 +67,8 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
     Ok(())
 }
 
-/// The part of a key up to the first `/` below the directory, if any. At the top, a leading `/` belongs to the name.
+/// The part of a key up to the first `/` below the directory, if any. At the top, a leading `/`
+/// belongs to the name.
 fn subdirectory(key: &[u8], directory: usize) -> Option<&[u8]> {
     let from = directory + usize::from(directory == 0 && key.first() == Some(&b'/'));
     let slash = key[from..].iter().position(|byte| *byte == b'/')?;

@@ -1,14 +1,18 @@
-//! `put KEY VALUE`: writes a key. Adds `--ttl`, the `--if-*` conditions and `--in-order`, which etcdctl does not have.
+//! `put KEY VALUE`: writes a key. Adds `--ttl`, the `--if-*` conditions and `--in-order`, which
+//! etcdctl does not have.
 
-use std::{ffi::OsString, io::Read as _, time::Duration};
+use std::ffi::OsString;
+use std::io::Read as _;
+use std::time::Duration;
 
 use clap::Args;
 use solder_base::input;
-use solder_base::types::{Bytes, limits::COMMAND_BYTES_MAX};
+use solder_base::types::Bytes;
+use solder_base::types::limits::COMMAND_BYTES_MAX;
 use solder_client::client::equal;
 use solder_client::rpc::{
-    Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse, RangeRequest,
-    RequestOp, ResponseOp, TxnRequest, TxnResponse,
+    Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse,
+    RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 
 use super::condition::{self, HeldLock, WriteCondition};
@@ -54,7 +58,8 @@ pub(crate) struct PutArgs {
     /// Write only if the lock is still held. Use this inside a command that 'solder lock' runs.
     #[arg(long, conflicts_with = "in_order")]
     if_locked: bool,
-    /// Create a new key under KEY that sorts after all keys created there before, and print the new key.
+    /// Create a new key under KEY that sorts after all keys created there before, and print the new
+    /// key.
     #[arg(long, conflicts_with_all = ["if_absent", "if_value", "if_rev", "ignore_value", "ignore_lease", "prev_kv"])]
     in_order: bool,
 }
@@ -73,8 +78,11 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
     };
     request.lease = lease.unwrap_or(request.lease);
     let bytes = request.value.len();
-    let done =
-        if args.in_order { in_order(request, session).await } else { put(request, condition, session).await };
+    let done = if args.in_order {
+        in_order(request, session).await
+    } else {
+        put(request, condition, session).await
+    };
     if let (Some(id), Err(_)) = (lease, &done) {
         // The put failed, so revoke the unused lease.
         let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
@@ -82,7 +90,8 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
     done.map_err(|error| explain_too_large(error, bytes))
 }
 
-/// Gives an oversized value a clear error. The server may close the connection before it reports the size limit.
+/// Gives an oversized value a clear error. The server may close the connection before it reports
+/// the size limit.
 fn explain_too_large(error: CliError, bytes: usize) -> CliError {
     let symptoms = ["may or may not have taken effect", "received message larger than max"];
     let message = error.message.as_deref().unwrap_or_default();
@@ -105,10 +114,13 @@ impl PutOpArgs {
         let missing = "put command needs 1 argument and input from stdin or 2 arguments";
         let Some(key) = self.key else { return Err(CliError::usage(missing)) };
         if self.ignore_value && self.value.is_some() {
-            return Err(CliError::usage("put command needs only 1 argument when 'ignore-value' is set"));
+            return Err(CliError::usage(
+                "put command needs only 1 argument when 'ignore-value' is set",
+            ));
         }
-        let lease = go::parse_int(input::strip_hex_prefix(&self.lease), 16)
-            .map_err(|error| CliError::usage(format!("bad lease ID ({error}), expecting ID in Hex")))?;
+        let lease = go::parse_int(input::strip_hex_prefix(&self.lease), 16).map_err(|error| {
+            CliError::usage(format!("bad lease ID ({error}), expecting ID in Hex"))
+        })?;
         let value = match &self.value {
             Some(value) => os_bytes(value),
             None if self.ignore_value => Bytes::new(),
@@ -151,14 +163,18 @@ async fn put(request: PutRequest, condition: WriteCondition, session: &Session) 
     session.print(&Response::Put(&PutResponse { header: response.header, prev_kv }))
 }
 
-/// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each round.
+/// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each
+/// round.
 const ATTEMPTS_MAX: usize = 100;
 
-/// Creates a key named after the next revision, provided that no later key exists. So the keys sort by creation order.
+/// Creates a key named after the next revision, provided that no later key exists. So the keys sort
+/// by creation order.
 async fn in_order(request: PutRequest, session: &Session) -> CliResult {
     let directory = store::directory(&request.key);
-    let probe = RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
-    let mut revision = session.client.range(&probe).await?.header.map_or(0, |header| header.revision);
+    let probe =
+        RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
+    let mut revision =
+        session.client.range(&probe).await?.header.map_or(0, |header| header.revision);
     for _ in 0..ATTEMPTS_MAX {
         let name = format!("{:020}", revision.saturating_add(1));
         let key = Bytes::from([&directory[..], name.as_bytes()].concat());
@@ -175,7 +191,8 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult {
     )))
 }
 
-/// Creates `key` unless it or a later one exists. Revisions have twenty digits, so they sort as numbers do.
+/// Creates `key` unless it or a later one exists. Revisions have twenty digits, so they sort as
+/// numbers do.
 fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest {
     // The padded names all start with "0", so they sort before "1".
     let range_end = [directory, b"1"].concat().into();
@@ -184,7 +201,10 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
     let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     TxnRequest {
         compare: vec![none_later],
-        success: vec![RequestOp::Put(PutRequest { key, ..request.clone() }), RequestOp::Range(range)],
+        success: vec![
+            RequestOp::Put(PutRequest { key, ..request.clone() }),
+            RequestOp::Range(range),
+        ],
         failure: Vec::new(),
     }
 }

@@ -11,5 +11,7 @@ pub(crate) fn run(flags: &Flags) -> Result<(), String> {
     let text = config::check(flags, &context)?;
     #[cfg(feature = "gpio")]
     let text = text + &crate::commands::edge::gpio::hardware_warnings(flags, &context)?;
-    io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot write the result: {error}"))
+    io::stdout()
+        .write_all(text.as_bytes())
+        .map_err(|error| format!("cannot write the result: {error}"))
 }

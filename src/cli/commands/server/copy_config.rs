@@ -18,11 +18,13 @@ pub(crate) fn run(args: &CopyConfigArgs) -> Result<(), String> {
         return check();
     }
 
-    let invocation = config_copy::own_invocation()
-        .ok_or("only solder.service can copy its configuration. Run `sudo systemctl restart solder`")?;
+    let invocation = config_copy::own_invocation().ok_or(
+        "only solder.service can copy its configuration. Run `sudo systemctl restart solder`",
+    )?;
     let gid = Unit::find().and_then(|unit| unit.group());
     let activate = |copy: &ConfigCopy| {
-        copy.activate(&invocation, gid).map_err(|error| format!("cannot write {RUNTIME_FILE}: {error}"))
+        copy.activate(&invocation, gid)
+            .map_err(|error| format!("cannot write {RUNTIME_FILE}: {error}"))
     };
 
     // Outputs may still be on after a power cut. Only the previous copy is known to describe them.
@@ -31,7 +33,8 @@ pub(crate) fn run(args: &CopyConfigArgs) -> Result<(), String> {
         activate(previous)?;
     }
 
-    // The server reports an invalid configuration and exits. `fail-safe` then uses the previous copy.
+    // The server reports an invalid configuration and exits. `fail-safe` then uses the previous
+    // copy.
     let Ok((copy, settings)) = read_configuration() else { return Ok(()) };
     if let Some(previous) = previous.and_then(|previous| previous.sources.program_settings().ok()) {
         retire_outputs(previous, &settings);
@@ -50,7 +53,8 @@ pub(crate) fn run(args: &CopyConfigArgs) -> Result<(), String> {
 fn check() -> Result<(), String> {
     match ConfigCopy::current() {
         Some(copy) if !copy.sources.is_up_to_date() => {
-            Err("the config file has changed. To apply it, run `sudo systemctl restart solder`".to_owned())
+            Err("the config file has changed. To apply it, run `sudo systemctl restart solder`"
+                .to_owned())
         }
         Some(_) => Ok(()),
         None => Err(format!(
@@ -73,9 +77,12 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
     use solder_server::run::abandoned_outputs;
 
     // Without the socket, the programs would run as root.
-    let Some(devices) = old.devices.filter(|devices| devices.command_socket.is_some()) else { return };
+    let Some(devices) = old.devices.filter(|devices| devices.command_socket.is_some()) else {
+        return;
+    };
 
-    for (name, result) in solder_edge::devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir)
+    for (name, result) in
+        solder_edge::devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir)
     {
         // The server takes over a redefined output, and reports its failures.
         let successor = new.devices.as_ref().and_then(|new| new.devices.get(&name));
@@ -88,7 +95,9 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
 
         match result {
             Ok(level) => outln!("{name} is {level}"),
-            Err(error) => errln!("Warning: {name} was removed or redefined, and may still be on: {error}"),
+            Err(error) => {
+                errln!("Warning: {name} was removed or redefined, and may still be on: {error}")
+            }
         }
     }
 }

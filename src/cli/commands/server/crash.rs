@@ -12,16 +12,26 @@
 
 #![allow(unsafe_code)]
 
+use std::ffi::c_int;
+use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
+use std::os::fd::IntoRawFd as _;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::{ffi::c_int, fs::File, mem, os::fd::IntoRawFd as _, panic, process, ptr};
+use std::{mem, panic, process, ptr};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use solder_server::config::Sources;
 use solder_server::run::signals;
 
-const CRASH_SIGNALS: [c_int; 7] =
-    [libc::SIGABRT, libc::SIGBUS, libc::SIGFPE, libc::SIGILL, libc::SIGSEGV, libc::SIGSYS, libc::SIGTRAP];
+const CRASH_SIGNALS: [c_int; 7] = [
+    libc::SIGABRT,
+    libc::SIGBUS,
+    libc::SIGFPE,
+    libc::SIGILL,
+    libc::SIGSEGV,
+    libc::SIGSYS,
+    libc::SIGTRAP,
+];
 
 /// The descriptor of the in-memory file that holds the server's `Sources`.
 static SOURCES_FD: AtomicI32 = AtomicI32::new(-1);

@@ -6,7 +6,8 @@ use solder_server::run;
 
 use crate::support::systemd::config_copy::{self, ConfigCopy};
 
-/// The environment variable that gives a demo member the PID of the demo process. The member exits with that process.
+/// The environment variable that gives a demo member the PID of the demo process. The member exits
+/// with that process.
 pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
 pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
@@ -19,7 +20,8 @@ pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
     served.inspect_err(|error| run::notify::status(&hide_secrets(error)))
 }
 
-/// Loads the settings, and makes sure that whatever acts for this server has the same configuration.
+/// Loads the settings, and makes sure that whatever acts for this server has the same
+/// configuration.
 fn prepare(flags: &config::Flags) -> Result<Settings, String> {
     let sources = Sources::read(flags, &HostInfo::detect()?, None)?;
     let settings = sources.settings()?;
@@ -28,14 +30,19 @@ fn prepare(flags: &config::Flags) -> Result<Settings, String> {
         && let Some(copy) = ConfigCopy::current()
         && let Some(path) = sources.conflict_with(&copy.sources)
     {
-        return Err(format!("{} changed while the service was starting. systemd will retry", path.display()));
+        return Err(format!(
+            "{} changed while the service was starting. systemd will retry",
+            path.display()
+        ));
     }
 
     #[cfg(feature = "gpio")]
     if settings.devices.is_some()
         && let Err(error) = super::crash::install_handler(&sources)
     {
-        errln!("Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a crash.");
+        errln!(
+            "Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a crash."
+        );
     }
     Ok(settings)
 }

@@ -1,10 +1,12 @@
 //! `solder wal dump|verify|salvage DIR`: inspects or repairs the write-ahead log.
 //!
-//! `dump` and `verify` only read, and are safe while the server runs. `salvage` needs exclusive access.
+//! `dump` and `verify` only read, and are safe while the server runs. `salvage` needs exclusive
+//! access.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::{io, thread, time::Duration};
+use std::time::Duration;
+use std::{io, thread};
 
 use clap::Subcommand;
 use solder_base::system::sync_directory;
@@ -32,11 +34,13 @@ pub(crate) enum WalCommand {
     },
     /// Repair the damaged WAL of a standalone board
     ///
-    /// By default, the command only shows which writes would be lost. Pass --give-up to discard those writes.
+    /// By default, the command only shows which writes would be lost. Pass --give-up to discard
+    /// those writes.
     Salvage {
         /// A data directory, or its `wal` subdirectory.
         directory: PathBuf,
-        /// Discard the damaged record and everything after it. Solder keeps copies of the files next to the originals.
+        /// Discard the damaged record and everything after it. Solder keeps copies of the files
+        /// next to the originals.
         #[arg(long)]
         give_up: bool,
     },
@@ -71,12 +75,14 @@ impl WalPaths {
             .map_err(|error| format!("cannot read {}: {error}", self.wal.display()))
     }
 
-    /// Takes the lock that a running server holds. Returns `None` if there is no lock file, because no server has run
-    /// here.
+    /// Takes the lock that a running server holds. Returns `None` if there is no lock file, because
+    /// no server has run here.
     fn lock(&self) -> Result<Option<FileLock>, String> {
         let lock = match File::open(&self.lock) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            lock => lock.map_err(|error| format!("cannot open {}: {error}", self.lock.display()))?,
+            lock => {
+                lock.map_err(|error| format!("cannot open {}: {error}", self.lock.display()))?
+            }
         };
         match FileLock::try_lock(lock) {
             Ok(Ok(lock)) => Ok(Some(lock)),
@@ -114,8 +120,8 @@ fn verify(paths: &WalPaths) -> Result<(), String> {
     Ok(())
 }
 
-/// Prints what would be discarded, from the damage to the end of the WAL, and what would be kept. Only with `give_up`
-/// does it back up the affected segments and discard those records.
+/// Prints what would be discarded, from the damage to the end of the WAL, and what would be kept.
+/// Only with `give_up` does it back up the affected segments and discard those records.
 fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
     let _lock = paths.lock()?;
     let mut output = Output::new();
@@ -155,7 +161,8 @@ fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be kept.
+/// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be
+/// kept.
 fn explain_unsalvageable(error: &WalError) -> String {
     match error {
         WalError::Damaged { file, offset, what } => {
@@ -168,8 +175,8 @@ fn explain_unsalvageable(error: &WalError) -> String {
     }
 }
 
-/// Allows salvage only if the cluster has exactly one voter. With more voters, a voter that loses committed entries
-/// would contradict its earlier votes and acknowledgements.
+/// Allows salvage only if the cluster has exactly one voter. With more voters, a voter that loses
+/// committed entries would contradict its earlier votes and acknowledgements.
 fn require_single_voter(plan: &SalvagePlan) -> Result<(), String> {
     match plan.kept.members.voters.len() {
         1 => Ok(()),
@@ -189,7 +196,8 @@ fn require_single_voter(plan: &SalvagePlan) -> Result<(), String> {
 /// Copies a segment's file to an unused name in the same directory, durably.
 fn back_up_segment(paths: &WalPaths, slot: Slot) -> Result<PathBuf, String> {
     let file = paths.read_only()?.path(slot);
-    let mut names = (1_u32..).map(|number| file.with_extension(format!("seg.before-salvage-{number}")));
+    let mut names =
+        (1_u32..).map(|number| file.with_extension(format!("seg.before-salvage-{number}")));
     let copy = names.find(|name| !name.exists()).expect("an unused file name exists");
     let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
     match copied.and_then(|()| sync_directory(&paths.wal)) {

@@ -2,7 +2,8 @@
 
 use solder_client::rpc::{KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse, ResponseHeader};
 
-use super::{Response, is_unreachable, line, role_of, rows, simple::event_name};
+use super::simple::event_name;
+use super::{Response, is_unreachable, line, role_of, rows};
 use crate::go::{duration, quote};
 
 /// Prints a line `"Name" : value` for each field.
@@ -72,8 +73,14 @@ pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
             header(&response.header, out);
             for member in &response.members {
                 fields!(out, ID: member.id, Name: quote(member.name.as_bytes()));
-                member.peer_urls.iter().for_each(|url| fields!(out, PeerURL: quote(url.as_bytes())));
-                member.client_urls.iter().for_each(|url| fields!(out, ClientURL: quote(url.as_bytes())));
+                member
+                    .peer_urls
+                    .iter()
+                    .for_each(|url| fields!(out, PeerURL: quote(url.as_bytes())));
+                member
+                    .client_urls
+                    .iter()
+                    .for_each(|url| fields!(out, ClientURL: quote(url.as_bytes())));
                 fields!(out, IsLearner: member.is_learner);
                 if is_unreachable(roles, member.id) {
                     line!(out, "\"Unreachable\" : true");

@@ -1,10 +1,11 @@
-//! The `json` output format, which matches how Go's `encoding/json` writes etcd's structs. Unlike in the JSON gateway,
-//! all integers and enums are JSON numbers, and some responses have their header fields at the top level.
+//! The `json` output format, which matches how Go's `encoding/json` writes etcd's structs. Unlike
+//! in the JSON gateway, all integers and enums are JSON numbers, and some responses have their
+//! header fields at the top level.
 
 use solder_client::rpc::{
     self, AccessStatus, ClusterRolesResponse, Form, InviteStatus, LeaseTimeToLiveResponse, Member,
-    MemberListResponse, MemberPosition, ResponseHeader, ResponseOp, StatusResponse, TxnResponse, Value,
-    WatchResponse,
+    MemberListResponse, MemberPosition, ResponseHeader, ResponseOp, StatusResponse, TxnResponse,
+    Value, WatchResponse,
 };
 
 use super::{EndpointHealth, Response, Style, is_unreachable, role_of};
@@ -28,7 +29,8 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
         }
         Response::TimeToLive { response, .. } => time_to_live(response),
         Response::Leases(response) => {
-            let leases = response.leases.iter().map(|lease| ObjectWriter::new().raw("id", lease.id).end());
+            let leases =
+                response.leases.iter().map(|lease| ObjectWriter::new().raw("id", lease.id).end());
             flattened_header(&response.header).raw("leases", array(leases)).end()
         }
         Response::Alarms(response) => encode(*response),
@@ -56,7 +58,9 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
                     .raw("TTL", access.ttl)
                     .end()
             };
-            with_header(&response.header).list("accesses", response.accesses.iter().map(encode_item)).end()
+            with_header(&response.header)
+                .list("accesses", response.accesses.iter().map(encode_item))
+                .end()
         }
         Response::Invites(response) => {
             let encode_item = |invite: &InviteStatus| {
@@ -68,14 +72,21 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
                     .raw("TTL", invite.ttl)
                     .end()
             };
-            with_header(&response.header).list("invites", response.invites.iter().map(encode_item)).end()
+            with_header(&response.header)
+                .list("invites", response.invites.iter().map(encode_item))
+                .end()
         }
-        Response::Members(response, roles, positions) => members(response, roles, positions, style.hex),
+        Response::Members(response, roles, positions) => {
+            members(response, roles, positions, style.hex)
+        }
         Response::EndpointHealth(all) => array(all.iter().map(health)),
-        Response::Status(all) => array(all.iter().map(|(endpoint, response)| status(endpoint, response))),
-        Response::Hashes(all) => {
-            array(all.iter().map(|(endpoint, response)| with_endpoint(endpoint, "HashKV", encode(response))))
+        Response::Status(all) => {
+            array(all.iter().map(|(endpoint, response)| status(endpoint, response)))
         }
+        Response::Hashes(all) => array(
+            all.iter()
+                .map(|(endpoint, response)| with_endpoint(endpoint, "HashKV", encode(response))),
+        ),
         Response::Snapshot(summary) => ObjectWriter::new()
             .raw("hash", summary.hash)
             .raw("revision", summary.revision.0)
@@ -150,7 +161,8 @@ fn array(items: impl Iterator<Item = String>) -> String {
 
 /// Go escapes characters that are special in HTML and JavaScript.
 fn string(text: &str) -> String {
-    let escape = |json: String, char: char| json.replace(char, &format!("\\u{:04x}", u32::from(char)));
+    let escape =
+        |json: String, char: char| json.replace(char, &format!("\\u{:04x}", u32::from(char)));
     let json = serde_json::to_string(text).expect("a string serializes to JSON");
     ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json, escape)
 }
@@ -206,8 +218,9 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .end()
 }
 
-/// With `--hex`, member IDs are hexadecimal. If there is no Solder-specific data to print, `--hex` also matches etcdctl
-/// in two more ways: the header IDs are hexadecimal, and `clientURLs` is spelled `clientURLS`.
+/// With `--hex`, member IDs are hexadecimal. If there is no Solder-specific data to print, `--hex`
+/// also matches etcdctl in two more ways: the header IDs are hexadecimal, and `clientURLs` is
+/// spelled `clientURLS`.
 fn members(
     response: &MemberListResponse,
     roles: &ClusterRolesResponse,
@@ -231,7 +244,11 @@ fn members(
             .field("since", &role.since)
             .field("why", &role.why);
         match positions.iter().find(|position| position.id == member.id) {
-            Some(at) => object.raw("source", id(at.source)).raw("behind", at.behind).raw("age", at.age).end(),
+            Some(at) => object
+                .raw("source", id(at.source))
+                .raw("behind", at.behind)
+                .raw("age", at.age)
+                .end(),
             None => object.end(),
         }
     };

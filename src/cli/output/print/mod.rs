@@ -1,6 +1,8 @@
-//! Formats responses, with one module for each of etcdctl's output formats. The output matches etcdctl's exactly.
+//! Formats responses, with one module for each of etcdctl's output formats. The output matches
+//! etcdctl's exactly.
 //!
-//! This module only produces bytes. It sends no requests, parses no flags and does not write to standard output.
+//! This module only produces bytes. It sends no requests, parses no flags and does not write to
+//! standard output.
 
 mod fields;
 mod json;
@@ -15,7 +17,8 @@ use solder_client::rpc;
 use solder_core::snapshot;
 
 pub(crate) use self::rows::Row;
-use crate::{CliError, CliResult, Status, commands::cluster::targets::TargetError, go};
+use crate::commands::cluster::targets::TargetError;
+use crate::{CliError, CliResult, Status, go};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -61,7 +64,8 @@ pub(crate) enum Response<'a> {
     },
     Leases(&'a rpc::LeaseLeasesResponse),
     Alarms(&'a rpc::AlarmResponse),
-    /// The members, their roles and their replication positions. Roles and positions are empty in etcdctl mode.
+    /// The members, their roles and their replication positions. Roles and positions are empty in
+    /// etcdctl mode.
     Members(&'a rpc::MemberListResponse, &'a rpc::ClusterRolesResponse, &'a [rpc::MemberPosition]),
     MemberChanged {
         id: u64,
@@ -100,10 +104,14 @@ pub(crate) enum Response<'a> {
 impl Response<'_> {
     /// Whether this is a list for which Solder has a `table` format, but etcdctl has none.
     pub(crate) fn lacks_etcdctl_table(&self) -> bool {
-        matches!(self, Response::Leases(_) | Response::Alarms(_) | Response::Users(_) | Response::Roles(_))
+        matches!(
+            self,
+            Response::Leases(_) | Response::Alarms(_) | Response::Users(_) | Response::Roles(_)
+        )
     }
 
-    /// Wraps the response to one operation of a transaction, so that it prints like the standalone command.
+    /// Wraps the response to one operation of a transaction, so that it prints like the standalone
+    /// command.
     fn from_operation(response: &rpc::ResponseOp) -> Option<Response<'_>> {
         match response {
             rpc::ResponseOp::Range(response) => Some(Response::Get(response)),
@@ -120,7 +128,8 @@ impl Response<'_> {
 pub(crate) struct EndpointHealth {
     pub(crate) endpoint: String,
     pub(crate) took: Duration,
-    /// Why the endpoint is not known to be healthy: it returned an error, did not respond, or was not queried.
+    /// Why the endpoint is not known to be healthy: it returned an error, did not respond, or was
+    /// not queried.
     pub(crate) failure: Option<TargetError<String>>,
 }
 
@@ -135,7 +144,10 @@ impl Format {
     /// The error of a command that has no output in this format.
     pub(crate) fn unsupported(self) -> CliError {
         let value = self.to_possible_value().expect("every format has a name");
-        CliError::new(Status::BadFeature, format!("{} not supported as output format", value.get_name()))
+        CliError::new(
+            Status::BadFeature,
+            format!("{} not supported as output format", value.get_name()),
+        )
     }
 }
 

@@ -1,10 +1,12 @@
-//! Converts tabular responses to rows. The `simple` format joins the cells with commas, and `table` draws a table.
+//! Converts tabular responses to rows. The `simple` format joins the cells with commas, and `table`
+//! draws a table.
 
 use std::time::Duration;
 
 use solder_base::logging;
 use solder_client::rpc::{
-    ClusterRolesResponse, ClusterSettingsResponse, HashKVResponse, Member, MemberPosition, StatusResponse,
+    ClusterRolesResponse, ClusterSettingsResponse, HashKVResponse, Member, MemberPosition,
+    StatusResponse,
 };
 
 use super::{EndpointHealth, Response, is_unreachable, role_of};
@@ -51,9 +53,9 @@ pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
         Response::Roles(response) => table(&response.roles, |name| vec![("Role", name.clone())]),
         Response::Invites(response) => table(&response.invites, invite::row),
         Response::Accesses(response) => table(&response.accesses, access::row),
-        Response::ClusterSettings(cluster) => {
-            single_row(settings(cluster).into_iter().map(|(name, _, shown)| (name, shown)).collect())
-        }
+        Response::ClusterSettings(cluster) => single_row(
+            settings(cluster).into_iter().map(|(name, _, shown)| (name, shown)).collect(),
+        ),
         _ => return None,
     })
 }
@@ -69,8 +71,8 @@ fn single_row(row: Row) -> Table {
     (headings, vec![cells])
 }
 
-/// The name, raw value and display text of each cluster setting. The last three settings are included only if the
-/// cluster chooses its voters automatically.
+/// The name, raw value and display text of each cluster setting. The last three settings are
+/// included only if the cluster chooses its voters automatically.
 pub(super) fn settings(cluster: &ClusterSettingsResponse) -> Vec<(&'static str, u32, String)> {
     let ms = |name, ms| (name, ms, format!("{ms} ms"));
     let number = |name, number: u32| (name, number, number.to_string());
@@ -110,8 +112,9 @@ fn member(member: &Member, roles: &ClusterRolesResponse) -> Row {
     row
 }
 
-/// The cells that show which member sends this member its log entries (the source), and how many entries it is behind.
-/// A negative `behind` means unknown, and `age` is the age of the report in seconds. Empty if no positions are known.
+/// The cells that show which member sends this member its log entries (the source), and how many
+/// entries it is behind. A negative `behind` means unknown, and `age` is the age of the report in
+/// seconds. Empty if no positions are known.
 fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Row {
     let (source, behind) = match positions.iter().find(|position| position.id == member.id) {
         _ if positions.is_empty() => return Row::new(),
@@ -123,7 +126,13 @@ fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Ro
                 (_, 0) => format!("{behind} behind"),
                 _ => format!("{behind} behind {age} s ago"),
             };
-            (named.map_or_else(|| format!("from {source:x}"), |item| format!("from {}", item.name)), behind)
+            (
+                named.map_or_else(
+                    || format!("from {source:x}"),
+                    |item| format!("from {}", item.name),
+                ),
+                behind,
+            )
         }
     };
     vec![("Source", source), ("Entries", behind)]

@@ -2,8 +2,8 @@
 
 use solder_base::types::KeyRange;
 use solder_client::rpc::{
-    AlarmMember, AuthRoleListResponse, AuthUserListResponse, EventType, KeyValue, LeaseTimeToLiveResponse,
-    Permission, PermissionType,
+    AlarmMember, AuthRoleListResponse, AuthUserListResponse, EventType, KeyValue,
+    LeaseTimeToLiveResponse, Permission, PermissionType,
 };
 
 use super::{Response, Style, line, rows};
@@ -52,7 +52,9 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         Response::Alarms(response) => {
             response.alarms.iter().for_each(|alarm| line!(out, "{}", alarm_text(alarm)))
         }
-        Response::LeaderMoved { from, to } => line!(out, "Leadership transferred from {from:x} to {to:x}"),
+        Response::LeaderMoved { from, to } => {
+            line!(out, "Leadership transferred from {from:x} to {to:x}")
+        }
         Response::MemberChanged { id, done, header, .. } => {
             let cluster = header.as_ref().map_or(0, |header| header.cluster_id);
             line!(out, "Member {id:16x} {done} cluster {cluster:16x}");
@@ -60,7 +62,11 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         Response::EndpointHealth(all) => {
             for health in all.iter().filter(|health| health.failure.is_none()) {
                 let took = go::duration(health.took);
-                line!(out, "{} is healthy: successfully committed proposal: took = {took}", health.endpoint);
+                line!(
+                    out,
+                    "{} is healthy: successfully committed proposal: took = {took}",
+                    health.endpoint
+                );
             }
         }
         Response::ClusterSettings(settings) => {
@@ -83,7 +89,11 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         }
         Response::User(name, response) => {
             line!(out, "User: {name}");
-            line!(out, "Roles:{}", response.roles.iter().map(|role| format!(" {role}")).collect::<String>());
+            line!(
+                out,
+                "Roles:{}",
+                response.roles.iter().map(|role| format!(" {role}")).collect::<String>()
+            );
         }
         Response::Role(name, response) => role(name, &response.perm, out),
         Response::AuthChanged(line, _) => line!(out, "{line}"),
@@ -105,7 +115,9 @@ fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8
     if granted == 0 && remaining == -1 {
         return line!(out, "lease {id:016x} already expired");
     }
-    out.extend(format!("lease {id:016x} granted with TTL({granted}s), remaining({remaining}s)").as_bytes());
+    out.extend(
+        format!("lease {id:016x} granted with TTL({granted}s), remaining({remaining}s)").as_bytes(),
+    );
     if keys {
         out.extend(b", attached keys([");
         out.extend(response.keys.iter().map(|key| &key[..]).collect::<Vec<_>>().join(&b" "[..]));
@@ -132,7 +144,8 @@ fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {
 }
 
 fn range(permission: &Permission) -> String {
-    let [key, end] = [&permission.key, &permission.range_end].map(|bytes| String::from_utf8_lossy(bytes));
+    let [key, end] =
+        [&permission.key, &permission.range_end].map(|bytes| String::from_utf8_lossy(bytes));
     let is_prefix = KeyRange::prefix(&permission.key).range_end == permission.range_end;
     let prefix = if is_prefix { format!(" (prefix {key})") } else { String::new() };
     match &*end {
@@ -151,7 +164,11 @@ pub(super) fn event_name(kind: EventType) -> String {
 
 /// Formats an alarm in protobuf's text format, including the trailing space.
 fn alarm_text(member: &AlarmMember) -> String {
-    let id = if member.member_id == 0 { String::new() } else { format!("memberID:{} ", member.member_id) };
+    let id = if member.member_id == 0 {
+        String::new()
+    } else {
+        format!("memberID:{} ", member.member_id)
+    };
     match member.alarm.name() {
         Some("NONE") => id,
         Some(name) => format!("{id}alarm:{name} "),

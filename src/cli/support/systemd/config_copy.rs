@@ -1,18 +1,20 @@
 //! Root's copy of the configuration that `solder.service` is running.
 //!
-//! Device programs and `fail-safe` run outside the server, and must not depend on a config file that
-//! someone is editing. The server cannot hand them its configuration, because its user must not be
-//! able to choose which program runs. So root writes a [`ConfigCopy`] as JSON before each start:
+//! Device programs and `fail-safe` run outside the server, and must not depend on a config file
+//! that someone is editing. The server cannot hand them its configuration, because its user must
+//! not be able to choose which program runs. So root writes a [`ConfigCopy`] as JSON before each
+//! start:
 //!
 //! ```text
 //!   /run/solder-config.json        root:solder 0640   in use; needs no free disk space
 //!   /etc/solder/.last-start.json   root:root   0600   survives a power cut; written if it changes
 //! ```
 
+use std::env;
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, fchown};
-use std::{env, path::Path};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::system::{create_private, if_exists, with_suffix, write_atomic};
@@ -41,7 +43,8 @@ impl ConfigCopy {
     /// Returns the copy for the latest start. Unit files of older versions do not make a copy.
     pub(crate) fn current() -> Option<ConfigCopy> {
         let copy = read(RUNTIME_FILE)?;
-        let is_stale = fs::read_link(INVOCATION_LINK).is_ok_and(|id| id != Path::new(&copy.invocation));
+        let is_stale =
+            fs::read_link(INVOCATION_LINK).is_ok_and(|id| id != Path::new(&copy.invocation));
         (!is_stale).then_some(copy)
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A server that has reported readiness should respond. So polling fails once requests have failed for this long
-/// without a success in between.
+/// A server that has reported readiness should respond. So polling fails once requests have failed
+/// for this long without a success in between.
 const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Deadline {
@@ -17,8 +17,9 @@ impl Deadline {
         Deadline { timeout, failing_since: None }
     }
 
-    /// Takes the result of one poll: a reason to keep waiting, or the error of a failed request. Returns that reason,
-    /// which may be empty, or the error to give up with. `elapsed` is the time since the wait began.
+    /// Takes the result of one poll: a reason to keep waiting, or the error of a failed request.
+    /// Returns that reason, which may be empty, or the error to give up with. `elapsed` is the time
+    /// since the wait began.
     pub(super) fn check(
         &mut self,
         poll: Result<String, String>,
@@ -31,7 +32,9 @@ impl Deadline {
             return Err(format!("the service is running but does not respond: {error}"));
         }
         let reason = poll.unwrap_or_default();
-        let Some(timeout) = self.timeout.filter(|timeout| elapsed > *timeout) else { return Ok(reason) };
+        let Some(timeout) = self.timeout.filter(|timeout| elapsed > *timeout) else {
+            return Ok(reason);
+        };
         let details = if reason.is_empty() { "see `journalctl --unit=solder`" } else { &reason };
         Err(format!("the server is not ready after {} min: {details}", timeout.as_secs() / 60))
     }
@@ -56,7 +59,8 @@ mod tests {
 
     #[test]
     fn only_a_wait_with_a_timeout_gives_up_on_a_slow_server() {
-        let check = |timeout, elapsed| Deadline::new(timeout).check(Ok("no leader".into()), elapsed);
+        let check =
+            |timeout, elapsed| Deadline::new(timeout).check(Ok("no leader".into()), elapsed);
         assert_eq!(check(None, 86_400 * SECOND).as_deref(), Ok("no leader"));
         assert_eq!(check(Some(600 * SECOND), 600 * SECOND).as_deref(), Ok("no leader"));
         let error = check(Some(600 * SECOND), 601 * SECOND);

@@ -1,6 +1,8 @@
 //! Finds the flags that the unit's `ExecStart=` passes to the server.
 
-use std::{collections::BTreeMap, env, path::Path};
+use std::collections::BTreeMap;
+use std::env;
+use std::path::Path;
 
 use solder_node::member::join::JoinUrl;
 use solder_server::config::{Flags, Key};
@@ -21,7 +23,10 @@ pub(crate) fn flags() -> Option<Flags> {
 
 /// Parses `ExecStart={ path=... ; argv[]=/usr/bin/solder serve --name x ; ignore_errors=...`.
 /// systemd prints the arguments without quotes, so a value extends to the next flag.
-fn parse(property: &str, environment: &BTreeMap<String, String>) -> Option<BTreeMap<&'static str, String>> {
+fn parse(
+    property: &str,
+    environment: &BTreeMap<String, String>,
+) -> Option<BTreeMap<&'static str, String>> {
     let (_, rest) = property.split_once("argv[]=")?;
     let (command_line, _) = rest.split_once(" ; ignore_errors=")?;
     let words = expand_variables(command_line, environment)?;
@@ -55,12 +60,16 @@ fn parse(property: &str, environment: &BTreeMap<String, String>) -> Option<BTree
 
 fn parse_flag(word: &str) -> Option<(&'static Key, Option<&str>)> {
     let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
-    let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+    let (name, value) =
+        flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
     Some((Key::find(name)?, value))
 }
 
 /// Splits the command line, and expands `$NAME` and `${NAME}` as systemd.service(5) describes.
-fn expand_variables(command_line: &str, environment: &BTreeMap<String, String>) -> Option<Vec<String>> {
+fn expand_variables(
+    command_line: &str,
+    environment: &BTreeMap<String, String>,
+) -> Option<Vec<String>> {
     let value = |name: &str| environment.get(name).map_or("", String::as_str);
     let mut words = Vec::new();
     for mut word in command_line.split(' ') {
@@ -86,8 +95,10 @@ mod tests {
 
     fn flags_of(command_line: &str) -> Option<String> {
         let environment = [("OPTIONS", "--name 'the hall'"), ("DIR", "/mnt")];
-        let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let property = format!("ExecStart={{ path=x ; argv[]={command_line} ; ignore_errors=no ; pid=0 }}");
+        let environment =
+            environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let property =
+            format!("ExecStart={{ path=x ; argv[]={command_line} ; ignore_errors=no ; pid=0 }}");
         let flags = parse(&property, &environment)?;
         Some(Vec::from_iter(flags.iter().map(|(name, value)| format!("{name}={value}"))).join(","))
     }
@@ -102,7 +113,10 @@ mod tests {
             ("serve --name a https://b/join/c", "discovery=https://b/join/c,name=a"),
             ("serve --on-alert /bin/curl -s https://b/c", "on-alert=/bin/curl -s https://b/c"),
         ] {
-            assert_eq!(flags_of(&format!("/usr/bin/solder {arguments}")).as_deref(), Some(expected));
+            assert_eq!(
+                flags_of(&format!("/usr/bin/solder {arguments}")).as_deref(),
+                Some(expected)
+            );
         }
     }
 

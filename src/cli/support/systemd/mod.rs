@@ -1,5 +1,5 @@
-//! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
-//! and wait for it after a restart.
+//! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the
+//! service's settings, and wait for it after a restart.
 
 pub(crate) mod config_copy;
 mod deadline;
@@ -7,13 +7,14 @@ pub(crate) mod exec_start;
 pub(crate) mod poll;
 pub(crate) mod settings;
 
+use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
-use solder_base::collections::VecMap;
 use solder_base::system::is_own_address;
 use solder_client::client::Endpoint;
-use solder_client::rpc::{Condition, conditions::SERVER_DOWN};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::SERVER_DOWN;
 use solder_server::run::notify;
 
 use crate::progress;
@@ -25,12 +26,13 @@ const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,I
 
 /// The properties of `solder.service` at the time of `find`.
 pub(crate) struct Unit {
-    properties: VecMap<String, String>,
+    properties: BTreeMap<String, String>,
     /// The service is active, starting or reloading.
     pub(crate) is_running: bool,
 }
 
-/// Holds the systemd invocation ID from before a restart. The default value means that there was no restart.
+/// Holds the systemd invocation ID from before a restart. The default value means that there was no
+/// restart.
 #[derive(Default)]
 pub(crate) struct Restart {
     old_invocation: String,
@@ -80,8 +82,8 @@ impl Unit {
     }
 }
 
-/// Explains why these endpoints accept no connections. If the service is installed, the advice avoids `solder serve`,
-/// which would start a second, empty store.
+/// Explains why these endpoints accept no connections. If the service is installed, the advice
+/// avoids `solder serve`, which would start a second, empty store.
 pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
     let is_local = |endpoint: &str| {
         endpoint.parse::<Endpoint>().is_ok_and(|endpoint| {
@@ -95,24 +97,27 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
     let status = unit.property("StatusText");
     let last = if status.is_empty() { String::new() } else { format!(" ({status})") };
     let will_restart = unit.property("SubState").starts_with("auto-restart");
-    let (details, fix) = match (will_restart || unit.property("ActiveState") == "failed", unit.is_running) {
-        (true, _) => (
-            format!("the solder service has failed{last}"),
-            "check the log with `sudo journalctl -u solder`, fix the problem, then run \
+    let (details, fix) =
+        match (will_restart || unit.property("ActiveState") == "failed", unit.is_running) {
+            (true, _) => (
+                format!("the solder service has failed{last}"),
+                "check the log with `sudo journalctl -u solder`, fix the problem, then run \
              `sudo systemctl restart solder`",
-        ),
-        (false, true) => (
-            format!("the solder service is starting, or listens on another address{last}"),
-            "see `systemctl status solder`",
-        ),
-        (false, false) => ("the solder service is stopped".to_owned(), "run `sudo systemctl start solder`"),
-    };
+            ),
+            (false, true) => (
+                format!("the solder service is starting, or listens on another address{last}"),
+                "see `systemctl status solder`",
+            ),
+            (false, false) => {
+                ("the solder service is stopped".to_owned(), "run `sudo systemctl start solder`")
+            }
+        };
     SERVER_DOWN.with(details, fix)
 }
 
-/// Maps systemd's properties to a state. While the invocation ID is still `old_invocation`, they describe the old
-/// process.
-fn parse_state(properties: &VecMap<String, String>, old_invocation: &str) -> UnitState {
+/// Maps systemd's properties to a state. While the invocation ID is still `old_invocation`, they
+/// describe the old process.
+fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> UnitState {
     let property = |name: &str| properties.get(name).map(String::as_str).unwrap_or_default();
     let status_text = || property("StatusText").to_owned();
     match (property("ActiveState"), property("SubState")) {
@@ -124,21 +129,25 @@ fn parse_state(properties: &VecMap<String, String>, old_invocation: &str) -> Uni
             Some(reason) => UnitState::Failed(reason.to_owned()),
             None => UnitState::Ready,
         },
-        ("activating", "auto-restart") | ("failed" | "inactive", _) => UnitState::Failed(status_text()),
+        ("activating", "auto-restart") | ("failed" | "inactive", _) => {
+            UnitState::Failed(status_text())
+        }
         ("activating", _) => UnitState::Starting(status_text()),
         _ => UnitState::Restarting,
     }
 }
 
-fn show_properties() -> Result<VecMap<String, String>, String> {
+fn show_properties() -> Result<BTreeMap<String, String>, String> {
     let properties = systemctl(&["show", PROPERTIES, UNIT])?;
     let pairs = properties.lines().filter_map(|line| line.split_once('='));
     Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
 }
 
 fn systemctl(args: &[&str]) -> Result<String, String> {
-    // With its own process group, systemctl does not receive Ctrl-C, which could otherwise abort a rollback.
-    let output = Command::new("systemctl").args(args).stdin(Stdio::null()).process_group(0).output();
+    // With its own process group, systemctl does not receive Ctrl-C, which could otherwise abort a
+    // rollback.
+    let output =
+        Command::new("systemctl").args(args).stdin(Stdio::null()).process_group(0).output();
     let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -154,18 +163,28 @@ mod tests {
     #[test]
     fn states_as_systemd_names_them() {
         let state = |id: &str, active: &str, sub: &str, text: &str| {
-            let pairs =
-                [("InvocationID", id), ("ActiveState", active), ("SubState", sub), ("StatusText", text)];
+            let pairs = [
+                ("InvocationID", id),
+                ("ActiveState", active),
+                ("SubState", sub),
+                ("StatusText", text),
+            ];
             parse_state(&pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(), "1")
         };
         assert_eq!(state("1", "active", "running", "why"), UnitState::Restarting);
         assert_eq!(state("1", "deactivating", "stop-sigterm", "why"), UnitState::Restarting);
         assert_eq!(state("2", "activating", "start", "why"), UnitState::Starting("why".into()));
-        assert_eq!(state("2", "activating", "auto-restart", "why"), UnitState::Failed("why".into()));
+        assert_eq!(
+            state("2", "activating", "auto-restart", "why"),
+            UnitState::Failed("why".into())
+        );
         assert_eq!(state("2", "active", "running", "why"), UnitState::Ready);
         let waiting = "waiting to join the cluster: no member responds";
         assert_eq!(state("2", "active", "running", waiting), UnitState::Starting(waiting.into()));
         let held = format!("{}it was removed", notify::NOT_SERVING_PREFIX);
-        assert_eq!(state("2", "active", "running", &held), UnitState::Failed("it was removed".into()));
+        assert_eq!(
+            state("2", "active", "running", &held),
+            UnitState::Failed("it was removed".into())
+        );
     }
 }

@@ -4,18 +4,20 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use async_signal::{Signal, Signals};
-use futures_lite::{StreamExt as _, future::or};
+use futures_lite::StreamExt as _;
+use futures_lite::future::or;
 use solder_base::system::local_server;
 use solder_client::client::{Client, ClientError, Endpoint, Options};
 use solder_server::config::Settings;
 
-use super::{Restart, Unit, UnitState, deadline::Deadline};
+use super::deadline::Deadline;
+use super::{Restart, Unit, UnitState};
 use crate::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// How long a server that needs no other board may take to start. The limit is generous, because a slow board may have
-/// to read a large store from its SD card.
+/// How long a server that needs no other board may take to start. The limit is generous, because a
+/// slow board may have to read a large store from its SD card.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The result of one poll of the server.
@@ -35,8 +37,9 @@ pub(crate) fn client(settings: &Settings) -> Result<Client, String> {
     Ok(Client::new(Options::new(vec![endpoint])))
 }
 
-/// Like `until` with `START_TIMEOUT`, for a command that catches `signals`. Also fails on SIGINT and SIGTERM, so that
-/// the caller can roll back. After SIGHUP, which a lost SSH connection sends, it keeps waiting.
+/// Like `until` with `START_TIMEOUT`, for a command that catches `signals`. Also fails on SIGINT
+/// and SIGTERM, so that the caller can roll back. After SIGHUP, which a lost SSH connection sends,
+/// it keeps waiting.
 pub(crate) fn until_interrupted<T>(
     unit: &Unit,
     restart: &Restart,
@@ -50,9 +53,11 @@ pub(crate) fn until_interrupted<T>(
     async_io::block_on(or(interrupted, until(unit, restart, Some(START_TIMEOUT), check, |_| {})))
 }
 
-/// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that reason changes.
+/// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that
+/// reason changes.
 ///
-/// Fails if the service fails, `check` returns `Failed`, the server stays unresponsive, or `timeout` passes.
+/// Fails if the service fails, `check` returns `Failed`, the server stays unresponsive, or
+/// `timeout` passes.
 pub(crate) async fn until<T>(
     unit: &Unit,
     restart: &Restart,
@@ -69,7 +74,8 @@ pub(crate) async fn until<T>(
             UnitState::Starting(reason) => Ok(reason),
             UnitState::Failed(reason) if reason.is_empty() => {
                 return Err(
-                    "the service failed to start. Run `journalctl --unit=solder` for details".to_owned()
+                    "the service failed to start. Run `journalctl --unit=solder` for details"
+                        .to_owned(),
                 );
             }
             UnitState::Failed(reason) => return Err(reason),

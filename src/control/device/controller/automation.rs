@@ -1,17 +1,20 @@
-//! Thresholds and schedules. Each computes the level that it wants now, and acts when that level changes.
+//! Thresholds and schedules. Each computes the level that it wants now, and acts when that level
+//! changes.
 //!
-//! - A *threshold* switches an output by a sensor's value, and a *schedule* by windows of time. Either may have a
-//!   *gate* (the option `while`): another device that must have a given level for the output to be on.
-//! - An *override* is a command or an input that has switched the output since. It lasts until the automation's level
-//!   changes. For a threshold, it ends after `OVERRIDE_MAX` at the latest.
-//! - To *catch up* is to act on a change of unknown age. Outputs with safety settings never switch on that way.
+//! - A *threshold* switches an output by a sensor's value, and a *schedule* by windows of time.
+//!   Either may have a *gate* (the option `while`): another device that must have a given level for
+//!   the output to be on.
+//! - An *override* is a command or an input that has switched the output since. It lasts until the
+//!   automation's level changes. For a threshold, it ends after `OVERRIDE_MAX` at the latest.
+//! - To *catch up* is to act on a change of unknown age. Outputs with safety settings never switch
+//!   on that way.
 //!
-//! The *intent* is the level that an output should keep, and an *attempt* is a command that the hardware has not
-//! confirmed yet. `timer.is_due` also schedules a wakeup if its time is still ahead.
+//! The *intent* is the level that an output should keep, and an *attempt* is a command that the
+//! hardware has not confirmed yet. `timer.is_due` also schedules a wakeup if its time is still
+//! ahead.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-use solder_base::collections::VecMap;
 
 use super::driver::DriverState;
 use super::output::{Cause, Output};
@@ -20,21 +23,24 @@ use super::timer::Deadlines;
 use super::wire::Origin;
 use super::{Controller, MAX_EVENT_AGE};
 use crate::device::{
-    Action, Automation, AutomationStatus, Calendar, DeviceName, IfUnknown, KeyPart, Level, Rule, Threshold,
-    Window,
+    Action, Automation, AutomationStatus, Calendar, DeviceName, IfUnknown, KeyPart, Level, Rule,
+    Threshold, Window,
 };
 
-/// How long an override of a threshold lasts. Without this limit, a heater that was switched on in a warm room would
-/// stay on, because its threshold would never change.
+/// How long an override of a threshold lasts. Without this limit, a heater that was switched on in
+/// a warm room would stay on, because its threshold would never change.
 const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 
-/// Smaller differences between two readings of the clock are noise, which could undo a change that has just happened.
+/// Smaller differences between two readings of the clock are noise, which could undo a change that
+/// has just happened.
 const CLOCK_STEP_MS: u64 = 1000;
 
 const NOTE_NO_CLOCK: &str = "the board's clock is not synchronized";
 const NOTE_NO_LOCATION: &str = "the board has no `location` for sunrise and sunset";
-const NOTE_NEVER_OPENS: &str = "no window opens within a year, because each would end before it starts";
-const NOTE_NO_CATCH_UP: &str = "the output's safety settings keep it off until a command or the next change";
+const NOTE_NEVER_OPENS: &str =
+    "no window opens within a year, because each would end before it starts";
+const NOTE_NO_CATCH_UP: &str =
+    "the output's safety settings keep it off until a command or the next change";
 
 /// The time of day.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +64,8 @@ pub(super) enum Reading {
 
 impl Reading {
     pub(super) fn parse(state: &str) -> Reading {
-        let number = || state.parse().ok().filter(|number: &f64| number.is_finite()).map(Reading::Number);
+        let number =
+            || state.parse().ok().filter(|number: &f64| number.is_finite()).map(Reading::Number);
         let level = Level::parse(state).map(|level| Reading::Level(level.is_on()));
         level.or_else(number).unwrap_or(Reading::Unknown)
     }
@@ -67,7 +74,7 @@ impl Reading {
 /// What automations read. Devices that have not been read since the start are missing.
 #[derive(Default)]
 pub(super) struct AutomationInputs {
-    pub(super) readings: VecMap<DeviceName, Reading>,
+    pub(super) readings: BTreeMap<DeviceName, Reading>,
     /// A reading has changed at an unknown time.
     pub(super) is_late: bool,
     pub(super) clock: WallClock,
@@ -77,19 +84,23 @@ pub(super) struct AutomationInputs {
 #[derive(Clone, Debug)]
 pub(super) struct AutomationRunner {
     pub(super) automation: Automation,
-    /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps its hysteresis here.
+    /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps
+    /// its hysteresis here.
     rule_result: bool,
     /// The Unix time of a schedule's next change.
     next_change_s: Option<i64>,
     /// `rule_result` and `next_change_s` were computed with the current clock.
     is_planned: bool,
-    /// The level that the runner last acted on. With `None`, it acts on its next level even if that is not a change.
+    /// The level that the runner last acted on. With `None`, it acts on its next level even if that
+    /// is not a change.
     last_level: Option<bool>,
     /// The inputs were known at the last poll.
     was_known: bool,
-    /// A client has just requested this automation, so its next change does not count as catching up.
+    /// A client has just requested this automation, so its next change does not count as catching
+    /// up.
     is_requested: bool,
-    /// A command has succeeded since the last poll. It is newer than any change that the next poll finds.
+    /// A command has succeeded since the last poll. It is newer than any change that the next poll
+    /// finds.
     is_overridden: bool,
     progress: AutomationStatus,
 }
@@ -115,12 +126,14 @@ impl AutomationRunner {
 
     /// Continues from the state before a restart. `restores`: the output resumes its level.
     ///
-    /// A threshold always takes over after a restart, because the board cannot tell how old an override is.
+    /// A threshold always takes over after a restart, because the board cannot tell how old an
+    /// override is.
     pub(super) fn restore(&mut self, part: &KeyPart, saved: &SavedState, restores: bool) {
         let value = saved.wires.get(&part.automation_id()).copied();
         *self = AutomationRunner::new(self.automation.clone(), value == Some(true), false);
         if restores && !self.is_threshold() {
-            (self.last_level, self.next_change_s) = (value.map(|value| value && !saved.timed), saved.until);
+            (self.last_level, self.next_change_s) =
+                (value.map(|value| value && !saved.timed), saved.until);
         }
     }
 
@@ -135,13 +148,16 @@ impl AutomationRunner {
         self.last_level = Some(false);
     }
 
-    /// Returns the level to act on, if it has changed. Does nothing until its inputs have been read. In order:
+    /// Returns the level to act on, if it has changed. Does nothing until its inputs have been
+    /// read. In order:
     ///
     /// 1. If the gate is closed or the rule says "off", the level is "off".
-    /// 2. If the rule or the gate is unknown, a threshold follows its `if_unknown`, and a schedule wants "off".
+    /// 2. If the rule or the gate is unknown, a threshold follows its `if_unknown`, and a schedule
+    ///    wants "off".
     /// 3. Otherwise the level is "on".
     ///
-    /// A threshold then delays the change until the output has had its level for `min-on` or `min-off`.
+    /// A threshold then delays the change until the output has had its level for `min-on` or
+    /// `min-off`.
     fn poll(
         &mut self,
         part: &KeyPart,
@@ -157,10 +173,13 @@ impl AutomationRunner {
             },
         };
         let (rule_result, threshold) = match (self.automation.rule.clone(), part.input()) {
-            (Rule::Threshold(threshold), Some(sensor)) => {
-                (self.evaluate_threshold(&threshold, sensor, *inputs.readings.get(sensor)?), Some(threshold))
+            (Rule::Threshold(threshold), Some(sensor)) => (
+                self.evaluate_threshold(&threshold, sensor, *inputs.readings.get(sensor)?),
+                Some(threshold),
+            ),
+            (Rule::Schedule(windows), _) => {
+                (self.evaluate_schedule(&windows, &inputs.clock, timer)?, None)
             }
-            (Rule::Schedule(windows), _) => (self.evaluate_schedule(&windows, &inputs.clock, timer)?, None),
             _ => return None,
         };
         // `Err` holds the reason why a value is unknown.
@@ -169,10 +188,14 @@ impl AutomationRunner {
                 (false, true, format!("{} is {}", gate.device, Level::from(!gate.is_on)))
             }
             (Ok(false), ..) => (false, true, String::new()),
-            (Err(note), ..) | (_, Err(note), _) => match threshold.map(|threshold| threshold.if_unknown) {
-                Some(IfUnknown::Hold) => (self.last_level.unwrap_or(self.rule_result), false, note.clone()),
-                fallback => (fallback == Some(IfUnknown::On), false, note.clone()),
-            },
+            (Err(note), ..) | (_, Err(note), _) => {
+                match threshold.map(|threshold| threshold.if_unknown) {
+                    Some(IfUnknown::Hold) => {
+                        (self.last_level.unwrap_or(self.rule_result), false, note.clone())
+                    }
+                    fallback => (fallback == Some(IfUnknown::On), false, note.clone()),
+                }
+            }
             _ => (true, true, String::new()),
         };
         if std::mem::take(&mut self.is_overridden) {
@@ -180,7 +203,8 @@ impl AutomationRunner {
         }
         // A failed sensor and `while` are limits, so they do not wait for `min-on`.
         let is_limit = !wanted && (rule_result.is_err() || gate != Ok(true));
-        let minimum = threshold.map(|threshold| if wanted { threshold.min_off } else { threshold.min_on });
+        let minimum =
+            threshold.map(|threshold| if wanted { threshold.min_off } else { threshold.min_on });
         let (is_on, since) = driver.last_switch(timer.now);
         let is_waiting = self.last_level != Some(wanted)
             && is_on != wanted
@@ -195,8 +219,8 @@ impl AutomationRunner {
         if is_waiting {
             return None;
         }
-        // A new automation and an unknown input give a fallback. Any other change is timely if the previous poll knew
-        // the inputs too, and no reading was late.
+        // A new automation and an unknown input give a fallback. Any other change is timely if the
+        // previous poll knew the inputs too, and no reading was late.
         let origin = match (std::mem::take(&mut self.is_requested), is_known, is_timely) {
             (false, true, true) => Origin::Timely,
             (false, true, false) => Origin::CatchUp,
@@ -215,7 +239,8 @@ impl AutomationRunner {
         self.progress.until.clear();
         let Reading::Number(value) = reading else { return Err(format!("{sensor} is unknown")) };
         self.rule_result = threshold.wants_on(value, self.rule_result);
-        self.progress.until = if self.rule_result { threshold.end } else { threshold.start }.to_string();
+        self.progress.until =
+            if self.rule_result { threshold.end } else { threshold.start }.to_string();
         Ok(self.rule_result)
     }
 
@@ -237,23 +262,28 @@ impl AutomationRunner {
             WallClock::Trusted(zero_ms, calendar) => (*zero_ms, calendar),
         };
         let now_s = (zero_ms + timer.now.as_millis() as i64) / 1000;
-        let overdue_s = self.next_change_s.map(|until_s| now_s - until_s).filter(|overdue_s| *overdue_s >= 0);
+        let overdue_s =
+            self.next_change_s.map(|until_s| now_s - until_s).filter(|overdue_s| *overdue_s >= 0);
         if overdue_s.is_some() || !self.is_planned {
-            // The change that was due ends an override, even if an outage has hidden a whole window.
+            // The change that was due ends an override, even if an outage has hidden a whole
+            // window.
             self.last_level = self.last_level.filter(|_| overdue_s.is_none());
-            self.was_known &= overdue_s.is_some_and(|overdue_s| overdue_s <= MAX_EVENT_AGE.as_secs() as i64);
+            self.was_known &=
+                overdue_s.is_some_and(|overdue_s| overdue_s <= MAX_EVENT_AGE.as_secs() as i64);
             (self.rule_result, self.next_change_s) = calendar.state_at(windows, now_s);
-            self.progress.until = self.next_change_s.map(|at_s| calendar.format(at_s)).unwrap_or_default();
+            self.progress.until =
+                self.next_change_s.map(|at_s| calendar.format(at_s)).unwrap_or_default();
             self.is_planned = true;
         }
-        let wakeup_ms = self.next_change_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
+        let wakeup_ms =
+            self.next_change_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
         wakeup_ms.inspect(|wakeup_ms| _ = timer.is_due(Duration::from_millis(*wakeup_ms)));
         let ever_opens = self.rule_result || self.next_change_s.is_some();
         Some(if ever_opens { Ok(self.rule_result) } else { Err(NOTE_NEVER_OPENS.to_owned()) })
     }
 
-    /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed, which ends an
-    /// override.
+    /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed,
+    /// which ends an override.
     fn drop_plan(&mut self, reason: &str) -> Result<bool, String> {
         self.last_level = self.last_level.filter(|_| self.next_change_s.take().is_none());
         (self.next_change_s, self.is_planned, self.progress.until) = (None, false, String::new());
@@ -266,20 +296,22 @@ fn is_below(automation: &Automation) -> bool {
 }
 
 impl Output {
-    /// Tells whether the output is meant to be on, and only a running automation would switch it off.
+    /// Tells whether the output is meant to be on, and only a running automation would switch it
+    /// off.
     pub(super) fn depends_on_automation(&self) -> bool {
         self.intent.action.level().is_on()
             && (matches!(self.intent.cause, Cause::Automation(_))
                 || self.runners.values().any(AutomationRunner::is_threshold))
     }
 
-    /// Replaces the thresholds and the schedule. Returns the devices that must be read for them. An unchanged
-    /// automation keeps its runner.
+    /// Replaces the thresholds and the schedule. Returns the devices that must be read for them. An
+    /// unchanged automation keeps its runner.
     ///
-    /// `saved` supplies the hysteresis just after a restart. `is_requested`: a client has just made this change.
+    /// `saved` supplies the hysteresis just after a restart. `is_requested`: a client has just made
+    /// this change.
     pub(super) fn set_automations(
         &mut self,
-        automations: VecMap<KeyPart, Automation>,
+        automations: BTreeMap<KeyPart, Automation>,
         saved: Option<&SavedState>,
         is_requested: bool,
     ) -> Vec<DeviceName> {
@@ -298,10 +330,11 @@ impl Output {
             }
             let runner = old.and_then(|old| previous.remove(&old)).unwrap_or_else(|| {
                 // An edit keeps the hysteresis, unless it reverses the threshold.
-                let keeps_side = |old: &AutomationRunner| is_below(&old.automation) == is_below(automation);
+                let keeps_side =
+                    |old: &AutomationRunner| is_below(&old.automation) == is_below(automation);
                 let kept = previous.get(part).is_some_and(|old| old.rule_result && keeps_side(old));
-                let was_saved =
-                    saved.is_some_and(|saved| saved.wires.get(&part.automation_id()) == Some(&true));
+                let was_saved = saved
+                    .is_some_and(|saved| saved.wires.get(&part.automation_id()) == Some(&true));
                 AutomationRunner::new(automation.clone(), kept || was_saved, is_requested)
             });
             self.runners.insert(part.clone(), runner);
@@ -309,8 +342,8 @@ impl Output {
         inputs
     }
 
-    /// Tells whether a restored "on" must wait for the clock check. The schedule decides whether that level still
-    /// applies.
+    /// Tells whether a restored "on" must wait for the clock check. The schedule decides whether
+    /// that level still applies.
     pub(super) fn awaits_clock(&self, inputs: &AutomationInputs) -> bool {
         let is_restored_on = !self.is_decided && !self.has_attempt() && self.wanted().is_on();
         is_restored_on
@@ -318,11 +351,10 @@ impl Output {
             && self.runners.contains_key(&KeyPart::Schedule)
     }
 
-    /// Applies the changes of all runners. An output whose automation was removed or paused after switching it goes
-    /// off.
+    /// Applies the changes of all runners. An output whose automation was removed or paused after
+    /// switching it goes off.
     pub(super) fn poll_automations(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
-        let is_orphan =
-            matches!(&self.intent.cause, Cause::Automation(part) if !self.runners.contains_key(part));
+        let is_orphan = matches!(&self.intent.cause, Cause::Automation(part) if !self.runners.contains_key(part));
         if is_orphan && !self.has_attempt() {
             self.decide(Action::Level(Level::OFF), Cause::AutomationEnded);
         }
@@ -341,8 +373,9 @@ impl Output {
 
     /// Lets automations act again when a timer ends, and thresholds also after [`OVERRIDE_MAX`].
     ///
-    /// First this notes whether the output has a new intent, and whether that is an override. To end an override, it
-    /// clears a runner's `last_level`, so that the runner acts on its next level.
+    /// First this notes whether the output has a new intent, and whether that is an override. To
+    /// end an override, it clears a runner's `last_level`, so that the runner acts on its next
+    /// level.
     fn end_override(&mut self, timer: &mut Deadlines) {
         let is_new = std::mem::replace(&mut self.decisions_seen, self.decisions) != self.decisions;
         let has_ended = is_new && self.has_timer_ended();
@@ -356,9 +389,11 @@ impl Output {
             let is_command = matches!(self.intent.cause, Cause::Command(..));
             self.runners.values_mut().for_each(|runner| runner.is_overridden = is_command);
         }
-        let is_due = !self.has_attempt() && self.takeover_at.take_if(|at| timer.is_due(*at)).is_some();
+        let is_due =
+            !self.has_attempt() && self.takeover_at.take_if(|at| timer.is_due(*at)).is_some();
         let (is_on, was_on) = (self.intent.action.level().is_on(), self.driver.on_since.is_some());
-        for runner in self.runners.values_mut().filter(|runner| has_ended || is_due && runner.is_threshold())
+        for runner in
+            self.runners.values_mut().filter(|runner| has_ended || is_due && runner.is_threshold())
         {
             runner.is_overridden = false;
             if is_on || runner.last_level == Some(true) {
@@ -368,9 +403,9 @@ impl Output {
         }
     }
 
-    /// The status of each automation for the report. If the output differs from what an automation wants, a note says
-    /// why.
-    pub(super) fn progress(&self) -> VecMap<String, AutomationStatus> {
+    /// The status of each automation for the report. If the output differs from what an automation
+    /// wants, a note says why.
+    pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
         let progress = |(part, runner): (&KeyPart, &AutomationRunner)| {
             let mut progress = runner.progress.clone();
             let level = Level::from(self.wanted().is_on());
@@ -387,7 +422,11 @@ impl Output {
             }
             (part.automation_id(), progress)
         };
-        self.runners.iter().filter(|(_, runner)| !runner.progress.wants.is_empty()).map(progress).collect()
+        self.runners
+            .iter()
+            .filter(|(_, runner)| !runner.progress.wants.is_empty())
+            .map(progress)
+            .collect()
     }
 }
 
@@ -411,7 +450,8 @@ impl Controller {
         }
     }
 
-    /// Brings the readings of this board's own devices up to date, and forgets those that no automation needs.
+    /// Brings the readings of this board's own devices up to date, and forgets those that no
+    /// automation needs.
     pub(super) fn read_inputs(&mut self) {
         let runners = self.outputs().flat_map(|output| &output.runners);
         let reading = |name: &DeviceName| match self.devices.get(&name.name) {
@@ -420,6 +460,7 @@ impl Controller {
             None => Some(Reading::Unknown),
         };
         let names = runners.flat_map(|(part, runner)| runner.automation.inputs(part));
-        self.inputs.readings = names.filter_map(|name| Some((name.clone(), reading(name)?))).collect();
+        self.inputs.readings =
+            names.filter_map(|name| Some((name.clone(), reading(name)?))).collect();
     }
 }

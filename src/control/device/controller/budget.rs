@@ -1,12 +1,12 @@
 //! A write budget that devices share, so that a noisy device throttles only itself.
 //!
-//! Each write adds to the debt of its device. The budget repays all debtors at the same rate. A device may write while
-//! its own debt is less than what is left of the burst. So one device can use at most half of the burst, two noisy ones
-//! a third each, and so on. There is always some left for a device that has been quiet.
+//! Each write adds to the debt of its device. The budget repays all debtors at the same rate. A
+//! device may write while its own debt is less than what is left of the burst. So one device can
+//! use at most half of the burst, two noisy ones a third each, and so on. There is always some left
+//! for a device that has been quiet.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-use solder_base::collections::VecMap;
 
 const DAY_S: f64 = 86_400.0;
 
@@ -17,25 +17,26 @@ const WAIT_MIN: Duration = Duration::from_millis(100);
 pub(super) struct WriteBudget {
     bytes_per_s: f64,
     burst_bytes: f64,
-    debts: VecMap<String, f64>,
+    debts: BTreeMap<String, f64>,
     repaid_at: Duration,
 }
 
 impl WriteBudget {
     pub(super) fn new(bytes_per_day: u64, burst_bytes: u64) -> WriteBudget {
         let (bytes_per_s, burst_bytes) = (bytes_per_day.max(1) as f64 / DAY_S, burst_bytes as f64);
-        WriteBudget { bytes_per_s, burst_bytes, debts: VecMap::new(), repaid_at: Duration::ZERO }
+        WriteBudget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
     }
 
     /// Returns `now` if the device may write. Otherwise returns when to check again.
     pub(super) fn available_at(&mut self, now: Duration, name: &str) -> Duration {
         self.repay(now);
-        let excess =
-            self.debts.get(name).unwrap_or(&0.0) + self.debts.values().sum::<f64>() - self.burst_bytes;
+        let excess = self.debts.get(name).unwrap_or(&0.0) + self.debts.values().sum::<f64>()
+            - self.burst_bytes;
         if excess < 0.0 {
             return now;
         }
-        // The excess falls fastest if this device is the only debtor, because its debt counts twice.
+        // The excess falls fastest if this device is the only debtor, because its debt counts
+        // twice.
         now + Duration::from_secs_f64((excess / (2.0 * self.bytes_per_s)).min(DAY_S)).max(WAIT_MIN)
     }
 
@@ -70,7 +71,10 @@ mod tests {
         let mut written = 0;
         for now in (0..86_400).map(Duration::from_secs) {
             let rings = now.as_secs() % 3600 < 10;
-            assert!(!rings || budget.available_at(now, "bell") == now, "the bell is throttled at {now:?}");
+            assert!(
+                !rings || budget.available_at(now, "bell") == now,
+                "the bell is throttled at {now:?}"
+            );
             for name in ["gas", "water", "power"].into_iter().chain(rings.then_some("bell")) {
                 if budget.available_at(now, name) == now {
                     budget.spend(now, name, block);

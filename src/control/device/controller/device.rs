@@ -1,32 +1,36 @@
 //! One device of this board: its configuration, its state, and its report.
 //!
-//! A *report* is the state that the board publishes in the cluster. Clients write commands to the device's key `set`.
-//! The board *claims* a command by rewriting that key, so that the client can no longer withdraw it. A *wire* is a rule
-//! that lets an input switch an output. A *free line* is a GPIO line that the config does not name. A command can turn
-//! it into a device.
+//! A *report* is the state that the board publishes in the cluster. Clients write commands to the
+//! device's key `set`. The board *claims* a command by rewriting that key, so that the client can
+//! no longer withdraw it. A *wire* is a rule that lets an input switch an output. A *free line* is
+//! a GPIO line that the config does not name. A command can turn it into a device.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::types::{Backoff, Bugs, Bytes, Revision};
 
+use super::automation::Reading;
+use super::driver::LINE_RETRY;
 use super::input::{Counter, CounterSpec, GestureDetector};
 use super::output::{Cause, ERROR_PULSING, ERROR_REPLACED, Output};
+use super::publish::UtcClock;
+use super::saved::SavedState;
 use super::sensor::{SensorSpec, SensorState};
-use super::{automation::Reading, driver::LINE_RETRY, publish::UtcClock, saved::SavedState};
 use crate::device::{
-    Action, AutomationStatus, Bias, DeviceName, Level, ListedDevice, Outcome, OutputRules, Report, UNKNOWN,
-    direction,
+    Action, AutomationStatus, Bias, DeviceName, Level, ListedDevice, Outcome, OutputRules, Report,
+    UNKNOWN, direction,
 };
 
 /// The maximum number of unpublished command results. A client is waiting for each result.
 const OUTCOMES_MAX: usize = 64;
 
-/// How long the first report of an output waits for its program, instead of calling the state unknown.
+/// How long the first report of an output waits for its program, instead of calling the state
+/// unknown.
 const FIRST_RUN_WAIT: Duration = Duration::from_secs(15);
 
-/// How long the first report of a sensor waits for its value. Otherwise each restart would look like a failure to the
-/// thresholds of other boards.
+/// How long the first report of a sensor waits for its value. Otherwise each restart would look
+/// like a failure to the thresholds of other boards.
 const FIRST_READ_WAIT: Duration = Duration::from_secs(3);
 
 /// What the controller needs to know about a device.
@@ -73,7 +77,8 @@ pub enum Dimming {
 pub(super) enum Urgency {
     /// It waits for the report budget.
     Telemetry,
-    /// Other devices or a restart depend on it, so it may also use the allowance for control traffic.
+    /// Other devices or a restart depend on it, so it may also use the allowance for control
+    /// traffic.
     Control,
     /// A client has caused it and waits for it. No budget applies.
     Immediate,
@@ -108,7 +113,7 @@ pub(super) struct DeviceStatus {
     by: String,
     pub(super) presses: u64,
     pub(super) gestures: [u64; 3],
-    pub(super) progress: VecMap<String, AutomationStatus>,
+    pub(super) progress: BTreeMap<String, AutomationStatus>,
     pub(super) changes: u64,
     /// Why the hardware cannot be used.
     pub(super) fault: Option<String>,
@@ -144,7 +149,7 @@ pub(super) struct Mailbox {
     pub(super) completed: Revision,
     pub(super) claim: Option<PendingClaim>,
     /// Outcomes that the cluster does not have yet.
-    pub(super) outcomes: VecMap<u64, Outcome>,
+    pub(super) outcomes: BTreeMap<u64, Outcome>,
 }
 
 /// A command that starts once this board has rewritten `set`.
@@ -189,15 +194,20 @@ impl Device {
             (None, None, None, None, now);
         match &spec.role {
             Role::Input(_) => open_at = Some(now),
-            Role::Output(rules) => output = Some(Output::new(now, rules.clone(), false, has_synced, bugs)),
+            Role::Output(rules) => {
+                output = Some(Output::new(now, rules.clone(), false, has_synced, bugs))
+            }
             Role::Program(rules) => {
                 output = Some(Output::new(now, rules.clone(), true, has_synced, bugs));
                 quiet_until += FIRST_RUN_WAIT * u32::from(rules.runs_at_startup);
             }
             Role::Sensor(spec) => {
-                (sensor, quiet_until) = (Some(SensorState::new(now, spec.clone())), now + FIRST_READ_WAIT)
+                (sensor, quiet_until) =
+                    (Some(SensorState::new(now, spec.clone())), now + FIRST_READ_WAIT)
             }
-            Role::Counter(spec) => (counter, open_at) = (Some(Counter::new(spec.clone())), Some(now)),
+            Role::Counter(spec) => {
+                (counter, open_at) = (Some(Counter::new(spec.clone())), Some(now))
+            }
             Role::Missing => {}
         }
         Device {
@@ -217,7 +227,8 @@ impl Device {
         }
     }
 
-    /// Inherits the command state of the device that this one replaces, after a free line has changed its direction.
+    /// Inherits the command state of the device that this one replaces, after a free line has
+    /// changed its direction.
     pub(super) fn inherit(&mut self, previous: Device) {
         self.mailbox = Mailbox { claim: None, ..previous.mailbox };
         self.input.late_reports = previous.input.late_reports + 1;
@@ -251,8 +262,8 @@ impl Device {
         self.is_changed = true;
     }
 
-    /// Records a level that the hardware has confirmed, and clears a fault. `by` names the cause, and is empty for
-    /// inputs.
+    /// Records a level that the hardware has confirmed, and clears a fault. `by` names the cause,
+    /// and is empty for inputs.
     pub(super) fn set_level(&mut self, now: Duration, level: Level, by: &str) {
         let status = &mut self.status;
         let before = status.level.replace(level);
@@ -265,8 +276,8 @@ impl Device {
         }
     }
 
-    /// Marks the hardware as unusable and its state as unknown. An output that a program switches keeps its last
-    /// confirmed level.
+    /// Marks the hardware as unusable and its state as unknown. An output that a program switches
+    /// keeps its last confirmed level.
     pub(super) fn fail(&mut self, fault: String) {
         if self.status.fault.as_ref() == Some(&fault) {
             return;
@@ -281,8 +292,9 @@ impl Device {
 
     /// Shows why a command has failed, unless the reason was only its timing.
     pub(super) fn set_error(&mut self, outcome: &Outcome) {
-        let is_shown =
-            |error: &&str| *outcome != Outcome::Late && ![ERROR_REPLACED, ERROR_PULSING].contains(error);
+        let is_shown = |error: &&str| {
+            *outcome != Outcome::Late && ![ERROR_REPLACED, ERROR_PULSING].contains(error)
+        };
         self.status.error = outcome.error().filter(is_shown).map(str::to_owned);
     }
 
@@ -311,7 +323,8 @@ impl Device {
         let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
         let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
         let direction = direction(self.output.is_some());
-        let safe_level = self.output.as_ref().map_or(Level::OFF, |output| output.rules.safe_level());
+        let safe_level =
+            self.output.as_ref().map_or(Level::OFF, |output| output.rules.safe_level());
         let safe = if safe_level.is_on() { safe_level.to_string() } else { String::new() };
         ListedDevice { line, direction, kind, unit, dims, momentary, counter, class, safe }
     }
@@ -333,7 +346,11 @@ impl Device {
             wanted: status.pending.map(|(level, _)| level.to_string()).unwrap_or_default(),
             why: status.pending.map_or("", |(_, why)| why).to_owned(),
             by: status.by.clone(),
-            cause: self.output.as_ref().map(|output| output.cause().description()).unwrap_or_default(),
+            cause: self
+                .output
+                .as_ref()
+                .map(|output| output.cause().description())
+                .unwrap_or_default(),
             error: status.fault.clone().or_else(|| status.error.clone()).unwrap_or_default(),
             note: status.notes.join("; "),
             throttled: status.throttled_at.is_some(),

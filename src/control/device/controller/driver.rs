@@ -1,4 +1,5 @@
-//! Tracks the hardware state of one output, and when to retry after a failure. A driver runs one operation at a time.
+//! Tracks the hardware state of one output, and when to retry after a failure. A driver runs one
+//! operation at a time.
 
 use std::time::Duration;
 
@@ -7,8 +8,10 @@ use solder_base::types::Backoff;
 use super::timer::Deadlines;
 use crate::device::Level;
 
-/// Opening a line takes a millisecond, and an expander that is plugged back in should work again soon.
-pub(super) const LINE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+/// Opening a line takes a millisecond, and an expander that is plugged back in should work again
+/// soon.
+pub(super) const LINE_RETRY: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Clone, Debug)]
@@ -16,7 +19,8 @@ pub(super) struct DriverState {
     pub(super) is_program: bool,
     /// The last level that was set successfully.
     pub(super) confirmed: Option<Level>,
-    /// No operation has failed since `confirmed` was set. A program that fails may have switched the hardware anyway.
+    /// No operation has failed since `confirmed` was set. A program that fails may have switched
+    /// the hardware anyway.
     pub(super) is_certain: bool,
     pub(super) running: Option<Level>,
     /// Since when the output may have been on without interruption.
@@ -31,7 +35,16 @@ impl DriverState {
     pub(super) fn new(is_program: bool) -> DriverState {
         let backoff = if is_program { PROGRAM_RETRY } else { LINE_RETRY };
         let (confirmed, running, on_since, off_since, retry) = Default::default();
-        DriverState { is_program, confirmed, is_certain: false, running, on_since, off_since, retry, backoff }
+        DriverState {
+            is_program,
+            confirmed,
+            is_certain: false,
+            running,
+            on_since,
+            off_since,
+            retry,
+            backoff,
+        }
     }
 
     /// Tells whether the hardware certainly has this level, and no operation is about to change it.
@@ -49,17 +62,20 @@ impl DriverState {
         self.running.is_none() && self.retry.is_some_and(|(failed, _)| failed == level)
     }
 
-    /// Tells whether the driver is free. Only the level that failed last has to wait for its retry time.
+    /// Tells whether the driver is free. Only the level that failed last has to wait for its retry
+    /// time.
     pub(super) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
-        self.running.is_none() && self.retry.is_none_or(|(failed, at)| failed != level || timer.is_due(at))
+        self.running.is_none()
+            && self.retry.is_none_or(|(failed, at)| failed != level || timer.is_due(at))
     }
 
     pub(super) fn retry_now(&mut self) {
         self.retry = None;
     }
 
-    /// Ends the running operation, and returns its level. A failed "on" may have switched the hardware, so it counts as
-    /// on. After a failure, a line has no confirmed level, while a program keeps its last.
+    /// Ends the running operation, and returns its level. A failed "on" may have switched the
+    /// hardware, so it counts as on. After a failure, a line has no confirmed level, while a
+    /// program keeps its last.
     pub(super) fn finish(&mut self, now: Duration, is_ok: bool) -> Option<Level> {
         let level = self.running.take()?;
         if level.is_on() {

@@ -1,14 +1,16 @@
 //! Keeps a backup from switching on an output that has safety settings.
 //!
 //! A board stamps the state that it saves with its *incarnation*, the random ID of its data
-//! directory. A restore, a new SD card and `join --fresh` each create a new data directory. Keys with
-//! another stamp are *inherited*: they have an unknown age, and say nothing about the hardware.
+//! directory. A restore, a new SD card and `join --fresh` each create a new data directory. Keys
+//! with another stamp are *inherited*: they have an unknown age, and say nothing about the
+//! hardware.
 //!
-//! An output with safety settings takes neither its level nor a pending command from inherited keys.
-//! Its first report replaces the stamp and the command in one transaction, so a restart at any moment
-//! gives the same result.
+//! An output with safety settings takes neither its level nor a pending command from inherited
+//! keys. Its first report replaces the stamp and the command in one transaction, so a restart at
+//! any moment gives the same result.
 
-use super::{Controller, saved::SavedState};
+use super::Controller;
+use super::saved::SavedState;
 use crate::device::{BoardList, KeyPart, Level};
 
 impl Controller {
@@ -56,9 +58,10 @@ impl Controller {
         };
         self.restore(name, saved);
 
-        // `run-at-startup = false` assumes a level that is not known here. A momentary output is the
-        // exception, because it rests at "off" and an extra run could trigger it.
-        let Some(output) = self.devices.get_mut(name).and_then(|device| device.output.as_mut()) else {
+        // `run-at-startup = false` assumes a level that is not known here. A momentary output is
+        // the exception, because it rests at "off" and an extra run could trigger it.
+        let Some(output) = self.devices.get_mut(name).and_then(|device| device.output.as_mut())
+        else {
             return;
         };
         if output.rules.pulse.is_some() {

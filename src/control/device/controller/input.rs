@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
-use super::{Controller, device::Urgency, saved::SavedState, sensor::rounded, timer::Deadlines};
+use super::Controller;
+use super::device::Urgency;
+use super::saved::SavedState;
+use super::sensor::rounded;
+use super::timer::Deadlines;
 
 const LONG_PRESS: Duration = Duration::from_millis(800);
 
 /// The longest pause within a double press.
 const DOUBLE_GAP: Duration = Duration::from_millis(400);
 
-/// Recognizes gestures. This runs on the input's own board, because reports merge edges and arrive with varying delays.
+/// Recognizes gestures. This runs on the input's own board, because reports merge edges and arrive
+/// with varying delays.
 #[derive(Default)]
 pub(super) struct GestureDetector {
     /// The start of a press that may still become short, long or double.
@@ -98,10 +103,12 @@ impl Controller {
     pub(super) fn poll_counters(&mut self, timer: &mut Deadlines) {
         for (name, device) in &mut self.devices {
             let Some(counter) = &mut device.counter else { continue };
-            let (saved, CounterSpec { scale, offset, interval, .. }) = (counter.to_saved(), &counter.spec);
+            let (saved, CounterSpec { scale, offset, interval, .. }) =
+                (counter.to_saved(), &counter.spec);
             let is_open = device.status.level.is_some();
-            let mut is_due =
-                || self.is_stopping || counter.written_at.is_none_or(|at| timer.is_due(at + *interval));
+            let mut is_due = || {
+                self.is_stopping || counter.written_at.is_none_or(|at| timer.is_due(at + *interval))
+            };
             let lacks_first_value = is_open && device.status.measurement.is_none();
             let must_publish = lacks_first_value || (saved != device.saved && is_due());
             if !must_publish {

@@ -1,22 +1,29 @@
 //! Follows the keys under `devices/`, and passes their changes on to commands, wires and reports.
 //!
-//! `synced` takes a complete snapshot, and `keys_changed` takes the changes that follow it. The keys of a device are:
+//! `synced` takes a complete snapshot, and `keys_changed` takes the changes that follow it. The
+//! keys of a device are:
 //!
-//! - `set`: the latest command. `asked` names its client, and the board acknowledges it by writing `reason`.
+//! - `set`: the latest command. `asked` names its client, and the board acknowledges it by writing
+//!   `reason`.
 //! - `press`: a simulated press of an input.
 //! - `info`: the board's report. `saved`: the state that survives a restart.
-//! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this output.
+//! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this
+//!   output.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use solder_base::collections::{CompactSort as _, Gather, VecMap};
 use solder_base::types::{Bytes, Revision};
 use solder_core::store::RevRecord;
 
 use super::device::{Device, Urgency};
 use super::output::{Cause, Output};
-use super::{Controller, SyncState, saved::SavedState, wire::WireRunner};
-use crate::device::{Action, Automation, BoardList, DeviceName, KeyPart, Level, Rule, Wire, parse_level};
+use super::saved::SavedState;
+use super::wire::WireRunner;
+use super::{Controller, SyncState};
+use crate::device::{
+    Action, Automation, BoardList, DeviceName, KeyPart, Level, Rule, Wire, parse_level,
+};
 
 /// The maximum number of unknown device names whose keys are tracked.
 const UNKNOWN_NAMES_MAX: usize = 256;
@@ -24,10 +31,10 @@ const UNKNOWN_NAMES_MAX: usize = 256;
 /// This board's keys, as the cluster has them.
 #[derive(Default)]
 pub(super) struct KeyCache {
-    pub(super) devices: VecMap<String, DeviceKeys>,
+    pub(super) devices: BTreeMap<String, DeviceKeys>,
     pub(super) list: Option<Bytes>,
     /// The wires from this board's inputs, by the input's name and the output.
-    consumers: VecMap<(String, DeviceName), InputConsumer>,
+    consumers: BTreeMap<(String, DeviceName), InputConsumer>,
 }
 
 /// A wire that reads an input of this board.
@@ -39,18 +46,19 @@ struct InputConsumer {
 /// The keys of one device.
 #[derive(Default)]
 pub(super) struct DeviceKeys {
-    pub(super) rows: VecMap<KeyPart, RevRecord>,
+    pub(super) rows: BTreeMap<KeyPart, RevRecord>,
     /// The parsed value of `saved`.
     pub(super) saved: Option<SavedState>,
 }
 
 impl KeyCache {
     pub(super) fn device(&self, name: &str) -> &DeviceKeys {
-        static EMPTY: DeviceKeys = DeviceKeys { rows: VecMap::new(), saved: None };
+        static EMPTY: DeviceKeys = DeviceKeys { rows: BTreeMap::new(), saved: None };
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
-    /// How urgent a change of an input or a sensor is. It is urgent if an output of another board is wired to it.
+    /// How urgent a change of an input or a sensor is. It is urgent if an output of another board
+    /// is wired to it.
     pub(super) fn urgency_of(&self, input: &str) -> Urgency {
         let is_awaited = self.consumers_of(input).any(|consumer| consumer.is_remote);
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
@@ -61,7 +69,10 @@ impl KeyCache {
     }
 
     fn consumers_of(&self, input: &str) -> impl Iterator<Item = &InputConsumer> {
-        self.consumers.iter().filter(move |((name, _), _)| name == input).map(|(_, consumer)| consumer)
+        self.consumers
+            .iter()
+            .filter(move |((name, _), _)| name == input)
+            .map(|(_, consumer)| consumer)
     }
 }
 
@@ -83,8 +94,8 @@ impl DeviceKeys {
         self.saved.as_ref().map_or(0, |saved| saved.version)
     }
 
-    /// Tells whether `set` holds a command that the board has not acknowledged. The board writes `reason` with or after
-    /// `set`.
+    /// Tells whether `set` holds a command that the board has not acknowledged. The board writes
+    /// `reason` with or after `set`.
     pub(super) fn has_new_command(&self) -> bool {
         self.revision(KeyPart::Set) > self.revision(KeyPart::Reason)
     }
@@ -101,7 +112,8 @@ impl DeviceKeys {
     }
 }
 
-/// Tells whether the controller of `board` needs this key. It also needs the `info` keys of [`remote_inputs_of`].
+/// Tells whether the controller of `board` needs this key. It also needs the `info` keys of
+/// [`remote_inputs_of`].
 pub fn is_relevant(board: &str, key: &[u8]) -> bool {
     match DeviceName::from_key(key) {
         Some((_, KeyPart::Wire(input))) if input.board == board => true,
@@ -118,12 +130,13 @@ pub fn remote_inputs_of(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName>
         let automation = Automation::parse(&part, &String::from_utf8_lossy(&row.value)).ok()?;
         Some(Vec::from_iter(automation.inputs(&part).filter(|input| input.board != board).cloned()))
     };
-    rows.iter().filter_map(inputs).flatten().gather()
+    rows.iter().filter_map(inputs).flatten().collect()
 }
 
 impl Controller {
-    /// Updates `keys`. Returns the device and part, unless the row needs no further attention. Of other boards, only
-    /// reports are returned, and only the wires that read this board's inputs are remembered.
+    /// Updates `keys`. Returns the device and part, unless the row needs no further attention. Of
+    /// other boards, only reports are returned, and only the wires that read this board's inputs
+    /// are remembered.
     fn cache_row(&mut self, row: &RevRecord) -> Option<(DeviceName, KeyPart)> {
         let (keys, board) = (&mut self.keys, &self.config.board);
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
@@ -138,10 +151,16 @@ impl Controller {
             let ends = (input.name.clone(), device.clone());
             let consumer = InputConsumer { is_remote: device.board != *board, needs_gestures };
             let consumers = &mut keys.consumers;
-            _ = if row.tombstone { consumers.remove(&ends) } else { consumers.insert(ends, consumer) };
+            _ = if row.tombstone {
+                consumers.remove(&ends)
+            } else {
+                consumers.insert(ends, consumer)
+            };
         }
         match &part {
-            _ if device.board != *board => return (part == KeyPart::Info).then_some((device, part)),
+            _ if device.board != *board => {
+                return (part == KeyPart::Info).then_some((device, part));
+            }
             KeyPart::Label => return None,
             _ => {}
         }
@@ -168,15 +187,16 @@ impl Controller {
         self.device_names().iter().for_each(|name| self.load_automations(now, name));
     }
 
-    /// Loads a device's wires, thresholds and schedule from its keys. Unchanged automations keep their running state.
-    /// An invalid automation becomes a note in the device's report.
+    /// Loads a device's wires, thresholds and schedule from its keys. Unchanged automations keep
+    /// their running state. An invalid automation becomes a note in the device's report.
     pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
         let (keys, mut wires, mut runners, mut notes) =
-            (self.keys.device(name), VecMap::new(), VecMap::new(), Vec::new());
+            (self.keys.device(name), BTreeMap::new(), BTreeMap::new(), Vec::new());
         for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
-            let subject =
-                part.input().map_or("the schedule".to_owned(), |input| format!("the wire from {input}"));
+            let subject = part
+                .input()
+                .map_or("the schedule".to_owned(), |input| format!("the wire from {input}"));
             match (Automation::parse(part, &String::from_utf8_lossy(&row.value)), part.input()) {
                 (Err(error), _) => notes.push(format!("{subject} is ignored: {error}")),
                 _ if device.output.is_none() => {
@@ -194,22 +214,33 @@ impl Controller {
             device.mark_changed(Urgency::Control);
         }
         let Some(output) = &mut device.output else { return };
-        // Drop the running wires that were deleted or edited. Afterwards `wires` holds only those that must be started.
-        output.wires.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
+        // Drop the running wires that were deleted or edited. Afterwards `wires` holds only those
+        // that must be started.
+        output
+            .wires
+            .retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
         wires.retain(|input, _| !output.wires.contains_key(*input));
         let mut inputs_to_read: Vec<DeviceName> = wires.keys().copied().cloned().collect();
         // Just after a start, this board's own store may have lacked a threshold.
         let saved = Some(&device.saved).filter(|_| !self.link.has_synced);
         let new_inputs = output.set_automations(runners, saved, self.link.sync == SyncState::Done);
-        inputs_to_read.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
+        inputs_to_read
+            .extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
         for (input, (wire, revision)) in wires {
             // Just after a start, this board's own store may have lacked the wire.
-            let value = device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
-            // A new wire must not undo a command that is newer than the wire. `set` counts as a command unless the
-            // board wrote it only to show the level from its startup or from this wire.
+            let value = device
+                .saved
+                .wires
+                .get(&input.to_string())
+                .copied()
+                .filter(|_| !self.link.has_synced);
+            // A new wire must not undo a command that is newer than the wire. `set` counts as a
+            // command unless the board wrote it only to show the level from its startup or from
+            // this wire.
             let own_reasons =
                 [Cause::Start(None), Cause::Wire(input.clone())].map(|cause| Some(cause.name()));
-            let is_command = keys.has_new_command() || !own_reasons.contains(&keys.text(KeyPart::Reason));
+            let is_command =
+                keys.has_new_command() || !own_reasons.contains(&keys.text(KeyPart::Reason));
             let is_overridden = is_command && revision < keys.revision(KeyPart::Set);
             output.wires.insert(input.clone(), WireRunner::new(wire, value, is_overridden));
         }
@@ -226,7 +257,8 @@ impl Controller {
         }
     }
 
-    /// Passes the state of an input of this board to its wires. If the input does not exist, its state is unknown.
+    /// Passes the state of an input of this board to its wires. If the input does not exist, its
+    /// state is unknown.
     pub(super) fn observe_local_input(&mut self, now: Duration, input: &DeviceName) {
         match self.devices.get(&input.name).is_some_and(Device::is_input) {
             true => self.observe_local(now, &input.name, false),
@@ -235,10 +267,11 @@ impl Controller {
         }
     }
 
-    /// The result of [`Effect::Sync`](super::Effect::Sync): a snapshot of all relevant keys, which replaces the cache.
+    /// The result of [`Effect::Sync`](super::Effect::Sync): a snapshot of all relevant keys, which
+    /// replaces the cache.
     ///
-    /// The snapshot is *late* after a restart or a gap in the watch. Its changes then have an unknown age, so presses
-    /// in it are not acted on.
+    /// The snapshot is *late* after a restart or a gap in the watch. Its changes then have an
+    /// unknown age, so presses in it are not acted on.
     pub fn synced(&mut self, now: Duration, rows: &[RevRecord]) {
         self.detect_stall(now);
         if self.link.sync != SyncState::Running || self.is_stopping {
@@ -252,7 +285,7 @@ impl Controller {
         }
         // Changes apply in the order in which they were made, so that the latest one wins.
         let mut changes: Vec<&RevRecord> = rows.iter().collect();
-        changes.compact_sort_by_key(|row| row.rev);
+        changes.sort_by_key(|row| row.rev);
         let mut unreported_inputs = self.remote_inputs();
         for row in changes {
             let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
@@ -273,7 +306,8 @@ impl Controller {
         self.retry_writes();
         for name in self.device_names() {
             self.handle_set_key(now, &name, is_late);
-            // A snapshot does not show deletions, so end a simulated press whose key is missing or "off".
+            // A snapshot does not show deletions, so end a simulated press whose key is missing or
+            // "off".
             let press = self.keys.device(&name).text(KeyPart::Press);
             if press.is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
                 self.release_press(&name);
@@ -293,12 +327,15 @@ impl Controller {
             }
             let Some((device, part)) = self.cache_row(row) else { continue };
             // A later row of this batch deletes the same key.
-            let is_withdrawn = || rows[index..].iter().any(|later| later.tombstone && later.key == row.key);
+            let is_withdrawn =
+                || rows[index..].iter().any(|later| later.tombstone && later.key == row.key);
             // `later` changes an automation of the same output in the same transaction.
             let is_same_change = |later: &RevRecord| {
-                let is_sibling =
-                    |(output, part): (DeviceName, KeyPart)| output == device && part.is_automation();
-                later.rev.main == row.rev.main && DeviceName::from_key(&later.key).is_some_and(is_sibling)
+                let is_sibling = |(output, part): (DeviceName, KeyPart)| {
+                    output == device && part.is_automation()
+                };
+                later.rev.main == row.rev.main
+                    && DeviceName::from_key(&later.key).is_some_and(is_sibling)
             };
             let name = &device.name;
             match part {
@@ -312,7 +349,9 @@ impl Controller {
                 KeyPart::Press if row.tombstone => self.release_press(name),
                 KeyPart::Press if !is_withdrawn() => self.handle_press_key(now, name),
                 // A rename deletes a key and puts another, and both must apply together.
-                KeyPart::Wire(_) | KeyPart::Schedule if !rows[index + 1..].iter().any(is_same_change) => {
+                KeyPart::Wire(_) | KeyPart::Schedule
+                    if !rows[index + 1..].iter().any(is_same_change) =>
+                {
                     self.load_automations(now, name)
                 }
                 KeyPart::Info => self.report_arrived(name),

@@ -1,14 +1,17 @@
-//! Commands that arrive in the keys `set` and `press`. `device::remote` describes the client's side.
+//! Commands that arrive in the keys `set` and `press`. `device::remote` describes the client's
+//! side.
 //!
-//! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not respond. `press`
-//! simulates a press of an input. The board handles a new command in one of two ways:
+//! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not
+//! respond. `press` simulates a press of an input. The board handles a new command in one of two
+//! ways:
 //!
 //! - A plain level without a lease starts immediately, if executing it twice would be harmless.
-//! - Any other command is *claimed* first. The board rewrites `set` on condition that it is unchanged, and records the
-//!   command's revision in the key `saved`. The command starts when the watch delivers that write. So it cannot run
-//!   twice, or after its client has withdrawn it.
+//! - Any other command is *claimed* first. The board rewrites `set` on condition that it is
+//!   unchanged, and records the command's revision in the key `saved`. The command starts when the
+//!   watch delivers that write. So it cannot run twice, or after its client has withdrawn it.
 //!
-//! `is_late` means that the keys were read after a restart or an outage, so a command in them has an unknown age.
+//! `is_late` means that the keys were read after a restart or an outage, so a command in them has
+//! an unknown age.
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
@@ -21,14 +24,16 @@ use super::output::{Cause, ERROR_REPLACED, Waiter};
 use super::{Config, Controller, Effect, MAX_EVENT_AGE};
 use crate::device::{Action, Bias, KeyPart, Level, Outcome, OutputRules, parse_level};
 
-/// Clients can invent any number of device names. At most this many unknown names get an error report.
+/// Clients can invent any number of device names. At most this many unknown names get an error
+/// report.
 const MISSING_MAX: usize = 32;
 const MISSING_NAME_BYTES_MAX: usize = 128;
 
 /// The maximum number of identical commands that share one claim.
 const DUPLICATES_MAX: usize = 15;
 
-/// How long a simulated line may take to show a press. A line that debounces may not show it at all.
+/// How long a simulated line may take to show a press. A line that debounces may not show it at
+/// all.
 const PRESS_SETTLE_TIME: Duration = Duration::from_millis(50);
 
 impl Controller {
@@ -36,7 +41,8 @@ impl Controller {
     pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, is_late: bool) {
         let (revision, duplicates) =
             (self.keys.device(name).revision(KeyPart::Set), self.resolve_claim(now, name, is_late));
-        let is_received = self.devices.get(name).is_some_and(|device| device.mailbox.received == revision);
+        let is_received =
+            self.devices.get(name).is_some_and(|device| device.mailbox.received == revision);
         if is_received || !self.keys.device(name).has_new_command() {
             return;
         }
@@ -56,12 +62,14 @@ impl Controller {
 
     /// Ends a pending claim if `set` has changed. There are three cases:
     ///
-    /// - The claim has succeeded. The command starts, unless it is too old and would switch the output on.
-    /// - A client has overwritten it with the same plain level. This returns the revisions of the overwritten commands,
-    ///   which then share the result of the new command.
+    /// - The claim has succeeded. The command starts, unless it is too old and would switch the
+    ///   output on.
+    /// - A client has overwritten it with the same plain level. This returns the revisions of the
+    ///   overwritten commands, which then share the result of the new command.
     /// - Anything else has overwritten it, so the command fails.
     fn resolve_claim(&mut self, now: Duration, name: &str, is_late: bool) -> Option<Vec<Revision>> {
-        let (keys, claim) = (self.keys.device(name), &mut self.devices.get_mut(name)?.mailbox.claim);
+        let (keys, claim) =
+            (self.keys.device(name), &mut self.devices.get_mut(name)?.mailbox.claim);
         let claim = claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
         let PendingClaim { revision, action, cause, received_at, mut duplicates } = claim;
         duplicates.push(revision);
@@ -77,7 +85,9 @@ impl Controller {
             let started = match is_claimed {
                 false => Err(Outcome::Failed(ERROR_REPLACED.to_owned())),
                 true if is_too_old && action.level().is_on() => Err(Outcome::Late),
-                true => self.start_command(now, name, action, cause.clone(), waiter).map_err(Outcome::Failed),
+                true => self
+                    .start_command(now, name, action, cause.clone(), waiter)
+                    .map_err(Outcome::Failed),
             };
             if let Err(outcome) = started {
                 self.devices.get_mut(name)?.record_outcome(revision, outcome);
@@ -101,7 +111,8 @@ impl Controller {
         if let Some(bias) = Bias::from_command(&text) {
             return Some(self.use_free_line(now, name, Some(bias)).into());
         }
-        // Leases do not expire while the cluster is down, so the client of such a command may have given up long ago.
+        // Leases do not expire while the cluster is down, so the client of such a command may have
+        // given up long ago.
         if is_late && is_leased {
             return Some(Outcome::Late);
         }
@@ -120,53 +131,77 @@ impl Controller {
         let is_repeatable =
             matches!(action, Action::Level(level) if !level.is_on() || self.resumes_level(name));
         if is_repeatable && !is_leased || self.config.bugs.has(Bug::ActsWithoutClaim) {
-            let waiters = duplicates.iter().chain([&revision]).copied().map(Waiter::Remote).map(Some);
+            let waiters =
+                duplicates.iter().chain([&revision]).copied().map(Waiter::Remote).map(Some);
             let mut started =
                 waiters.map(|waiter| self.start_command(now, name, action, cause.clone(), waiter));
             return started.find_map(Result::err).map(Outcome::Failed);
         }
         let device = self.devices.get_mut(name)?;
-        device.mailbox.claim =
-            Some(PendingClaim { revision, action, cause, received_at: now, duplicates: duplicates.into() });
+        device.mailbox.claim = Some(PendingClaim {
+            revision,
+            action,
+            cause,
+            received_at: now,
+            duplicates: duplicates.into(),
+        });
         device.mark_changed(Urgency::Immediate);
         None
     }
 
     /// Returns what a command means for a device. A free line becomes an output first.
-    pub(super) fn interpret(&mut self, now: Duration, name: &str, action: Action) -> Result<Action, String> {
+    pub(super) fn interpret(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+    ) -> Result<Action, String> {
         if self.output(name).is_none() {
             self.use_free_line(now, name, None)?;
         }
         self.devices[name].interpret(action)
     }
 
-    /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the error, within
-    /// limits.
+    /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the
+    /// error, within limits.
     fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
-        if !self.devices.contains_key(name) && missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX {
+        if !self.devices.contains_key(name)
+            && missing < MISSING_MAX
+            && name.len() <= MISSING_NAME_BYTES_MAX
+        {
             self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
         }
         self.devices.get_mut(name)
     }
 
-    /// Presses or releases a simulated input as its key `press` says, and records the outcome for the client.
+    /// Presses or releases a simulated input as its key `press` says, and records the outcome for
+    /// the client.
     pub(super) fn handle_press_key(&mut self, now: Duration, name: &str) {
         let keys = self.keys.device(name);
-        let (revision, level) =
-            (keys.revision(KeyPart::Press), parse_level(&keys.text(KeyPart::Press).unwrap_or_default()));
-        let level = self.check_press(name).and(level.map_err(|error| format!("`press` is ignored: {error}")));
+        let (revision, level) = (
+            keys.revision(KeyPart::Press),
+            parse_level(&keys.text(KeyPart::Press).unwrap_or_default()),
+        );
+        let level = self
+            .check_press(name)
+            .and(level.map_err(|error| format!("`press` is ignored: {error}")));
         let Some(device) = self.device_or_missing(now, name) else { return };
         device.record_outcome(revision, level.clone().map(drop).into());
         if let Ok(level) = level {
-            (device.input.is_simulated, device.outbox.quiet_until) = (level.is_on(), now + PRESS_SETTLE_TIME);
+            (device.input.is_simulated, device.outbox.quiet_until) =
+                (level.is_on(), now + PRESS_SETTLE_TIME);
             self.effects.push(Effect::SimulatePress(name.to_owned(), level));
         }
     }
 
     /// Ends a simulated press whose key was deleted.
     pub(super) fn release_press(&mut self, name: &str) {
-        if self.devices.get_mut(name).is_some_and(|device| std::mem::take(&mut device.input.is_simulated)) {
+        if self
+            .devices
+            .get_mut(name)
+            .is_some_and(|device| std::mem::take(&mut device.input.is_simulated))
+        {
             self.effects.push(Effect::SimulatePress(name.to_owned(), Level::OFF));
         }
     }
@@ -185,15 +220,19 @@ impl Controller {
             Some(Role::Input(_) | Role::Counter(_)) => return Ok(()),
             Some(Role::Sensor(_)) => "it is a sensor, which cannot be pressed".to_owned(),
             Some(Role::Missing) | None if lines.iter().any(|line| line.name == name) => {
-                format!("it is a free line. Make it an input with `solder gpio set {board}/{name} input`")
+                format!(
+                    "it is a free line. Make it an input with `solder gpio set {board}/{name} input`"
+                )
             }
             Some(Role::Missing) | None => "this board has no such device or line".to_owned(),
-            Some(_) => "it is an output, which cannot be pressed. Use `solder gpio set` instead".to_owned(),
+            Some(_) => {
+                "it is an output, which cannot be pressed. Use `solder gpio set` instead".to_owned()
+            }
         })
     }
 
-    /// Makes a free line an input with this bias, or else an output. A configured device cannot be changed: asking a
-    /// configured input to be an input does nothing, and all other requests fail.
+    /// Makes a free line an input with this bias, or else an output. A configured device cannot be
+    /// changed: asking a configured input to be an input does nothing, and all other requests fail.
     pub(super) fn use_free_line(
         &mut self,
         now: Duration,
@@ -210,7 +249,8 @@ impl Controller {
         }
         if !self.config.allows_free_lines {
             return Err(
-                "this board has no such device, and its config does not allow using free lines".into()
+                "this board has no such device, and its config does not allow using free lines"
+                    .into(),
             );
         }
         let line = list.lines.iter().find(|line| line.name == name);

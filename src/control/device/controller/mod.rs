@@ -1,4 +1,5 @@
-//! The controller makes every decision about the devices of one board. It has no I/O, clock or randomness.
+//! The controller makes every decision about the devices of one board. It has no I/O, clock or
+//! randomness.
 //!
 //! ```text
 //!   commands ---.
@@ -7,9 +8,10 @@
 //!   schedules --'
 //! ```
 //!
-//! The caller reports what has happened through the methods of [`Controller`]. Then it calls [`Controller::poll`] and
-//! executes the effects, until `poll` returns none. It calls `poll` again at [`Controller::next_wakeup`]. No effect is
-//! waited for: each reports back later, so a slow disk, program or cluster never delays a deadline.
+//! The caller reports what has happened through the methods of [`Controller`]. Then it calls
+//! [`Controller::poll`] and executes the effects, until `poll` returns none. It calls `poll` again
+//! at [`Controller::next_wakeup`]. No effect is waited for: each reports back later, so a slow
+//! disk, program or cluster never delays a deadline.
 //!
 //! | module | decides |
 //! |---|---|
@@ -28,10 +30,12 @@
 //! Terms:
 //!
 //! - A *wire* is a rule that lets an input switch an output. The input may be on another board.
-//! - A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
+//! - A *free line* is a GPIO line that the config does not name. A command can turn it into a
+//!   device.
 //! - A *report* is the state of a device, as its board publishes it in the key `info`.
-//! - A change of an input is *live* if it has just happened. It is *late* if it is only discovered afterwards, such as
-//!   after an outage. Wires follow the level of a late change, but do not count it as a press.
+//! - A change of an input is *live* if it has just happened. It is *late* if it is only discovered
+//!   afterwards, such as after an outage. Wires follow the level of a late change, but do not count
+//!   it as a press.
 
 mod automation;
 mod budget;
@@ -51,26 +55,34 @@ mod switching;
 mod timer;
 mod wire;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use solder_base::types::{Bugs, LeaseId, TxnRequest};
+use solder_core::store::RevRecord;
+
+pub use self::automation::WallClock;
 use self::automation::{AutomationInputs, Reading};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
 use self::freshness::Freshness;
+pub use self::input::CounterSpec;
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
+use self::output::Output;
+use self::publish::ReportPublisher;
 use self::saved::Persistence;
 pub use self::saved::{SavedOutputs, SavedState};
+pub use self::sensor::SensorSpec;
+use self::switching::PendingReply;
+use self::timer::Deadlines;
 use self::wire::Observation;
-pub use self::{automation::WallClock, input::CounterSpec, sensor::SensorSpec};
-use self::{output::Output, publish::ReportPublisher};
-use self::{switching::PendingReply, timer::Deadlines};
-use super::{Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report, ReservePurpose};
-use solder_base::collections::{Gather, VecMap};
-use solder_base::types::{Bugs, LeaseId, TxnRequest};
-use solder_core::store::RevRecord;
+use super::{
+    Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report, ReservePurpose,
+};
 
-/// A press or a command that is older than this is dropped, because acting on it would surprise people.
+/// A press or a command that is older than this is dropped, because acting on it would surprise
+/// people.
 const MAX_EVENT_AGE: Duration = Duration::from_secs(10);
 
 /// The cause of an output's level before its first command.
@@ -85,7 +97,7 @@ pub struct Config {
     pub has_always_stamped: bool,
     /// The parts of `devices/<board>` that the controller does not derive from its devices.
     pub list: BoardList,
-    pub devices: VecMap<String, DeviceSpec>,
+    pub devices: BTreeMap<String, DeviceSpec>,
     /// A command may turn any unused line into a device.
     pub allows_free_lines: bool,
     pub report_bytes_per_day: u64,
@@ -106,16 +118,18 @@ pub enum Effect {
     SimulatePress(String, Level),
     /// A free line is now an input with this bias, or else an output.
     Configure(String, Option<Bias>),
-    /// Read the relevant keys linearizably, and watch them from that revision on: `synced`, then `keys_changed`.
+    /// Read the relevant keys linearizably, and watch them from that revision on: `synced`, then
+    /// `keys_changed`.
     Sync,
     /// Renew this lease, or grant one: `leased`.
     Lease(Option<LeaseId>),
     /// Ask the leader whether another board's lease has time left: `lease_checked`.
     CheckLease(LeaseId),
-    /// Propose a transaction that reports these devices: `written`. If the store is full, it may use
-    /// the given reserve.
+    /// Propose a transaction that reports these devices: `written`. If the store is full, it may
+    /// use the given reserve.
     Write(TxnRequest, Vec<String>, Option<ReservePurpose>),
-    /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a power cut: `saved`.
+    /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a
+    /// power cut: `saved`.
     Save { all: SavedOutputs, durable: Option<SavedOutputs> },
     /// Answer the local command with this ID.
     Reply { id: u64, outcome: Outcome, state: String, is_replicated: bool },
@@ -124,7 +138,7 @@ pub enum Effect {
 /// The state machine of all devices of one board. Its times count from its creation.
 pub struct Controller {
     config: Config,
-    devices: VecMap<String, Device>,
+    devices: BTreeMap<String, Device>,
     keys: KeyCache,
     link: ClusterLink,
     inputs: AutomationInputs,
@@ -166,12 +180,17 @@ enum SyncState {
 }
 
 impl Controller {
-    /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be out of date.
-    /// `local` is the newest state in its state files, and `durable` is the content of the file that survives a power
-    /// cut.
-    pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
+    /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be
+    /// out of date. `local` is the newest state in its state files, and `durable` is the content of
+    /// the file that survives a power cut.
+    pub fn new(
+        config: Config,
+        rows: &[RevRecord],
+        local: SavedOutputs,
+        durable: &SavedOutputs,
+    ) -> Self {
         let mut controller = Controller {
-            devices: VecMap::new(),
+            devices: BTreeMap::new(),
             keys: KeyCache::default(),
             link: ClusterLink { is_late: true, ..ClusterLink::default() },
             inputs: AutomationInputs::default(),
@@ -205,7 +224,8 @@ impl Controller {
         self.poll_gestures(&mut timer);
         self.poll_counters(&mut timer);
         self.expire_sensors(&mut timer);
-        // Most drivers respond immediately. Their results belong in the same report as the change that caused them.
+        // Most drivers respond immediately. Their results belong in the same report as the change
+        // that caused them.
         if self.effects.is_empty() {
             self.poll_outputs(&mut timer);
         }
@@ -242,20 +262,23 @@ impl Controller {
         }
     }
 
-    /// Requests the keys when they are needed and there is a quorum. If this board has been without a quorum or without
-    /// current keys for too long, the inputs of other boards become unknown.
+    /// Requests the keys when they are needed and there is a quorum. If this board has been without
+    /// a quorum or without current keys for too long, the inputs of other boards become unknown.
     fn poll_link(&mut self, timer: &mut Deadlines) {
         let link = &mut self.link;
         link.unsynced_since =
             (link.sync != SyncState::Done).then(|| link.unsynced_since.unwrap_or(timer.now));
         // A board that cannot read the keys does not see other boards fail either.
-        let is_stale = link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
+        let is_stale =
+            link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
         let is_cut_off = !link.has_quorum && timer.is_due(link.since + MAX_EVENT_AGE);
         if is_cut_off {
             self.watch_lost();
         }
         if is_cut_off || is_stale {
-            self.remote_inputs().iter().for_each(|input| self.observe_remote(timer.now, input, None, false));
+            self.remote_inputs()
+                .iter()
+                .for_each(|input| self.observe_remote(timer.now, input, None, false));
         }
         if self.link.has_quorum && self.link.sync == SyncState::Needed {
             self.link.sync = SyncState::Running;
@@ -295,7 +318,9 @@ impl Controller {
     }
 
     pub fn set_dimming(&mut self, name: &str, dimming: Dimming) {
-        if let Some(device) = self.devices.get_mut(name).filter(|device| device.spec.dimming != dimming) {
+        if let Some(device) =
+            self.devices.get_mut(name).filter(|device| device.spec.dimming != dimming)
+        {
             device.spec.dimming = dimming;
             device.mark_changed(Urgency::Control);
             self.publisher.list_changed();
@@ -310,7 +335,8 @@ impl Controller {
         };
         let Some(device) = self.devices.get_mut(name) else { return };
         device.backoff.reset();
-        // An input that starts as "on" has come on once. Wires derive the number of releases from this count.
+        // An input that starts as "on" has come on once. Wires derive the number of releases from
+        // this count.
         device.status.presses += u64::from(is_on && device.status.presses == 0);
         device.set_level(now, is_on.into(), "");
         device.mark_changed(Urgency::Control);
@@ -319,9 +345,11 @@ impl Controller {
 
     /// An input has changed `edges` times, and now has this level.
     pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
-        let (urgency, needs_gestures) = (self.keys.urgency_of(name), self.keys.needs_gestures(name));
+        let (urgency, needs_gestures) =
+            (self.keys.urgency_of(name), self.keys.needs_gestures(name));
         let Some(device) = self.devices.get_mut(name) else { return };
-        // Edges alternate, so every second edge is a press. With an odd number, the last edge decides.
+        // Edges alternate, so every second edge is a press. With an odd number, the last edge
+        // decides.
         let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
         if let Some(counter) = &mut device.counter {
             counter.pulses += presses;
@@ -342,8 +370,8 @@ impl Controller {
         self.observe_local(now, name, true);
     }
 
-    /// Records that a device has lost its line, for example because a USB adapter was unplugged. The controller tries
-    /// to reopen it.
+    /// Records that a device has lost its line, for example because a USB adapter was unplugged.
+    /// The controller tries to reopen it.
     pub fn line_lost(&mut self, now: Duration, name: &str, error: String) {
         let Some(device) = self.devices.get_mut(name) else { return };
         device.fail(error);
@@ -355,22 +383,36 @@ impl Controller {
         self.observe_local(now, name, false);
     }
 
-    /// Passes the state of an input of this board to its wires. Its counts never pass through a report, so the epoch is
-    /// constant.
+    /// Passes the state of an input of this board to its wires. Its counts never pass through a
+    /// report, so the epoch is constant.
     fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
-        let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
+        let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else {
+            return;
+        };
         let (name, status) = (device.name.clone(), &device.status);
         let (presses, gestures, epoch) = (status.presses, status.gestures, (0, 0));
-        let state = status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, epoch });
+        let state = status.level.map(|level| Observation {
+            is_on: level.is_on(),
+            presses,
+            gestures,
+            epoch,
+        });
         self.observe(now, &name, state, is_live);
     }
 
-    /// Passes the report of another board's device to the automations that read it. Without `row`, the state is
-    /// unknown.
-    fn observe_remote(&mut self, now: Duration, input: &DeviceName, row: Option<&RevRecord>, is_live: bool) {
+    /// Passes the report of another board's device to the automations that read it. Without `row`,
+    /// the state is unknown.
+    fn observe_remote(
+        &mut self,
+        now: Duration,
+        input: &DeviceName,
+        row: Option<&RevRecord>,
+        is_live: bool,
+    ) {
         let row = row.filter(|row| self.admit_report(input, row.lease) && !row.tombstone);
         let report = row.and_then(|row| Some((Report::parse(&row.value)?, row.lease)));
-        let reading = report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
+        let reading =
+            report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
         self.inputs.is_late |=
             self.inputs.readings.insert(input.clone(), reading) != Some(reading) && !is_live;
         let observation = report.and_then(|(Report { presses, gestures, late, .. }, lease)| {
@@ -381,9 +423,16 @@ impl Controller {
     }
 
     /// Passes the state of an input to its wires. `None`: the state is unknown.
-    fn observe(&mut self, now: Duration, input: &DeviceName, state: Option<Observation>, is_live: bool) {
+    fn observe(
+        &mut self,
+        now: Duration,
+        input: &DeviceName,
+        state: Option<Observation>,
+        is_live: bool,
+    ) {
         for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
-            let change = output.wires.get_mut(input).and_then(|runner| runner.observe(now, state, is_live));
+            let change =
+                output.wires.get_mut(input).and_then(|runner| runner.observe(now, state, is_live));
             change.into_iter().for_each(|change| output.apply_wire_change(now, input, change));
         }
     }
@@ -398,7 +447,7 @@ impl Controller {
 
     fn remote_inputs(&self) -> BTreeSet<DeviceName> {
         let inputs = self.outputs().flat_map(Output::inputs);
-        inputs.filter(|input| input.board != self.config.board).cloned().gather()
+        inputs.filter(|input| input.board != self.config.board).cloned().collect()
     }
 
     /// The confirmed level of an input or output.
@@ -407,14 +456,15 @@ impl Controller {
     }
 
     /// The current state of all devices, whether the cluster has it or not.
-    pub fn reports(&self, now: Duration) -> VecMap<String, Report> {
+    pub fn reports(&self, now: Duration) -> BTreeMap<String, Report> {
         let report = |device: &Device| device.report(now, self.publisher.clock);
         self.devices.iter().map(|(name, device)| (name.clone(), report(device))).collect()
     }
 
     /// Tells whether `reports` has changed since the last call.
     pub fn take_changed(&mut self) -> bool {
-        let devices = self.devices.values_mut().map(|device| std::mem::take(&mut device.is_changed));
+        let devices =
+            self.devices.values_mut().map(|device| std::mem::take(&mut device.is_changed));
         devices.fold(std::mem::take(&mut self.is_changed), |any, changed| any | changed)
     }
 }

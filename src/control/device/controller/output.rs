@@ -1,37 +1,44 @@
 //! One output: what its sources want, and the limits that apply to it.
 //!
-//! The *intent* is the latest change among commands, wires and rules. It is saved, and the driver retries it until it
-//! succeeds. A command first becomes an *attempt*, which takes precedence over the intent. It replaces the intent only
-//! when the hardware has confirmed it. So a command that fails leaves nothing behind that could take effect later. The
-//! exception is a command for the safe level, which replaces the intent immediately.
+//! The *intent* is the latest change among commands, wires and rules. It is saved, and the driver
+//! retries it until it succeeds. A command first becomes an *attempt*, which takes precedence over
+//! the intent. It replaces the intent only when the hardware has confirmed it. So a command that
+//! fails leaves nothing behind that could take effect later. The exception is a command for the
+//! safe level, which replaces the intent immediately.
 //!
 //! The level passes through these stages:
 //!
 //! 1. `requested`: the level of the attempt, or else of the intent.
-//! 2. `wanted`: the same, unless the *failsafe* holds the output at its safe level because the board has no quorum.
+//! 2. `wanted`: the same, unless the *failsafe* holds the output at its safe level because the
+//!    board has no quorum.
 //! 3. `next_drive`: what the driver sets, after interlocks, `longest-on` and the rate limit.
 //!
-//! A *wire* lets an input switch the output: it toggles it, follows the input, or *holds* it on for a time after a
-//! press. *Runners* evaluate thresholds and schedules. An output *resumes its level* after a restart unless its config
-//! forbids that or sets `longest-on`, an interlock or `pulse`. `bugs` enables deliberate faults for tests.
+//! A *wire* lets an input switch the output: it toggles it, follows the input, or *holds* it on for
+//! a time after a press. *Runners* evaluate thresholds and schedules. An output *resumes its level*
+//! after a restart unless its config forbids that or sets `longest-on`, an interlock or `pulse`.
+//! `bugs` enables deliberate faults for tests.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::types::{Bug, Bugs, Revision};
 
+use super::automation::AutomationRunner;
+use super::driver::DriverState;
+use super::saved::SavedState;
+use super::timer::Deadlines;
 use super::wire::{Origin, WireRequest, WireRunner};
-use super::{automation::AutomationRunner, driver::DriverState, saved::SavedState, timer::Deadlines};
 use crate::device::remote::EXECUTION_TIMEOUT;
 use crate::device::{Action, DeviceName, KeyPart, Level, Outcome, OutputRules, Trigger};
 
-/// Wires may switch an output away from its safe level this often in a row. After that, they are limited to one such
-/// change per interval. This protects relays from a loop or a chattering contact.
+/// Wires may switch an output away from its safe level this often in a row. After that, they are
+/// limited to one such change per interval. This protects relays from a loop or a chattering
+/// contact.
 const WIRE_BURST: u32 = 20;
 const WIRE_INTERVAL: Duration = Duration::from_millis(750);
 
-/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer pulses are answered at
-/// their start.
+/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer
+/// pulses are answered at their start.
 const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
 
 /// The maximum number of identical commands that wait for one attempt.
@@ -101,7 +108,8 @@ pub(super) enum Waiter {
     Remote(Revision),
 }
 
-/// The level that the output should keep. See the module comment for how an attempt becomes the intent.
+/// The level that the output should keep. See the module comment for how an attempt becomes the
+/// intent.
 #[derive(Clone, Debug)]
 pub(super) struct Intent {
     /// A level, or a timed level. Pulses and hold wires are timed levels.
@@ -128,7 +136,8 @@ struct Attempt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FailsafeState {
     Inactive,
-    /// The board has not reached the cluster since it started. The failsafe may have been active before.
+    /// The board has not reached the cluster since it started. The failsafe may have been active
+    /// before.
     Starting,
     Active,
 }
@@ -137,8 +146,8 @@ enum FailsafeState {
 pub(super) struct Output {
     pub(super) rules: OutputRules,
     pub(super) driver: DriverState,
-    pub(super) wires: VecMap<DeviceName, WireRunner>,
-    pub(super) runners: VecMap<KeyPart, AutomationRunner>,
+    pub(super) wires: BTreeMap<DeviceName, WireRunner>,
+    pub(super) runners: BTreeMap<KeyPart, AutomationRunner>,
     /// When thresholds take over from an override.
     pub(super) takeover_at: Option<Duration>,
     /// `decisions` when `takeover_at` was last updated.
@@ -156,7 +165,8 @@ pub(super) struct Output {
     pub(super) switched_at: Duration,
     /// The intent has changed since the start.
     pub(super) is_decided: bool,
-    /// The hardware is assumed to have its level. It is not driven until a command arrives or another level is wanted.
+    /// The hardware is assumed to have its level. It is not driven until a command arrives or
+    /// another level is wanted.
     pub(super) is_idle: bool,
     /// `longest-on` has expired, and the hardware has not confirmed "off" yet.
     is_overdue: bool,
@@ -175,11 +185,12 @@ impl Output {
         has_synced: bool,
         bugs: Bugs,
     ) -> Self {
-        let starts_safe = rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
+        let starts_safe =
+            rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
         Output {
             driver: DriverState::new(is_program),
-            wires: VecMap::new(),
-            runners: VecMap::new(),
+            wires: BTreeMap::new(),
+            runners: BTreeMap::new(),
             takeover_at: None,
             decisions_seen: 0,
             intent: Intent::level(rules.initial, Cause::Start(None)),
@@ -199,8 +210,8 @@ impl Output {
         }
     }
 
-    /// Continues from the state before a restart. Its deadlines have expired, because the board cannot tell how long it
-    /// was off.
+    /// Continues from the state before a restart. Its deadlines have expired, because the board
+    /// cannot tell how long it was off.
     pub(super) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
         let restores = self.rules.resumes_level();
         if restores {
@@ -208,8 +219,8 @@ impl Output {
         }
         self.runners.iter_mut().for_each(|(part, runner)| runner.restore(part, saved, restores));
         for (input, source) in &mut self.wires {
-            // A wire acts when its level differs from `last_level`, so this value decides what it does when it first
-            // sees its input after the restart ("catching up").
+            // A wire acts when its level differs from `last_level`, so this value decides what it
+            // does when it first sees its input after the restart ("catching up").
             let value = match source.wire.trigger {
                 Trigger::Toggle => None,
                 // Only "off" is then a change, so catching up cannot switch this output on.
@@ -226,21 +237,27 @@ impl Output {
     /// The intent and the values of the wires. `seen` and `version` are left for the caller.
     pub(super) fn to_saved(&self) -> SavedState {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
-        let wires = self.wires.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.last_level?)));
+        let wires = self
+            .wires
+            .iter()
+            .filter_map(|(input, wire)| Some((input.to_string(), wire.last_level?)));
         let level = if timed { Level::OFF } else { self.intent.action.level() };
         let millionths = level.as_millionths();
-        let mut saved = SavedState { millionths, timed, wires: wires.collect(), ..SavedState::default() };
+        let mut saved =
+            SavedState { millionths, timed, wires: wires.collect(), ..SavedState::default() };
         self.runners.iter().for_each(|(part, runner)| runner.save(part, &mut saved));
         saved
     }
 
     /// The devices that its automations read.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        let runner_inputs = self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part));
+        let runner_inputs =
+            self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part));
         self.wires.keys().chain(runner_inputs)
     }
 
-    /// Tells whether the output relies on this process to switch it off: by a timer, a hold wire or an automation.
+    /// Tells whether the output relies on this process to switch it off: by a timer, a hold wire or
+    /// an automation.
     pub(super) fn has_deadline(&self) -> bool {
         let is_timed = |action| !matches!(action, Action::Level(_));
         self.depends_on_automation()
@@ -248,7 +265,8 @@ impl Output {
             || self.attempt.as_ref().is_some_and(|attempt| is_timed(attempt.action))
     }
 
-    /// Tells whether the intent is only the "off" at the end of a timer, a hold time or an automation.
+    /// Tells whether the intent is only the "off" at the end of a timer, a hold time or an
+    /// automation.
     pub(super) fn has_timer_ended(&self) -> bool {
         let trigger = |input| self.wires.get(input).map(|runner| runner.wire.trigger);
         let is_hold = |input| matches!(trigger(input), Some(Trigger::Hold(_)));
@@ -297,13 +315,14 @@ impl Output {
         self.decisions += 1;
     }
 
-    /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the driver is running, or
-    /// the command is for the safe level and has already become the intent.
+    /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the
+    /// driver is running, or the command is for the safe level and has already become the intent.
     pub(super) fn abort_attempt(&mut self, reason: &str) {
         let Some(attempt) = self.attempt.take() else { return };
         let may_act = self.driver.running.is_some() || self.is_safe(attempt.action);
         let outcome = if may_act { Outcome::Unknown } else { Outcome::Failed };
-        self.results.extend(attempt.waiters.iter().map(|waiter| (*waiter, outcome(reason.to_owned()))));
+        self.results
+            .extend(attempt.waiters.iter().map(|waiter| (*waiter, outcome(reason.to_owned()))));
         if self.bugs.has(Bug::FailedCommandStays) {
             self.intent = Intent::level(attempt.action.level(), attempt.cause);
         }
@@ -323,8 +342,9 @@ impl Output {
         }
     }
 
-    /// Starts a command that `interpret` has accepted. A pulse is rejected while another runs. A command that equals
-    /// the running attempt shares its result, and any other command replaces that attempt.
+    /// Starts a command that `interpret` has accepted. A pulse is rejected while another runs. A
+    /// command that equals the running attempt shares its result, and any other command replaces
+    /// that attempt.
     pub(super) fn start_command(
         &mut self,
         now: Duration,
@@ -333,7 +353,9 @@ impl Output {
         waiter: Option<Waiter>,
     ) {
         if action == Action::Pulse && self.is_pulsing() {
-            return self.results.extend(waiter.map(|waiter| (waiter, Outcome::Failed(ERROR_PULSING.into()))));
+            return self
+                .results
+                .extend(waiter.map(|waiter| (waiter, Outcome::Failed(ERROR_PULSING.into()))));
         }
         if let Some(attempt) = &mut self.attempt
             && attempt.action == action
@@ -352,10 +374,16 @@ impl Output {
     }
 
     fn is_pulsing(&self) -> bool {
-        self.wanted().is_on() || self.driver.running.map_or(self.driver.on_since.is_some(), Level::is_on)
+        self.wanted().is_on()
+            || self.driver.running.map_or(self.driver.on_since.is_some(), Level::is_on)
     }
 
-    pub(super) fn apply_wire_change(&mut self, now: Duration, input: &DeviceName, change: WireRequest) {
+    pub(super) fn apply_wire_change(
+        &mut self,
+        now: Duration,
+        input: &DeviceName,
+        change: WireRequest,
+    ) {
         let (is_on, origin) = match change {
             WireRequest::Toggle => (!self.wanted().is_on(), Origin::Live),
             WireRequest::Level(is_on, origin) => (is_on, origin),
@@ -371,15 +399,24 @@ impl Output {
 
     /// Acts on a change of a wire, a threshold or a schedule.
     ///
-    /// A change is *fresh* if an input has just changed (`Live`). It is never fresh if it happened at an unknown time
-    /// (`CatchUp`). Other changes are fresh unless the failsafe is active.
+    /// A change is *fresh* if an input has just changed (`Live`). It is never fresh if it happened
+    /// at an unknown time (`CatchUp`). Other changes are fresh unless the failsafe is active.
     ///
-    /// - A momentary output pulses on a fresh "on", unless that is only a fallback or the rate limit is reached.
+    /// - A momentary output pulses on a fresh "on", unless that is only a fallback or the rate
+    ///   limit is reached.
     /// - An output that does not resume its level ignores an "on" that is not fresh.
-    /// - Every other change becomes the intent. A `Live` change also ends the failsafe, as a command does.
-    pub(super) fn apply_change(&mut self, now: Duration, action: Action, cause: Cause, origin: Origin) {
+    /// - Every other change becomes the intent. A `Live` change also ends the failsafe, as a
+    ///   command does.
+    pub(super) fn apply_change(
+        &mut self,
+        now: Duration,
+        action: Action,
+        cause: Cause,
+        origin: Origin,
+    ) {
         let is_on = action.level().is_on();
-        let is_fresh = origin == Origin::Live || origin != Origin::CatchUp && !self.is_in_failsafe();
+        let is_fresh =
+            origin == Origin::Live || origin != Origin::CatchUp && !self.is_in_failsafe();
         if self.rules.pulse.is_some() {
             if is_on && is_fresh && origin != Origin::Fallback && self.wire_ready_at() <= now {
                 self.start_command(now, Action::Pulse, cause, None);
@@ -401,8 +438,9 @@ impl Output {
     /// Applies the rules that depend on time. The quorum was gained or lost at `since`.
     pub(super) fn poll(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
         let now = timer.now;
-        let mut poll_wire =
-            |(input, wire): (&DeviceName, &mut WireRunner)| Some((wire.poll(timer)?, input.clone()));
+        let mut poll_wire = |(input, wire): (&DeviceName, &mut WireRunner)| {
+            Some((wire.poll(timer)?, input.clone()))
+        };
         while let Some((change, input)) = self.wires.iter_mut().find_map(&mut poll_wire) {
             self.apply_wire_change(now, &input, change);
         }
@@ -418,7 +456,8 @@ impl Output {
             self.decide(Action::Level(Level::OFF), Cause::Deadline);
             self.attempt = attempt;
         }
-        let limit = self.driver.on_since.zip(self.rules.longest_on).map(|(since, longest)| since + longest);
+        let limit =
+            self.driver.on_since.zip(self.rules.longest_on).map(|(since, longest)| since + longest);
         let is_overdue = limit.is_some_and(|limit| timer.is_due(limit));
         if is_overdue && !self.is_overdue && self.requested().is_on() {
             self.decide(Action::Level(Level::OFF), Cause::LongestOn);
@@ -427,11 +466,14 @@ impl Output {
         self.poll_failsafe(timer, has_quorum, since);
     }
 
-    /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`. It ends when the
-    /// quorum has been back for the same time.
+    /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`.
+    /// It ends when the quorum has been back for the same time.
     fn poll_failsafe(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
         let Some(failsafe) = self.rules.failsafe else { return };
-        if self.failsafe == FailsafeState::Active && has_quorum && timer.is_due(since + failsafe.after) {
+        if self.failsafe == FailsafeState::Active
+            && has_quorum
+            && timer.is_due(since + failsafe.after)
+        {
             self.failsafe = FailsafeState::Inactive;
         }
         let is_pending = !has_quorum && !self.is_in_failsafe();
@@ -453,8 +495,9 @@ impl Output {
         self.is_idle &= self.driver.confirmed == Some(self.wanted());
     }
 
-    /// Turns a confirmed attempt into the intent, and answers its waiters. The time of a timed level starts now. An
-    /// attempt that takes too long continues, but its waiters receive an unknown outcome.
+    /// Turns a confirmed attempt into the intent, and answers its waiters. The time of a timed
+    /// level starts now. An attempt that takes too long continues, but its waiters receive an
+    /// unknown outcome.
     fn confirm_attempt(&mut self, timer: &mut Deadlines) {
         if self.driver.is_settled_at(Level::OFF) {
             self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Outcome::Done)));
@@ -474,19 +517,22 @@ impl Output {
             if attempt.action == Action::Pulse && self.rules.pulse <= Some(AWAITED_PULSE_MAX) {
                 self.pulse_waiters = attempt.waiters;
             } else {
-                self.results.extend(attempt.waiters.into_iter().map(|waiter| (waiter, Outcome::Done)));
+                self.results
+                    .extend(attempt.waiters.into_iter().map(|waiter| (waiter, Outcome::Done)));
             }
         }
         if let Some(attempt) = &mut self.attempt
             && timer.is_due(self.commanded_at + EXECUTION_TIMEOUT)
         {
-            let outcome =
-                Outcome::Unknown("the command is still waiting for a program or an interlock".into());
+            let outcome = Outcome::Unknown(
+                "the command is still waiting for a program or an interlock".into(),
+            );
             self.results.extend(attempt.waiters.drain(..).map(|waiter| (waiter, outcome.clone())));
         }
     }
 
-    /// When the rate limit allows the next change. Each change moves `burst_refilled_at` one interval further ahead.
+    /// When the rate limit allows the next change. Each change moves `burst_refilled_at` one
+    /// interval further ahead.
     fn wire_ready_at(&self) -> Duration {
         self.burst_refilled_at.saturating_sub(WIRE_INTERVAL * (WIRE_BURST - 1))
     }
@@ -500,20 +546,26 @@ impl Output {
             && self.wire_ready_at() > now
     }
 
-    /// Returns the level to drive now, if any, and records it as running. `may_switch_on` is the verdict of the
-    /// interlock.
-    pub(super) fn next_drive(&mut self, timer: &mut Deadlines, may_switch_on: bool) -> Option<Level> {
+    /// Returns the level to drive now, if any, and records it as running. `may_switch_on` is the
+    /// verdict of the interlock.
+    pub(super) fn next_drive(
+        &mut self,
+        timer: &mut Deadlines,
+        may_switch_on: bool,
+    ) -> Option<Level> {
         let has_latched = self.bugs.has(Bug::ThrottleLatches) && self.wire_ready_at() > timer.now;
         if has_latched {
             self.burst_refilled_at = Duration::from_secs(u32::MAX.into());
         }
-        if self.is_idle || has_latched || self.is_throttled(timer.now) && !timer.is_due(self.wire_ready_at())
+        if self.is_idle
+            || has_latched
+            || self.is_throttled(timer.now) && !timer.is_due(self.wire_ready_at())
         {
             return None;
         }
         let target = if may_switch_on && !self.is_overdue { self.wanted() } else { Level::OFF };
-        // After a program has failed, its previous level is repeated only where safety, a wire or a command depends on
-        // it.
+        // After a program has failed, its previous level is repeated only where safety, a wire or a
+        // command depends on it.
         let is_safe = target == self.rules.safe_level();
         let is_automated = !self.wires.is_empty() || !self.runners.is_empty();
         let needs_certainty = is_safe || !target.is_on() || is_automated || self.has_attempt();
@@ -531,7 +583,8 @@ impl Output {
 
     /// The driver could not set `level`.
     pub(super) fn drive_failed(&mut self, level: Level, error: &str) {
-        let retrying = format!("{error}. Solder keeps trying to switch it {}", self.rules.safe_level());
+        let retrying =
+            format!("{error}. Solder keeps trying to switch it {}", self.rules.safe_level());
         let unknown = |waiter| (waiter, Outcome::Unknown(retrying.clone()));
         self.results.extend(self.pulse_waiters.drain(..).map(unknown));
         let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
@@ -541,7 +594,8 @@ impl Output {
         }
     }
 
-    /// Ends all activity before the process exits. Outputs whose safety depends on this process go to their safe level.
+    /// Ends all activity before the process exits. Outputs whose safety depends on this process go
+    /// to their safe level.
     pub(super) fn shut_down(&mut self) {
         self.abort_attempt("Solder is shutting down");
         let is_timed = self.has_deadline();
@@ -555,7 +609,8 @@ impl Output {
             self.failsafe = FailsafeState::Active;
         }
         self.runners.values_mut().filter(|_| is_timed).for_each(AutomationRunner::interrupt);
-        // The wires keep their values, so after the restart they act on inputs that changed during the downtime.
+        // The wires keep their values, so after the restart they act on inputs that changed during
+        // the downtime.
         for source in self.wires.values_mut() {
             source.is_frozen = true;
             if is_timed && source.is_holding() {

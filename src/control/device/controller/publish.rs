@@ -11,20 +11,22 @@
 //!       put `info`
 //! ```
 //!
-//! A write counts as done when the watch delivers it. Whenever the keys differ from what the board wants, it writes
-//! them again.
+//! A write counts as done when the watch delivers it. Whenever the keys differ from what the board
+//! wants, it writes them again.
 //!
-//! `info` is the device's report, `set` is its latest command, `reason` acknowledges that command, and `saved` is the
-//! state that survives a restart. The *intent* is the level that an output should keep. To *claim* a command is to
-//! rewrite `set` before executing it, so that its client can no longer withdraw it.
+//! `info` is the device's report, `set` is its latest command, `reason` acknowledges that command,
+//! and `saved` is the state that survives a restart. The *intent* is the level that an output
+//! should keep. To *claim* a command is to rewrite `set` before executing it, so that its client
+//! can no longer withdraw it.
 //!
-//! Two budgets limit the wear on SD cards: one for all reports, and an extra allowance for *control* traffic, on which
-//! other devices or a restart depend. This module also renews the lease of the reports, writes the board's device list,
-//! and deletes the keys of removed devices. `timer.is_due` also schedules a wakeup if its time is still ahead.
+//! Two budgets limit the wear on SD cards: one for all reports, and an extra allowance for
+//! *control* traffic, on which other devices or a restart depend. This module also renews the lease
+//! of the reports, writes the board's device list, and deletes the keys of removed devices.
+//! `timer.is_due` also schedules a wakeup if its time is still ahead.
 //!
-//! Other boards must not act on a stale report, so the lease is not renewed while a change cannot be
-//! published. During an alarm, reports use a small reserve, which is too small for the changes of
-//! inputs and sensors. Each of those gets one *masked* report, which calls its state unknown. A
+//! Other boards must not act on a stale report, so the lease is not renewed while a change cannot
+//! be published. During an alarm, reports use a small reserve, which is too small for the changes
+//! of inputs and sensors. Each of those gets one *masked* report, which calls its state unknown. A
 //! board without a lease cannot get one during an alarm. It masks its outputs too, because its
 //! reports would never expire. Masked reports still carry the results of commands.
 
@@ -53,14 +55,15 @@ const CONTROL_BURST_BYTES: u64 = 4_000_000;
 /// The shortest time between two reports of one device, unless a client waits.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause before keys that another writer has changed are repaired. Two boards with one name would otherwise write
-/// constantly.
+/// The pause before keys that another writer has changed are repaired. Two boards with one name
+/// would otherwise write constantly.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
 /// A device is shown as throttled until nothing has delayed it for this long.
 const THROTTLED_TIME: Duration = Duration::from_secs(30);
 
-const THROTTLED_ADVICE: &str = "devices that report too often wear out SD cards. See --device-report-bytes";
+const THROTTLED_ADVICE: &str =
+    "devices that report too often wear out SD cards. See --device-report-bytes";
 
 const ERROR_STORE_FULL: &str = "its state is not published while the store is full";
 
@@ -125,8 +128,8 @@ impl ReportPublisher {
         self.list = None;
     }
 
-    /// Charges a write of the durable file to the allowance for control traffic, unless that is used up. Budgets are
-    /// kept by device name, and the file uses the empty name.
+    /// Charges a write of the durable file to the allowance for control traffic, unless that is
+    /// used up. Budgets are kept by device name, and the file uses the empty name.
     pub(super) fn may_write_file(&mut self, timer: &mut Deadlines) -> bool {
         let is_allowed = timer.is_due(self.control_budget.available_at(timer.now, ""));
         if is_allowed {
@@ -184,24 +187,45 @@ impl Device {
     /// Tells whether the cluster has a masked report that needs no update.
     fn is_mask_published(&self, keys: &DeviceKeys) -> bool {
         let stored = keys.rows.get(&KeyPart::Info).map(|row| &row.value);
-        let is_stored = self.outbox.last_sent.as_ref().is_some_and(|(_, sent)| stored == Some(sent));
+        let is_stored =
+            self.outbox.last_sent.as_ref().is_some_and(|(_, sent)| stored == Some(sent));
         self.outbox.is_masked && is_stored && !self.is_answering()
     }
 
     fn masked_report(&self, now: Duration, clock: UtcClock) -> Report {
-        let Report { device, presses, gestures, changes, set, answers, time, .. } = self.report(now, clock);
+        let Report { device, presses, gestures, changes, set, answers, time, .. } =
+            self.report(now, clock);
         let state = UNKNOWN.to_owned();
         let error = ERROR_STORE_FULL.to_owned();
-        Report { state, error, device, presses, gestures, changes, set, answers, time, ..Report::default() }
+        Report {
+            state,
+            error,
+            device,
+            presses,
+            gestures,
+            changes,
+            set,
+            answers,
+            time,
+            ..Report::default()
+        }
     }
 
-    /// Like `report`, but adjusted for publishing: it counts late reports and preserves short presses.
-    fn outgoing_report(&mut self, now: Duration, clock: UtcClock, published: Option<&[u8]>) -> Report {
+    /// Like `report`, but adjusted for publishing: it counts late reports and preserves short
+    /// presses.
+    fn outgoing_report(
+        &mut self,
+        now: Duration,
+        clock: UtcClock,
+        published: Option<&[u8]>,
+    ) -> Report {
         let is_late = self.input.unpublished_since.is_some_and(|since| now > since + MAX_EVENT_AGE);
         self.input.late_reports += u64::from(is_late);
         let mut report = self.report(now, clock);
-        // Watchers must see a short press, even if it ended while the previous report was in transit.
-        let is_missed = self.status.presses > self.outbox.published_presses && published == Some(b"off");
+        // Watchers must see a short press, even if it ended while the previous report was in
+        // transit.
+        let is_missed =
+            self.status.presses > self.outbox.published_presses && published == Some(b"off");
         let is_timely = !is_late && !report.throttled;
         if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
             report.state = "on".to_owned();
@@ -217,7 +241,8 @@ impl Controller {
         self.publisher.written_bytes
     }
 
-    /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports are wrong.
+    /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports
+    /// are wrong.
     pub fn set_clock(&mut self, zero_s: Option<i64>) {
         let is_same = match (self.publisher.clock.zero_s, zero_s) {
             (Some(before), Some(now)) => before.abs_diff(now) <= CLOCK_JUMP_S,
@@ -236,7 +261,9 @@ impl Controller {
             Ok(lease) => {
                 publisher.lease_due = Some(now + self.config.lease_ttl / 3);
                 if publisher.lease.replace(lease) != Some(lease) {
-                    self.devices.values_mut().for_each(|device| device.mark_changed(Urgency::Immediate));
+                    self.devices
+                        .values_mut()
+                        .for_each(|device| device.mark_changed(Urgency::Immediate));
                 }
             }
             Err(Error::LeaseNotFound) => (publisher.lease, publisher.lease_due) = (None, Some(now)),
@@ -268,47 +295,58 @@ impl Controller {
         self.device_names().iter().for_each(|name| self.report_arrived(name));
     }
 
-    /// The key `info` has changed, so the write in flight has either succeeded or can no longer succeed. If `info`
-    /// holds what was sent, forget what that report has delivered. Otherwise the report is due again.
+    /// The key `info` has changed, so the write in flight has either succeeded or can no longer
+    /// succeed. If `info` holds what was sent, forget what that report has delivered. Otherwise the
+    /// report is due again.
     pub(super) fn report_arrived(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        let (outbox, stored) = (&mut device.outbox, self.keys.device(name).rows.get(&KeyPart::Info));
+        let (outbox, stored) =
+            (&mut device.outbox, self.keys.device(name).rows.get(&KeyPart::Info));
         let (urgency, stored) = (outbox.in_flight.take(), stored.map(|row| &row.value));
-        let Some((report, _)) = outbox.last_sent.as_ref().filter(|(_, sent)| stored == Some(sent)) else {
+        let Some((report, _)) = outbox.last_sent.as_ref().filter(|(_, sent)| stored == Some(sent))
+        else {
             outbox.due = outbox.due.max(urgency);
             return;
         };
         device.mailbox.outcomes.retain(|revision, _| !report.answers.contains_key(revision));
         outbox.published_presses = report.presses;
         outbox.has_failed = false;
-        let differs = (report.changes, report.gestures) != (device.status.changes, device.status.gestures);
+        let differs =
+            (report.changes, report.gestures) != (device.status.changes, device.status.gestures);
         let has_more = differs && device.input.unpublished_since.is_some();
         device.input.unpublished_since = has_more.then_some(device.status.since);
     }
 
-    /// Schedules a report if the keys of a device are not as they should be. Also removes the placeholder for an
-    /// unknown device name once its command is deleted and its error has been reported.
+    /// Schedules a report if the keys of a device are not as they should be. Also removes the
+    /// placeholder for an unknown device name once its command is deleted and its error has been
+    /// reported.
     pub(super) fn check_report(&mut self, now: Duration, name: &str) {
         let (keys, device) = (self.keys.device(name), self.devices.get_mut(name));
-        let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else { return };
-        let has_command = keys.rows.contains_key(&KeyPart::Set) || keys.rows.contains_key(&KeyPart::Press);
+        let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else {
+            return;
+        };
+        let has_command =
+            keys.rows.contains_key(&KeyPart::Set) || keys.rows.contains_key(&KeyPart::Press);
         if !device.exists() && !has_command && device.outbox.due.is_none() {
             return self.remove(name);
         }
         let Some((report, sent)) = &device.outbox.last_sent else { return };
-        let has = |part, value: &[u8]| keys.rows.get(&part).is_some_and(|row| row.value[..] == *value);
+        let has =
+            |part, value: &[u8]| keys.rows.get(&part).is_some_and(|row| row.value[..] == *value);
         let is_intact = has(KeyPart::Info, sent) && has(KeyPart::State, report.state.as_bytes());
         let is_unsaved = device.is_persistent() && keys.saved_version() != device.saved.version;
         if device.mailbox.claim.is_some() {
             device.outbox.due = Some(Urgency::Immediate);
-        } else if device.outbox.due.is_none() && (!is_intact || is_unsaved || device.must_write_command(keys))
+        } else if device.outbox.due.is_none()
+            && (!is_intact || is_unsaved || device.must_write_command(keys))
         {
-            (device.outbox.due, device.outbox.not_before) = (Some(Urgency::Control), now + REPAIR_PAUSE);
+            (device.outbox.due, device.outbox.not_before) =
+                (Some(Urgency::Control), now + REPAIR_PAUSE);
         }
     }
 
-    /// Deletes the keys of devices that were removed from the config. Their wires stay, because people may connect them
-    /// elsewhere.
+    /// Deletes the keys of devices that were removed from the config. Their wires stay, because
+    /// people may connect them elsewhere.
     pub(super) fn delete_removed_devices(&mut self) {
         use KeyPart::{Asked, Info, Press, Reason, Saved, Set, State};
         let list = self.keys.list.as_deref().and_then(BoardList::parse);
@@ -320,7 +358,9 @@ impl Controller {
     }
 
     pub(super) fn delete_keys(&mut self, name: &str, parts: &[KeyPart]) {
-        let keys = parts.iter().filter_map(|part| Some(self.keys.device(name).rows.get(part)?.key.clone()));
+        let keys = parts
+            .iter()
+            .filter_map(|part| Some(self.keys.device(name).rows.get(part)?.key.clone()));
         self.publisher.stale_keys.extend(keys);
     }
 
@@ -353,7 +393,9 @@ impl Controller {
             return None;
         }
         let is_ready = |device: &Device| {
-            device.is_answering() && device.outbox.due.is_some() && device.outbox.in_flight.is_none()
+            device.is_answering()
+                && device.outbox.due.is_some()
+                && device.outbox.in_flight.is_none()
         };
         let has_result = self.devices.values().any(is_ready);
         Some(if has_result { ReservePurpose::CommandResult } else { ReservePurpose::Report })
@@ -364,27 +406,34 @@ impl Controller {
 
         let is_connected = self.link.has_quorum && self.link.sync == SyncState::Done;
         // Without its reports, a board in the list would appear to be offline.
-        let awaits_lease = !self.devices.is_empty() && self.publisher.lease.is_none() && !self.link.has_alarm;
+        let awaits_lease =
+            !self.devices.is_empty() && self.publisher.lease.is_none() && !self.link.has_alarm;
         if !is_connected || awaits_lease || !timer.is_due(self.publisher.retry_at) {
             return;
         }
 
         let reserve = self.next_reserve();
         let due = self.due_reports(timer, reserve);
-        let mut ops = Vec::from_iter(due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)));
+        let mut ops =
+            Vec::from_iter(due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)));
         ops.extend(self.list_op(timer));
         if ops.is_empty() {
             // Deletes get a separate transaction, because a new device may have the same name.
-            let exists = |name: DeviceName| self.devices.get(&name.name).is_some_and(Device::exists);
-            let keys =
-                self.publisher.stale_keys.drain(..self.publisher.stale_keys.len().min(TXN_DELETES_MAX));
-            let unused = keys.filter(|key| DeviceName::from_key(key).is_some_and(|(name, _)| !exists(name)));
+            let exists =
+                |name: DeviceName| self.devices.get(&name.name).is_some_and(Device::exists);
+            let keys = self
+                .publisher
+                .stale_keys
+                .drain(..self.publisher.stale_keys.len().min(TXN_DELETES_MAX));
+            let unused =
+                keys.filter(|key| DeviceName::from_key(key).is_some_and(|(name, _)| !exists(name)));
             ops.extend(unused.map(KeyRange::single).map(txn::delete));
         }
         if ops.is_empty() {
             return;
         }
-        let bytes = (ops.iter().map(wal_bytes).sum::<usize>() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
+        let bytes =
+            (ops.iter().map(wal_bytes).sum::<usize>() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
         let publisher = &mut self.publisher;
         publisher.written_bytes += bytes;
         let is_shared = self.config.bugs.has(Bug::SharedBudget);
@@ -398,22 +447,29 @@ impl Controller {
             }
         }
         let request = TxnRequest { success: ops, ..TxnRequest::default() };
-        self.effects.push(Effect::Write(request, due.into_iter().map(|(name, _)| name).collect(), reserve));
+        self.effects.push(Effect::Write(
+            request,
+            due.into_iter().map(|(name, _)| name).collect(),
+            reserve,
+        ));
     }
 
     /// The devices to report now, each with the class of traffic that pays for it.
     ///
-    /// An immediate report is free. Any other report uses the report budget first, and a control report then falls back
-    /// to the control allowance. A device that can use neither is throttled.
+    /// An immediate report is free. Any other report uses the report budget first, and a control
+    /// report then falls back to the control allowance. A device that can use neither is throttled.
     fn due_reports(
         &mut self,
         timer: &mut Deadlines,
         reserve: Option<ReservePurpose>,
     ) -> Vec<(String, Urgency)> {
         let (publisher, now, mut due) = (&mut self.publisher, timer.now, Vec::new());
-        for (name, device) in self.devices.iter_mut().filter(|(_, entry)| entry.outbox.in_flight.is_none()) {
+        for (name, device) in
+            self.devices.iter_mut().filter(|(_, entry)| entry.outbox.in_flight.is_none())
+        {
             let needs_mask = device.needs_mask(self.link.has_alarm, publisher.lease);
-            let must_yield = reserve == Some(ReservePurpose::CommandResult) && !device.is_answering();
+            let must_yield =
+                reserve == Some(ReservePurpose::CommandResult) && !device.is_answering();
             if must_yield || needs_mask && device.is_mask_published(self.keys.device(name)) {
                 continue;
             }
@@ -422,23 +478,34 @@ impl Controller {
                 timer.is_due(*at + THROTTLED_TIME)
                     && timer.is_due(publisher.report_budget.available_at(now, name))
             };
-            if device.outbox.due.is_none() && device.status.throttled_at.take_if(has_recovered).is_some() {
+            if device.outbox.due.is_none()
+                && device.status.throttled_at.take_if(has_recovered).is_some()
+            {
                 device.mark_changed(Urgency::Telemetry);
             }
             let outbox = &device.outbox;
             let is_ready = |_: &Urgency| {
-                due.len() < TXN_DEVICES_MAX && (outbox.has_failed || timer.is_due(outbox.quiet_until))
+                due.len() < TXN_DEVICES_MAX
+                    && (outbox.has_failed || timer.is_due(outbox.quiet_until))
             };
             let Some(urgency) = outbox.due.filter(is_ready) else { continue };
             let is_shared = self.config.bugs.has(Bug::SharedBudget);
             let traffic_class = match urgency {
-                _ if is_shared && !timer.is_due(publisher.report_budget.available_at(now, "")) => continue,
+                _ if is_shared && !timer.is_due(publisher.report_budget.available_at(now, "")) => {
+                    continue;
+                }
                 Urgency::Immediate => Urgency::Immediate,
                 _ if !timer.is_due(outbox.not_before) => continue,
                 // The first attempt has paid for this report, and the lease is waiting for it.
                 _ if outbox.has_failed => Urgency::Immediate,
-                _ if timer.is_due(publisher.report_budget.available_at(now, name)) => Urgency::Telemetry,
-                Urgency::Control if timer.is_due(publisher.control_budget.available_at(now, name)) => urgency,
+                _ if timer.is_due(publisher.report_budget.available_at(now, name)) => {
+                    Urgency::Telemetry
+                }
+                Urgency::Control
+                    if timer.is_due(publisher.control_budget.available_at(now, name)) =>
+                {
+                    urgency
+                }
                 // One more report shows that the device is throttled.
                 _ if device.mark_throttled(now) => {
                     log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name);
@@ -451,7 +518,8 @@ impl Controller {
         due
     }
 
-    /// Builds the transaction in the module comment for one device, and marks its report as in flight.
+    /// Builds the transaction in the module comment for one device, and marks its report as in
+    /// flight.
     fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
         let device = self.devices.get_mut(name)?;
         let keys = self.keys.device(name);
@@ -471,12 +539,15 @@ impl Controller {
         };
         let mut ops = saved(None);
         if device.must_write_command(keys) {
-            let cause =
-                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|output| &output.intent.cause));
+            let cause = claim
+                .map(|claim| &claim.cause)
+                .or(device.output.as_ref().map(|output| &output.intent.cause));
             let reason = cause.map_or_else(|| keys.client(), |cause| cause.name());
             let mut success = saved(claim.map(|claim| claim.revision.0));
             success.push(write(KeyPart::Reason, reason.into_bytes(), LeaseId::NONE));
-            success.extend(device.next_set(keys).map(|text| write(KeyPart::Set, text.into(), LeaseId::NONE)));
+            success.extend(
+                device.next_set(keys).map(|text| write(KeyPart::Set, text.into(), LeaseId::NONE)),
+            );
             ops = vec![if_same(KeyPart::Set, success, ops)];
         }
         let published =
@@ -491,7 +562,9 @@ impl Controller {
         } else {
             device.outgoing_report(now, self.publisher.clock, published)
         };
-        if published != Some(report.state.as_bytes()) || self.config.bugs.has(Bug::StateWrittenTwice) {
+        if published != Some(report.state.as_bytes())
+            || self.config.bugs.has(Bug::StateWrittenTwice)
+        {
             ops.push(write(KeyPart::State, report.state.clone().into_bytes(), lease));
         }
         let info = to_json(&report);
@@ -507,8 +580,14 @@ impl Controller {
             publisher.list_not_before = Duration::ZERO;
             publisher.list_backoff.reset();
             let devices = self.devices.iter().filter(|(_, device)| device.exists());
-            let devices = Some(devices.map(|(name, device)| (name.clone(), device.to_listed())).collect());
-            to_json(&BoardList { devices, protocol: BoardList::PROTOCOL, ..self.config.list.clone() }).into()
+            let devices =
+                Some(devices.map(|(name, device)| (name.clone(), device.to_listed())).collect());
+            to_json(&BoardList {
+                devices,
+                protocol: BoardList::PROTOCOL,
+                ..self.config.list.clone()
+            })
+            .into()
         });
         if self.keys.list.as_ref() == Some(list) || !timer.is_due(publisher.list_not_before) {
             return None;

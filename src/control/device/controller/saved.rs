@@ -1,4 +1,5 @@
-//! The state of outputs that survives a restart. It is kept in up to three places, and the highest version wins:
+//! The state of outputs that survives a restart. It is kept in up to three places, and the highest
+//! version wins:
 //!
 //! | place | written | survives |
 //! |---|---|---|
@@ -6,26 +7,30 @@
 //! | a durable file | when the cluster does not store the state in time | a power cut |
 //! | a file that is never synced | after each change | a crash |
 //!
-//! The last file exists because a board's own store may lack its latest writes just after a crash. It also tells the
-//! systemd unit which outputs had a running deadline.
+//! The last file exists because a board's own store may lack its latest writes just after a crash.
+//! It also tells the systemd unit which outputs had a running deadline.
 //!
-//! A *version* is a counter in each output's state. A *decision* is a change of what the output should do, such as a
-//! command. State is *unreplicated* while the key `saved` has a lower version. `timer.is_due` also schedules a wakeup
-//! if its time is still ahead.
+//! A *version* is a counter in each output's state. A *decision* is a change of what the output
+//! should do, such as a command. State is *unreplicated* while the key `saved` has a lower version.
+//! `timer.is_due` also schedules a wakeup if its time is still ahead.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 
 use super::device::{Device, Urgency};
-use super::{Config, Controller, Effect, input::Counter, timer::Deadlines};
-use crate::device::{Level, report::is_zero};
+use super::input::Counter;
+use super::timer::Deadlines;
+use super::{Config, Controller, Effect};
+use crate::device::Level;
+use crate::device::report::is_zero;
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
 const EPOCH_BITS: u32 = 32;
 
-/// Changes that no client waits for are written to the durable file once the cluster has lacked them for this long.
+/// Changes that no client waits for are written to the durable file once the cluster has lacked
+/// them for this long.
 const UNREPLICATED_TIMEOUT: Duration = Duration::from_secs(2);
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(50);
@@ -49,7 +54,8 @@ pub struct SavedState {
     pub incarnation: String,
     /// The revision of `set` that this write has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    /// The revision of `set` that this write has claimed: the board has taken that command, and will execute it.
+    /// The revision of `set` that this write has claimed: the board has taken that command, and
+    /// will execute it.
     pub claimed: Option<i64>,
     /// The Unix time of the schedule's next change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,12 +64,12 @@ pub struct SavedState {
     #[serde(skip_serializing_if = "is_zero")]
     pub count: u64,
     /// What each automation wanted last, by `KeyPart::automation_id`.
-    #[serde(skip_serializing_if = "VecMap::is_empty")]
-    pub wires: VecMap<String, bool>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub wires: BTreeMap<String, bool>,
 }
 
 /// By device name.
-pub type SavedOutputs = VecMap<String, SavedState>;
+pub type SavedOutputs = BTreeMap<String, SavedState>;
 
 impl SavedState {
     pub fn level(&self) -> Level {
@@ -71,7 +77,7 @@ impl SavedState {
     }
 }
 
-type Versions = VecMap<String, u64>;
+type Versions = BTreeMap<String, u64>;
 
 /// Decides when the state files are written.
 #[derive(Default)]
@@ -85,7 +91,8 @@ pub(super) struct Persistence {
     pub(super) is_dirty: bool,
     /// A client waits for the durable file.
     is_required: bool,
-    /// When an output's state last changed while the cluster and the durable file had all earlier changes.
+    /// When an output's state last changed while the cluster and the durable file had all earlier
+    /// changes.
     changed_at: Option<Duration>,
     not_before: Duration,
     pub(super) failed_at: Option<Duration>,
@@ -102,11 +109,12 @@ impl Persistence {
         }
     }
 
-    /// Returns the first version of a later epoch than that of `version`. The epoch is at least the number of times
-    /// that the board has started.
+    /// Returns the first version of a later epoch than that of `version`. The epoch is at least the
+    /// number of times that the board has started.
     ///
-    /// A decision made before the board has reached the cluster must outrank all versions of earlier starts, even those
-    /// that this board's store lacks. The epoch is capped, because TOML has only signed integers.
+    /// A decision made before the board has reached the cluster must outrank all versions of
+    /// earlier starts, even those that this board's store lacks. The epoch is capped, because TOML
+    /// has only signed integers.
     pub(super) fn next_epoch(&self, version: u64) -> u64 {
         ((version >> EPOCH_BITS) + 1).max(self.start_number).min(1 << 30) << EPOCH_BITS
     }
@@ -115,8 +123,8 @@ impl Persistence {
         self.running.is_some()
     }
 
-    /// Gives the state of an output a new version if it has changed. `has_synced`: the board has read its keys from the
-    /// cluster since it started.
+    /// Gives the state of an output a new version if it has changed. `has_synced`: the board has
+    /// read its keys from the cluster since it started.
     pub(super) fn update(&mut self, now: Duration, device: &mut Device, has_synced: bool) {
         let Some(output) = &device.output else { return };
         let is_first_decision = device.saved_decisions == 0 && output.decisions > 0;
@@ -130,8 +138,8 @@ impl Persistence {
             saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();
         }
         if is_decision || saved != device.saved {
-            // Without a decision, the state only follows from what was restored. A newer version in the cluster should
-            // then win.
+            // Without a decision, the state only follows from what was restored. A newer version in
+            // the cluster should then win.
             saved.version = saved.version.saturating_add(u64::from(has_synced || is_decision));
             if is_first_decision && !has_synced {
                 saved.version = self.next_epoch(saved.version);
@@ -154,7 +162,8 @@ impl Persistence {
     /// Tells whether the durable file has this version, and requests it otherwise.
     pub(super) fn require_durable(&mut self, name: &str, version: u64) -> bool {
         let has_version = |versions: &Versions| versions.get(name) >= Some(&version);
-        self.is_required |= !has_version(&self.durable) && !self.running.iter().flatten().any(has_version);
+        self.is_required |=
+            !has_version(&self.durable) && !self.running.iter().flatten().any(has_version);
         has_version(&self.durable)
     }
 }
@@ -170,12 +179,14 @@ impl Controller {
         }
         let durable = self.next_durable(timer);
         let persistence = &mut self.persistence;
-        let is_due = persistence.is_dirty && (self.is_stopping || timer.is_due(persistence.not_before));
+        let is_due =
+            persistence.is_dirty && (self.is_stopping || timer.is_due(persistence.not_before));
         if durable.is_none() && !is_due {
             return;
         }
-        let current =
-            |device: &Device| device.counter.as_ref().map_or_else(|| device.saved.clone(), Counter::to_saved);
+        let current = |device: &Device| {
+            device.counter.as_ref().map_or_else(|| device.saved.clone(), Counter::to_saved)
+        };
         let devices = self.devices.iter().filter(|(_, device)| device.is_persistent());
         let all = devices.map(|(name, device)| (name.clone(), current(device))).collect();
         persistence.running = Some(durable.as_ref().map(versions));
@@ -183,8 +194,9 @@ impl Controller {
         self.effects.push(Effect::Save { all, durable });
     }
 
-    /// Returns the new content of the durable file, if it must be written now. The file holds only the unreplicated
-    /// state of counters and of outputs that resume their level. If that content has changed, it is written:
+    /// Returns the new content of the durable file, if it must be written now. The file holds only
+    /// the unreplicated state of counters and of outputs that resume their level. If that content
+    /// has changed, it is written:
     ///
     /// - immediately, if a client waits, the process is stopping, or the file can be emptied;
     /// - otherwise only without a quorum or during an alarm, after `UNREPLICATED_TIMEOUT` and
@@ -197,13 +209,17 @@ impl Controller {
         }
         let is_unreplicated = |(name, device): &(&String, &Device)| {
             // Until the cluster has been read, an entry of the file must stay in it.
-            let was_unreplicated = !self.link.has_synced && self.persistence.durable.contains_key(*name);
+            let was_unreplicated =
+                !self.link.has_synced && self.persistence.durable.contains_key(*name);
             (self.resumes_level(name) || device.counter.is_some())
-                && (device.saved.version > self.keys.device(name).saved_version() || was_unreplicated)
+                && (device.saved.version > self.keys.device(name).saved_version()
+                    || was_unreplicated)
         };
         let unreplicated = self.devices.iter().filter(is_unreplicated);
-        // All of these devices are holding back their reports, as an output does while a pigpio client blinks it.
-        let is_blinking = unreplicated.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
+        // All of these devices are holding back their reports, as an output does while a pigpio
+        // client blinks it.
+        let is_blinking =
+            unreplicated.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
         let unreplicated: SavedOutputs =
             unreplicated.map(|(name, entry)| (name.clone(), entry.saved.clone())).collect();
         let persistence = &mut self.persistence;
@@ -212,11 +228,13 @@ impl Controller {
             persistence.changed_at = None;
             return None;
         }
-        if !is_required && persistence.failed_at.is_some_and(|at| !timer.is_due(at + RETRY_INTERVAL)) {
+        if !is_required
+            && persistence.failed_at.is_some_and(|at| !timer.is_due(at + RETRY_INTERVAL))
+        {
             return None;
         }
-        // With a quorum, only the write budget holds changes back. Writing them to the file instead would defeat the
-        // budget.
+        // With a quorum, only the write budget holds changes back. Writing them to the file instead
+        // would defeat the budget.
         let is_awaited = is_required || self.is_stopping || unreplicated.is_empty();
         let since = *persistence.changed_at.get_or_insert(timer.now);
         let can_publish = self.link.has_quorum && !self.link.has_alarm;

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::Bug;
 
-use super::{Controller, Effect, timer::Deadlines};
+use super::timer::Deadlines;
+use super::{Controller, Effect};
 
-/// A value expires after this many intervals without a successful read, unless one read may take longer than that.
+/// A value expires after this many intervals without a successful read, unless one read may take
+/// longer than that.
 const STALE_INTERVALS: u32 = 3;
 
-/// Sensors on one bus wait for each other anyway, and a small board has memory for only a few interpreters.
+/// Sensors on one bus wait for each other anyway, and a small board has memory for only a few
+/// interpreters.
 const FILE_READS_MAX: usize = 1;
 const PROGRAM_READS_MAX: usize = 4;
 
-/// A read that takes longer than this no longer counts towards those limits, so a hanging sensor does not block the
-/// others.
+/// A read that takes longer than this no longer counts towards those limits, so a hanging sensor
+/// does not block the others.
 const SLOW_READ_TIME: Duration = Duration::from_secs(1);
 
 /// The pause before a failed read is repeated. A DHT22 needs two seconds between reads.
@@ -46,11 +48,19 @@ pub(super) struct SensorState {
 
 impl SensorState {
     pub(super) fn new(now: Duration, spec: SensorSpec) -> SensorState {
-        Self { spec, next_read_at: now, reading_since: None, last_success: now, published: None, failures: 0 }
+        Self {
+            spec,
+            next_read_at: now,
+            reading_since: None,
+            last_success: now,
+            published: None,
+            failures: 0,
+        }
     }
 }
 
-/// Drops digits that no sensor has, so that numbers that look the same are equal. Zero loses its sign.
+/// Drops digits that no sensor has, so that numbers that look the same are equal. Zero loses its
+/// sign.
 pub(super) fn rounded(value: f64) -> f64 {
     (value * 1e6).round() / 1e6 + 0.0
 }
@@ -60,7 +70,8 @@ impl Controller {
         for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
             let Some(sensor) = &mut device.sensor else { continue };
             let SensorSpec { interval, time_limit, .. } = sensor.spec;
-            let expiry = sensor.last_success + (STALE_INTERVALS * interval).max(interval + time_limit);
+            let expiry =
+                sensor.last_success + (STALE_INTERVALS * interval).max(interval + time_limit);
             if timer.is_due(expiry) && !self.config.bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;
                 device.fail("the sensor does not respond. Check its connection".to_owned());
@@ -77,8 +88,10 @@ impl Controller {
 
     /// Starts the reads that are due, the longest overdue first.
     fn start_reads(&mut self, timer: &mut Deadlines, is_program: bool, reads_max: usize) {
-        let sensors =
-            self.devices.iter_mut().filter_map(|(name, device)| Some((name, device.sensor.as_mut()?)));
+        let sensors = self
+            .devices
+            .iter_mut()
+            .filter_map(|(name, device)| Some((name, device.sensor.as_mut()?)));
         let (mut running, mut due) = (0, Vec::new());
         for (name, sensor) in sensors.filter(|(_, sensor)| sensor.spec.is_program == is_program) {
             match sensor.reading_since {
@@ -87,15 +100,16 @@ impl Controller {
                 None => {}
             }
         }
-        due.compact_sort_by_key(|(_, sensor)| sensor.next_read_at);
+        due.sort_by_key(|(_, sensor)| sensor.next_read_at);
         for (name, sensor) in due.into_iter().take(reads_max.saturating_sub(running)) {
-            (sensor.reading_since, sensor.next_read_at) = (Some(timer.now), timer.now + sensor.spec.interval);
+            (sensor.reading_since, sensor.next_read_at) =
+                (Some(timer.now), timer.now + sensor.spec.interval);
             self.effects.push(Effect::Measure(name.clone()));
         }
     }
 
-    /// Takes the result of a read. A value is published if it is the first, or if it differs from the published value
-    /// by at least `min_change`.
+    /// Takes the result of a read. A value is published if it is the first, or if it differs from
+    /// the published value by at least `min_change`.
     pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, String>) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(sensor) = &mut device.sensor else { return };
@@ -106,13 +120,15 @@ impl Controller {
                 sensor.failures = sensor.failures.saturating_add(1);
                 if sensor.failures <= sensor.spec.retries {
                     sensor.next_read_at = sensor.next_read_at.min(now + RETRY_PAUSE);
-                    // A value that is still fresh hides the failed read. Before the first value, the error is shown.
+                    // A value that is still fresh hides the failed read. Before the first value,
+                    // the error is shown.
                     if sensor.published.is_some() {
                         return;
                     }
                 }
                 sensor.published = None;
-                let fault = failed.map_or_else(|error| error, |n| format!("its value {n:e} is too large"));
+                let fault =
+                    failed.map_or_else(|error| error, |n| format!("its value {n:e} is too large"));
                 return device.fail(fault);
             }
         };

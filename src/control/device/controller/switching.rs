@@ -1,23 +1,26 @@
 //! Switches outputs: local commands, interlocks, the results of drivers, and shutdown.
 //!
-//! A *local* command is given on this board and needs no quorum. It is answered when the hardware has confirmed it and
-//! the new state is stored. An *interlock* is a group of outputs of which only one may be on. `timer.is_due` also
-//! schedules a wakeup if its time is still ahead. `bugs` enables deliberate faults for tests.
+//! A *local* command is given on this board and needs no quorum. It is answered when the hardware
+//! has confirmed it and the new state is stored. An *interlock* is a group of outputs of which only
+//! one may be on. `timer.is_due` also schedules a wakeup if its time is still ahead. `bugs` enables
+//! deliberate faults for tests.
 //!
-//! An output's `requested` level is what commands and automations ask for. Its `wanted` level is the same, except
-//! that the safe level replaces it while the failsafe is active. Interlocks and rate limits then decide when the
-//! hardware gets that level. An output that `is_idle` is assumed to have its level, and is not driven.
+//! An output's `requested` level is what commands and automations ask for. Its `wanted` level is
+//! the same, except that the safe level replaces it while the failsafe is active. Interlocks and
+//! rate limits then decide when the hardware gets that level. An output that `is_idle` is assumed
+//! to have its level, and is not driven.
 //!
-//! In a device's outbox, `not_before` delays all reports except immediate ones, and `quiet_until` delays all of them.
+//! In a device's outbox, `not_before` delays all reports except immediate ones, and `quiet_until`
+//! delays all of them.
 
 use std::time::Duration;
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::Bug;
 
 use super::device::{Device, Dimming, Urgency};
 use super::output::{Cause, Output, Waiter};
-use super::{Controller, Effect, timer::Deadlines};
+use super::timer::Deadlines;
+use super::{Controller, Effect};
 use crate::device::{Action, Level, Outcome};
 
 /// How long a local command waits for the cluster before it is saved in a file instead.
@@ -26,13 +29,16 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a local command waits for that file.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A pigpio client may blink an output. The level is published only after this long without a write.
+/// A pigpio client may blink an output. The level is published only after this long without a
+/// write.
 const BLINK_QUIET: Duration = Duration::from_secs(2);
 
-/// A program usually ends within this time. Waiting for it avoids an extra report that only says it is running.
+/// A program usually ends within this time. Waiting for it avoids an extra report that only says it
+/// is running.
 const PROGRAM_QUIET: Duration = Duration::from_secs(1);
 
-/// A local command that the hardware has confirmed. It is answered once it would survive a power cut.
+/// A local command that the hardware has confirmed. It is answered once it would survive a power
+/// cut.
 pub(super) struct PendingReply {
     id: u64,
     name: String,
@@ -58,8 +64,8 @@ impl Device {
 const STARTUP_FAILSAFE: &str = "failsafe: the board has not reached the cluster since it started";
 
 impl Controller {
-    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless
-    /// it is rejected here.
+    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`]
+    /// answers it, unless it is rejected here.
     pub fn command(
         &mut self,
         now: Duration,
@@ -69,8 +75,15 @@ impl Controller {
         id: u64,
     ) -> Result<(), String> {
         let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
-        let action = self.prepare_local(now, name, action.unwrap_or(Action::Level((!is_on).into())), now)?;
-        self.start_command(now, name, action, Cause::Command(by.to_owned(), None), Some(Waiter::Local(id)))
+        let action =
+            self.prepare_local(now, name, action.unwrap_or(Action::Level((!is_on).into())), now)?;
+        self.start_command(
+            now,
+            name,
+            action,
+            Cause::Command(by.to_owned(), None),
+            Some(Waiter::Local(id)),
+        )
     }
 
     /// Sets a level for a pigpio client, which does not wait for the result.
@@ -119,7 +132,8 @@ impl Controller {
 
     /// Tells whether `when-cut-off` makes this output reject commands from other machines now.
     pub fn is_wires_only(&self, name: &str) -> bool {
-        !self.link.has_quorum && self.output(name).is_some_and(|output| output.rules.wires_only_when_cut_off)
+        !self.link.has_quorum
+            && self.output(name).is_some_and(|output| output.rules.wires_only_when_cut_off)
     }
 
     pub(super) fn output(&self, name: &str) -> Option<&Output> {
@@ -139,8 +153,8 @@ impl Controller {
         others.filter(|other| group(other).as_ref() == Some(&own_group)).for_each(visit);
     }
 
-    /// Decides which outputs to drive, in three passes: apply each output's timers and automations, resolve the
-    /// interlocks, and emit a `Drive` effect for each output that needs one.
+    /// Decides which outputs to drive, in three passes: apply each output's timers and automations,
+    /// resolve the interlocks, and emit a `Drive` effect for each output that needs one.
     pub(super) fn poll_outputs(&mut self, timer: &mut Deadlines) {
         if self.config.bugs.has(Bug::ControlWaitsForDisk) && self.persistence.is_busy() {
             return;
@@ -159,19 +173,22 @@ impl Controller {
         }
         self.inputs.is_late = false;
         // In each group, the output that was commanded last wins.
-        interlocked.compact_sort_by(|a, b| b.cmp(a));
+        interlocked.sort_by(|a, b| b.cmp(a));
         interlocked.retain(|(_, name)| self.acquire_interlock(timer, name));
         for (name, device) in &mut self.devices {
-            // A free line (a device that the config does not name) is not opened while the board is still claiming its
-            // first command in the cluster, so that it starts with the right level.
-            let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
+            // A free line (a device that the config does not name) is not opened while the board is
+            // still claiming its first command in the cluster, so that it starts with the right
+            // level.
+            let is_unopened =
+                device.status.level.is_none() && !self.config.devices.contains_key(name);
             let is_waiting = is_unopened && device.mailbox.claim.is_some();
             let is_ready = |output: &&mut Output| !is_waiting && !output.awaits_clock(&self.inputs);
             let Some(output) = device.output.as_mut().filter(is_ready) else { continue };
-            let is_clear =
-                output.rules.interlock.is_none() || interlocked.iter().any(|(_, winner)| winner == name);
+            let is_clear = output.rules.interlock.is_none()
+                || interlocked.iter().any(|(_, winner)| winner == name);
             let Some(level) = output.next_drive(timer, is_clear) else { continue };
-            if let Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown = output.cause()
+            if let Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown =
+                output.cause()
             {
                 let why = match output.cause() {
                     Cause::Failsafe if self.is_stopping => Cause::Shutdown.description(),
@@ -187,18 +204,21 @@ impl Controller {
         }
     }
 
-    /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the pause has passed.
+    /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the
+    /// pause has passed.
     fn acquire_interlock(&mut self, timer: &mut Deadlines, name: &str) -> bool {
         let output = self.output(name).filter(|output| output.wanted().is_on());
-        let Some(interlock) = output.and_then(|output| output.rules.interlock.as_ref()) else { return false };
+        let Some(interlock) = output.and_then(|output| output.rules.interlock.as_ref()) else {
+            return false;
+        };
         let (pause, mut is_clear) = (interlock.pause, true);
         self.for_interlocked(name, |other| {
             if other.requested().is_on() {
                 other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
             }
             other.is_idle = false;
-            is_clear &=
-                other.driver.is_settled_at(Level::OFF) && timer.is_due(other.driver.off_since + pause);
+            is_clear &= other.driver.is_settled_at(Level::OFF)
+                && timer.is_due(other.driver.off_since + pause);
         });
         is_clear || self.config.bugs.has(Bug::InterlockTrustsIntent)
     }
@@ -216,10 +236,13 @@ impl Controller {
             return device.set_level(now, level, &by);
         };
         output.drive_failed(level, &error);
-        let reason = format!("its interlock keeps it off, because {name} could not be switched off: {error}");
+        let reason = format!(
+            "its interlock keeps it off, because {name} could not be switched off: {error}"
+        );
         device.fail(error);
         if !level.is_on() {
-            // Drop the blocked requests. Otherwise those outputs would switch on unexpectedly when this one recovers.
+            // Drop the blocked requests. Otherwise those outputs would switch on unexpectedly when
+            // this one recovers.
             self.for_interlocked(name, |other| {
                 if other.requested().is_on() && other.driver.on_since.is_none() {
                     other.abort_attempt(&reason);
@@ -234,7 +257,8 @@ impl Controller {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             let results = std::mem::take(&mut output.results);
-            // Early 0.2.0 and older consider a command done if a report with its revision shows its level.
+            // Early 0.2.0 and older consider a command done if a report with its revision shows its
+            // level.
             if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
                 && *revision > device.mailbox.completed
             {
@@ -265,7 +289,13 @@ impl Controller {
                 device.mark_changed(Urgency::Immediate);
                 if outcome == Outcome::Done {
                     let (name, version) = (name.clone(), device.saved.version);
-                    self.pending_replies.push(PendingReply { id, name, state, version, since: timer.now });
+                    self.pending_replies.push(PendingReply {
+                        id,
+                        name,
+                        state,
+                        version,
+                        since: timer.now,
+                    });
                 } else {
                     self.effects.push(Effect::Reply { id, outcome, state, is_replicated: false });
                 }
@@ -282,24 +312,38 @@ impl Controller {
         }
     }
 
-    /// Returns the outcome, and whether the cluster has the command. `None`: keep waiting. In order:
+    /// Returns the outcome, and whether the cluster has the command. `None`: keep waiting. In
+    /// order:
     ///
-    /// 1. The command is done once the cluster has its state. With a quorum, wait `REPLICATION_TIMEOUT` for that.
-    /// 2. It is done once the durable file has its state, or if the output would not resume its level anyway.
+    /// 1. The command is done once the cluster has its state. With a quorum, wait
+    ///    `REPLICATION_TIMEOUT` for that.
+    /// 2. It is done once the durable file has its state, or if the output would not resume its
+    ///    level anyway.
     /// 3. The outcome is unknown if that file cannot be written in time.
-    fn durable_outcome(&mut self, timer: &mut Deadlines, reply: &PendingReply) -> Option<(Outcome, bool)> {
+    fn durable_outcome(
+        &mut self,
+        timer: &mut Deadlines,
+        reply: &PendingReply,
+    ) -> Option<(Outcome, bool)> {
         if self.keys.device(&reply.name).saved_version() >= reply.version && self.link.has_synced {
             return Some((Outcome::Done, true));
         }
-        if self.link.has_quorum && !self.is_stopping && !timer.is_due(reply.since + REPLICATION_TIMEOUT) {
+        if self.link.has_quorum
+            && !self.is_stopping
+            && !timer.is_due(reply.since + REPLICATION_TIMEOUT)
+        {
             return None;
         }
-        if !self.resumes_level(&reply.name) || self.persistence.require_durable(&reply.name, reply.version) {
+        if !self.resumes_level(&reply.name)
+            || self.persistence.require_durable(&reply.name, reply.version)
+        {
             return Some((Outcome::Done, false));
         }
-        let error = format!("it is {}, but that was not saved and may be lost in a power cut", reply.state);
+        let error =
+            format!("it is {}, but that was not saved and may be lost in a power cut", reply.state);
         let has_failed = self.persistence.failed_at >= Some(reply.since);
-        (has_failed || timer.is_due(reply.since + SAVE_TIMEOUT)).then_some((Outcome::Unknown(error), false))
+        (has_failed || timer.is_due(reply.since + SAVE_TIMEOUT))
+            .then_some((Outcome::Unknown(error), false))
     }
 
     /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].
@@ -314,9 +358,12 @@ impl Controller {
         }
     }
 
-    /// Tells whether all outputs that need it are safe or have failed, and whether their state is saved.
+    /// Tells whether all outputs that need it are safe or have failed, and whether their state is
+    /// saved.
     pub fn has_stopped(&self) -> bool {
-        self.is_stopping && self.outputs().all(Output::is_ready_to_exit) && !self.persistence.is_busy()
+        self.is_stopping
+            && self.outputs().all(Output::is_ready_to_exit)
+            && !self.persistence.is_busy()
     }
 }
 
@@ -324,12 +371,16 @@ impl Controller {
 fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)> {
     let is_confirmed = output.driver.confirmed == Some(output.requested());
     let why = match () {
-        _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => return None,
+        _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => {
+            return None;
+        }
         _ if output.is_starting() => STARTUP_FAILSAFE,
         _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
         _ if output.driver.running.is_some() => "its program is running",
         _ if is_throttled => "its wires switch it too often",
-        _ if output.rules.interlock.is_some() && output.requested().is_on() => "waiting for its interlock",
+        _ if output.rules.interlock.is_some() && output.requested().is_on() => {
+            "waiting for its interlock"
+        }
         _ => "",
     };
     Some((output.requested(), why))

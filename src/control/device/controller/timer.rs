@@ -13,7 +13,8 @@ impl Deadlines {
         Deadlines { now, next: None }
     }
 
-    /// Tells whether `at` has been reached. If not, the controller wakes up at that time or earlier.
+    /// Tells whether `at` has been reached. If not, the controller wakes up at that time or
+    /// earlier.
     pub(super) fn is_due(&mut self, at: Duration) -> bool {
         if at > self.now {
             self.next = Some(self.next.map_or(at, |next| next.min(at)));

@@ -1,6 +1,6 @@
-//! Relays committed entries to learners through other members, so that a hundred learners do not load the leader. A
-//! committed entry never changes, so it can come from any member that has it. The member that *feeds* a learner, by
-//! sending it entries, is the learner's *source*.
+//! Relays committed entries to learners through other members, so that a hundred learners do not
+//! load the leader. A committed entry never changes, so it can come from any member that has it.
+//! The member that *feeds* a learner, by sending it entries, is the learner's *source*.
 //!
 //! ```text
 //!   leader                      learner                       source
@@ -15,13 +15,15 @@
 //!     Append, as to any peer -->
 //! ```
 //!
-//! - The leader stops sending only after the source has delivered, so an unreachable source is harmless.
-//! - At most one `Entries` message is in flight to a learner. So there is no window and no reordering, and batches grow
-//!   with the load.
-//! - Relaying does no recovery: on any problem the learner falls back to the leader. A source never sends the store,
-//!   and keeps no entries for a learner that is silent or far behind.
+//! - The leader stops sending only after the source has delivered, so an unreachable source is
+//!   harmless.
+//! - At most one `Entries` message is in flight to a learner. So there is no window and no
+//!   reordering, and batches grow with the load.
+//! - Relaying does no recovery: on any problem the learner falls back to the leader. A source never
+//!   sends the store, and keeps no entries for a learner that is silent or far behind.
 //! - Relayed entries do not count towards a quorum, and all subscriptions end with the term.
-//! - Relay messages are sent only to members that announced support for them in their handshake. Version 0.1 does not.
+//! - Relay messages are sent only to members that announced support for them in their handshake.
+//!   Version 0.1 does not.
 //!
 //! `tree` is the leader's side, `source` the source's, and `subscription` the learner's.
 
@@ -29,30 +31,31 @@ mod source;
 mod subscription;
 mod tree;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_base::types::{Entry, EntryId, Index, NodeId, limits};
 
 use self::source::{RelayThrottle, Subscriber};
 use self::subscription::Subscription;
 pub(super) use self::tree::RelayTree;
 pub use self::tree::ReplicationStatus;
-use super::{Message, Node, message::bounded_entries};
+use super::message::bounded_entries;
+use super::{Message, Node};
 
 /// A relay message. The order of fields and variants is part of the wire format, as in `Message`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayMessage {
-    /// Leader to learner: get entries from this source, or from the leader if `None`. `number` identifies the
-    /// assignment, and increases with each new assignment in the term.
+    /// Leader to learner: get entries from this source, or from the leader if `None`. `number`
+    /// identifies the assignment, and increases with each new assignment in the term.
     Assign { number: u64, source: Option<NodeId> },
-    /// Learner to leader: whether the source of assignment `number` is delivering, and the learner's commit index.
+    /// Learner to leader: whether the source of assignment `number` is delivering, and the
+    /// learner's commit index.
     Position { number: u64, is_fed: bool, commit: Index },
     /// Learner to source: send the committed entries after this index.
     Want { request: RelayRequest, after: Index },
-    /// Source to learner: committed entries, or none as a heartbeat. `silent_ticks` is the time since the source last
-    /// heard from the leader, directly or through its own source.
+    /// Source to learner: committed entries, or none as a heartbeat. `silent_ticks` is the time
+    /// since the source last heard from the leader, directly or through its own source.
     Entries {
         request: RelayRequest,
         leader: NodeId,
@@ -61,14 +64,15 @@ pub enum RelayMessage {
         #[serde(deserialize_with = "bounded_entries")]
         entries: Vec<Entry>,
     },
-    /// Between source and learner, in either direction: the subscription of assignment `number` has ended.
+    /// Between source and learner, in either direction: the subscription of assignment `number` has
+    /// ended.
     End { number: u64 },
     /// Source to leader: the learner of assignment `number` has stopped sending requests.
     Silent { number: u64, learner: NodeId },
 }
 
-/// Identifies a learner's request, to detect late and duplicate messages: the number of the assignment, and the count
-/// of requests under it.
+/// Identifies a learner's request, to detect late and duplicate messages: the number of the
+/// assignment, and the count of requests under it.
 pub type RelayRequest = (u64, u64);
 
 /// The relay state of a member, both as a source and as a subscriber.
@@ -76,11 +80,12 @@ pub type RelayRequest = (u64, u64);
 pub(super) struct RelayState {
     /// The peers whose version supports relaying.
     capable: BTreeSet<NodeId>,
-    subscribers: VecMap<NodeId, Subscriber>,
+    subscribers: BTreeMap<NodeId, Subscriber>,
     throttle: RelayThrottle,
     subscription: Subscription,
     is_corrupt: bool,
-    /// Relayed entries are written in one batch at the next tick. No member waits for this, since a quorum has them.
+    /// Relayed entries are written in one batch at the next tick. No member waits for this, since a
+    /// quorum has them.
     pub(super) defers_writes: bool,
 }
 
@@ -97,7 +102,8 @@ impl Node {
         self.options.relay_check_ticks = ticks;
     }
 
-    /// Records whether this member's data differs from the majority's. A corrupt member does not relay.
+    /// Records whether this member's data differs from the majority's. A corrupt member does not
+    /// relay.
     pub fn set_corrupt(&mut self, is_corrupt: bool) {
         self.relay.is_corrupt = is_corrupt;
     }
@@ -109,7 +115,8 @@ impl Node {
 
     pub(super) fn relay_on_handshake(&mut self, peer: NodeId, is_capable: bool) {
         let capable = &mut self.relay.capable;
-        // A peer may connect before it is known as a member, so drop non-members only when the set grows large.
+        // A peer may connect before it is known as a member, so drop non-members only when the set
+        // grows large.
         if capable.len() > 2 * limits::LEARNERS_MAX as usize {
             capable.retain(|id| self.members.latest().contains(*id));
         }
@@ -158,11 +165,12 @@ impl Node {
         self.send(to, Message::Relay(message));
     }
 
-    /// Returns whether this member is healthy enough to be a source or a subscriber. If not, it deals only with the
-    /// leader.
+    /// Returns whether this member is healthy enough to be a source or a subscriber. If not, it
+    /// deals only with the leader.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
-        let is_healthy = self.is_storage_trusted() && self.disk_full.is_none() && !self.relay.is_corrupt;
+        let is_healthy =
+            self.is_storage_trusted() && self.disk_full.is_none() && !self.relay.is_corrupt;
         follows && is_healthy && !self.catching_up
     }
 

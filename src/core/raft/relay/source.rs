@@ -1,11 +1,13 @@
-//! The source's side of relaying: answers each learner's request with committed entries from the in-memory log.
+//! The source's side of relaying: answers each learner's request with committed entries from the
+//! in-memory log.
 //!
-//! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a chain as at its
-//! start, and a source that is cut off from the leader goes silent.
+//! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a
+//! chain as at its start, and a source that is cut off from the leader goes silent.
 //!
-//! A *source* is a member that sends entries to learners in place of the leader, and those learners are its
-//! *subscribers*. A *root* is a source that gets its own entries from the leader. A `RelayRequest` is a pair: the
-//! number of the leader's assignment (`request.0`), and the count of requests under it.
+//! A *source* is a member that sends entries to learners in place of the leader, and those learners
+//! are its *subscribers*. A *root* is a source that gets its own entries from the leader. A
+//! `RelayRequest` is a pair: the number of the leader's assignment (`request.0`), and the count of
+//! requests under it.
 
 use solder_base::types::{Bug, EntryId, Index, NodeId};
 
@@ -24,8 +26,9 @@ pub(super) struct Subscriber {
     heartbeat_due: bool,
 }
 
-/// Rate limit for the roots of a large relay tree. Each batch from a root costs two messages for every learner below
-/// it, so under sustained load a root sends once per tick. A single burst is not delayed.
+/// Rate limit for the roots of a large relay tree. Each batch from a root costs two messages for
+/// every learner below it, so under sustained load a root sends once per tick. A single burst is
+/// not delayed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RelayThrottle {
     /// The commit index at the last tick.
@@ -43,17 +46,25 @@ impl Subscriber {
 }
 
 impl Node {
-    /// Records a learner's request for the entries after `after`. `feed_subscribers` responds later. In order:
+    /// Records a learner's request for the entries after `after`. `feed_subscribers` responds
+    /// later. In order:
     ///
     /// 1. A late or duplicate request is ignored.
     /// 2. The next request of the same assignment continues the subscription.
-    /// 3. Any other request starts a new subscription, or gets `End` if this member cannot serve it.
+    /// 3. Any other request starts a new subscription, or gets `End` if this member cannot serve
+    ///    it.
     pub(super) fn on_want(&mut self, from: NodeId, request: RelayRequest, after: Index) {
-        // The leader enforces the fanout. Allow more here, because learners that it has moved may still be listed.
+        // The leader enforces the fanout. Allow more here, because learners that it has moved may
+        // still be listed.
         let has_capacity = self.relay.subscribers.len() < 2 * self.options.relay_fanout;
         let may_subscribe = has_capacity && self.may_feed() && self.members.latest().contains(from);
-        let subscriber =
-            Subscriber { request, after: Some(after), sent: after, quiet_ticks: 0, heartbeat_due: true };
+        let subscriber = Subscriber {
+            request,
+            after: Some(after),
+            sent: after,
+            quiet_ticks: 0,
+            heartbeat_due: true,
+        };
         match self.relay.subscribers.get_mut(&from) {
             Some(existing) if request <= existing.request => {}
             Some(existing) if request.0 == existing.request.0 => {
@@ -70,19 +81,21 @@ impl Node {
         self.relay.subscribers.retain(|id, existing| (*id, existing.request.0) != (from, number));
     }
 
-    /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max` of memory. Otherwise
-    /// a few large values would be evicted within one round trip, and healthy learners would need a copy of the store.
+    /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max`
+    /// of memory. Otherwise a few large values would be evicted within one round trip, and healthy
+    /// learners would need a copy of the store.
     pub(in crate::raft) fn oldest_relayed(&self) -> Option<Index> {
         self.relay.subscribers.values().map(|sub| sub.sent).min()
     }
 
-    /// Returns whether this member is healthy and has heard from the leader within an election timeout.
+    /// Returns whether this member is healthy and has heard from the leader within an election
+    /// timeout.
     fn may_feed(&self) -> bool {
         self.may_relay() && self.elapsed_ticks < self.options.election_ticks
     }
 
-    /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick, so it forwards only
-    /// as many as learners need.
+    /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick,
+    /// so it forwards only as many as learners need.
     pub(in crate::raft) fn forward_heartbeat(&mut self) {
         if self.relay.subscribers.is_empty() {
             return;
@@ -94,8 +107,8 @@ impl Node {
         }
     }
 
-    /// Drops subscribers that have stopped sending requests, and reports them to the leader. If this member can no
-    /// longer be a source, it ends the other subscriptions too.
+    /// Drops subscribers that have stopped sending requests, and reports them to the leader. If
+    /// this member can no longer be a source, it ends the other subscriptions too.
     pub(super) fn tick_subscribers(&mut self) {
         let (may_feed, timeout_ticks) = (self.may_feed(), self.options.election_ticks);
         let mut ended = Vec::new();
@@ -113,14 +126,19 @@ impl Node {
         }
     }
 
-    /// The longest time since a subscriber was answered. After a commit, the result is the maximum until the next tick,
-    /// because the rate limit may hold the new entries until then.
+    /// The longest time since a subscriber was answered. After a commit, the result is the maximum
+    /// until the next tick, because the rate limit may hold the new entries until then.
     pub(super) fn subscribers_quiet_ticks(&self) -> u32 {
         let quiet_ticks = self.relay.subscribers.values().map(|sub| sub.quiet_ticks).max();
-        if self.relay.throttle.commit < self.log.commit() { u32::MAX } else { quiet_ticks.unwrap_or(0) }
+        if self.relay.throttle.commit < self.log.commit() {
+            u32::MAX
+        } else {
+            quiet_ticks.unwrap_or(0)
+        }
     }
 
-    /// Counts consecutive busy ticks: those in which a root of a large cluster commits `relay_busy_entries` or more.
+    /// Counts consecutive busy ticks: those in which a root of a large cluster commits
+    /// `relay_busy_entries` or more.
     pub(super) fn tick_throttle(&mut self) {
         let (commit, throttle) = (self.log.commit(), &self.relay.throttle);
         let is_busy = commit.0.saturating_sub(throttle.commit.0) >= self.options.relay_busy_entries
@@ -148,8 +166,8 @@ impl Node {
         self.relay.subscribers.values().any(|sub| sub.needs_response(self.last_to_relay()))
     }
 
-    /// Answers each request for which there are entries or a heartbeat. Ends the subscription instead if the entries
-    /// are no longer in memory, or if this member can no longer be a source.
+    /// Answers each request for which there are entries or a heartbeat. Ends the subscription
+    /// instead if the entries are no longer in memory, or if this member can no longer be a source.
     pub(in crate::raft) fn feed_subscribers(&mut self) {
         let last = self.last_to_relay();
         while let Some((&id, sub)) =
@@ -160,7 +178,8 @@ impl Node {
             (sub.quiet_ticks, sub.heartbeat_due) = (0, false);
             let answer = match (self.leader, self.log.term_at(index)) {
                 (Some(leader), Some(term)) if self.may_feed() => {
-                    let entries = self.log.slice_to(index.next(), last, self.options.append_bytes_max);
+                    let entries =
+                        self.log.slice_to(index.next(), last, self.options.append_bytes_max);
                     let sent = entries.last().map_or(index, |entry| entry.id.index);
                     if let Some(sub) = self.relay.subscribers.get_mut(&id) {
                         sub.sent = sent;

@@ -1,7 +1,9 @@
-//! The learner's side of relaying: requests entries from its source, and falls back to the leader on any problem.
+//! The learner's side of relaying: requests entries from its source, and falls back to the leader
+//! on any problem.
 //!
-//! The *source* is the member that the leader has assigned to send committed entries to this learner. The learner has
-//! one request (`Want`) outstanding at a time, and reports to the leader (`Position`) whether the source delivers.
+//! The *source* is the member that the leader has assigned to send committed entries to this
+//! learner. The learner has one request (`Want`) outstanding at a time, and reports to the leader
+//! (`Position`) whether the source delivers.
 
 use std::iter::once;
 
@@ -9,9 +11,11 @@ use solder_base::types::{Entry, EntryId, NodeId};
 
 use self::SubscriptionState::{Direct, Returning, Subscribed};
 use super::{Node, RelayMessage, RelayRequest};
-use crate::raft::{Notice, replication::is_valid_append};
+use crate::raft::Notice;
+use crate::raft::replication::is_valid_append;
 
-/// Election timeouts allowed for a source's first response, which may need a new connection and a handshake.
+/// Election timeouts allowed for a source's first response, which may need a new connection and a
+/// handshake.
 pub(super) const FIRST_RESPONSE_TIMEOUTS: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +49,8 @@ impl Node {
         Some(source)
     }
 
-    /// The member that sends entries to this one. `None` if this member is the leader or has no leader.
+    /// The member that sends entries to this one. `None` if this member is the leader or has no
+    /// leader.
     pub fn source(&self) -> Option<NodeId> {
         match self.relay.subscription.stage {
             Subscribed { source, responses: 1.. } => Some(source),
@@ -53,8 +58,8 @@ impl Node {
         }
     }
 
-    /// Switches to the source of a new assignment, or to the leader if it has none. A repeated assignment is the
-    /// leader's request for a position report. An older assignment is ignored.
+    /// Switches to the source of a new assignment, or to the leader if it has none. A repeated
+    /// assignment is the leader's request for a position report. An older assignment is ignored.
     pub(super) fn on_assign(&mut self, leader: NodeId, number: u64, source: Option<NodeId>) {
         if number < self.relay.subscription.number || !self.accept_leader(leader) {
             return;
@@ -71,7 +76,10 @@ impl Node {
 
     fn may_subscribe(&self, source: NodeId) -> bool {
         let (members, own) = (self.members.latest(), self.options.id);
-        self.may_relay() && members.learners.contains(&own) && members.contains(source) && source != own
+        self.may_relay()
+            && members.learners.contains(&own)
+            && members.contains(source)
+            && source != own
     }
 
     fn request_entries(&mut self) {
@@ -92,7 +100,10 @@ impl Node {
             Subscribed { .. } => true,
             Returning => false,
         };
-        self.send_relay(leader, RelayMessage::Position { number, is_fed, commit: self.log.commit() });
+        self.send_relay(
+            leader,
+            RelayMessage::Position { number, is_fed, commit: self.log.commit() },
+        );
     }
 
     /// Ends the subscription. Returns false if there was none.
@@ -120,8 +131,9 @@ impl Node {
         matches!(stage, Subscribed { source, responses } if (source, (number, responses)) == (from, request))
     }
 
-    /// Appends the source's response and requests more. The response also counts as a heartbeat from the leader that is
-    /// `silent_ticks` old. The first response is reported to the leader, which then stops sending entries.
+    /// Appends the source's response and requests more. The response also counts as a heartbeat
+    /// from the leader that is `silent_ticks` old. The first response is reported to the leader,
+    /// which then stops sending entries.
     pub(super) fn on_entries(
         &mut self,
         source: NodeId,
@@ -130,7 +142,8 @@ impl Node {
         entries: Vec<Entry>,
     ) {
         let has_leader = self.leader == Some(leader) && silent_ticks < self.options.election_ticks;
-        if !has_leader || !self.may_subscribe(source) || !self.append_relayed(source, prev, entries) {
+        if !has_leader || !self.may_subscribe(source) || !self.append_relayed(source, prev, entries)
+        {
             return self.return_to_leader();
         }
         self.elapsed_ticks = self.elapsed_ticks.min(silent_ticks);
@@ -144,7 +157,8 @@ impl Node {
         self.request_entries();
     }
 
-    /// Appends and commits relayed entries. Returns false if they do not continue this log or do not all fit in memory.
+    /// Appends and commits relayed entries. Returns false if they do not continue this log or do
+    /// not all fit in memory.
     fn append_relayed(&mut self, source: NodeId, prev: EntryId, entries: Vec<Entry>) -> bool {
         let term = self.hard_state.term;
         if !is_valid_append(prev, &entries, term) {
@@ -153,7 +167,9 @@ impl Node {
         // Entries that are committed on both members must be equal.
         let ids = once(prev).chain(entries.iter().map(|entry| entry.id));
         let mut known = ids.take_while(|id| id.index <= self.log.commit());
-        if let Some(entry) = known.find(|id| self.log.term_at(id.index).is_some_and(|term| term != id.term)) {
+        if let Some(entry) =
+            known.find(|id| self.log.term_at(id.index).is_some_and(|term| term != id.term))
+        {
             self.out.notices.push(Notice::SourceDiffers { source, entry });
             return false;
         }
@@ -165,16 +181,18 @@ impl Node {
         let matched = self.append_entries(prev, entries, last);
         self.leader_commit = self.leader_commit.max(matched);
         self.commit_to(matched);
-        // A quorum already has these entries, so a small amount may wait for the next tick and share one WAL write.
-        self.relay.defers_writes =
-            self.log.unwritten_bytes() < self.options.append_bytes_max.min(self.pinned_bytes_max() / 2);
+        // A quorum already has these entries, so a small amount may wait for the next tick and
+        // share one WAL write.
+        self.relay.defers_writes = self.log.unwritten_bytes()
+            < self.options.append_bytes_max.min(self.pinned_bytes_max() / 2);
         matched == last
     }
 
     /// How many of the next ticks only advance counters, provided that no other input arrives.
     ///
-    /// Only a healthy learner has such ticks. They end before any of its timeouts can expire: the shortest is the one
-    /// for its source. A voter has none, so that its elections never depend on this calculation.
+    /// Only a healthy learner has such ticks. They end before any of its timeouts can expire: the
+    /// shortest is the one for its source. A voter has none, so that its elections never depend on
+    /// this calculation.
     pub fn idle_ticks(&self) -> u32 {
         let Subscription { waited_ticks, assign_age_ticks, stage, .. } = self.relay.subscription;
         let silent_ticks = match stage {
@@ -190,13 +208,14 @@ impl Node {
         (self.source_timeout_ticks() - 1).saturating_sub(silent_ticks)
     }
 
-    /// Longer than the heartbeat interval, but short enough for the leader to take over within an election timeout.
+    /// Longer than the heartbeat interval, but short enough for the leader to take over within an
+    /// election timeout.
     fn source_timeout_ticks(&self) -> u32 {
         self.options.election_ticks - self.options.election_ticks / 5
     }
 
-    /// Falls back to the leader if the source or the leader has been silent for too long. After that, repeats the
-    /// report until the leader responds.
+    /// Falls back to the leader if the source or the leader has been silent for too long. After
+    /// that, repeats the report until the leader responds.
     pub(super) fn tick_subscription(&mut self) {
         let subscription = &mut self.relay.subscription;
         subscription.waited_ticks = subscription.waited_ticks.saturating_add(1);
@@ -206,10 +225,12 @@ impl Node {
         match stage {
             Subscribed { source, responses } => {
                 let long_ticks = election_ticks.saturating_mul(FIRST_RESPONSE_TIMEOUTS);
-                let timeout_ticks = if responses == 0 { long_ticks } else { self.source_timeout_ticks() };
-                // Client requests go to the leader, so a learner that reaches only its source must not appear to
-                // have a leader.
-                let is_cut_off = assign_age_ticks > self.options.relay_check_ticks.saturating_add(long_ticks);
+                let timeout_ticks =
+                    if responses == 0 { long_ticks } else { self.source_timeout_ticks() };
+                // Client requests go to the leader, so a learner that reaches only its source must
+                // not appear to have a leader.
+                let is_cut_off =
+                    assign_age_ticks > self.options.relay_check_ticks.saturating_add(long_ticks);
                 if waited_ticks >= timeout_ticks || is_cut_off || !self.may_subscribe(source) {
                     self.return_to_leader();
                 }

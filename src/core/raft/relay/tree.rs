@@ -7,45 +7,53 @@
 //!   Direct --up to date--> Offered --the source delivers--> Relayed --any problem, or a promotion--> Direct
 //! ```
 //!
-//! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A
-//! learner that falls back to the leader keeps its own subscribers, and takes them along to its next source.
+//! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or
+//! acknowledgements. A learner that falls back to the leader keeps its own subscribers, and takes
+//! them along to its next source.
 //!
-//! A learner's *source* is the member that *feeds* it, by sending it committed entries, and the learner is a
-//! *subscriber* of that source. A source has `relay_fanout` slots for subscribers. To *recall* a learner is to feed it
-//! from the leader again. The *roots* are the sources that the leader feeds itself.
+//! A learner's *source* is the member that *feeds* it, by sending it committed entries, and the
+//! learner is a *subscriber* of that source. A source has `relay_fanout` slots for subscribers. To
+//! *recall* a learner is to feed it from the leader again. The *roots* are the sources that the
+//! leader feeds itself.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Index, NodeId};
 
-use super::{Node, RelayMessage, subscription::FIRST_RESPONSE_TIMEOUTS};
-use crate::raft::{ProgressState, leader::Leader, node::RoleState, progress::Progress};
+use super::subscription::FIRST_RESPONSE_TIMEOUTS;
+use super::{Node, RelayMessage};
+use crate::raft::ProgressState;
+use crate::raft::leader::Leader;
+use crate::raft::node::RoleState;
+use crate::raft::progress::Progress;
 
-/// If no other voter can be a source, the leader feeds this many learners, like the followers of a three-node cluster.
+/// If no other voter can be a source, the leader feeds this many learners, like the followers of a
+/// three-node cluster.
 const ROOTS: usize = 2;
 
-/// A source that never delivered to a learner is not offered to it again for this many check intervals, unless the
-/// source restarts.
+/// A source that never delivered to a learner is not offered to it again for this many check
+/// intervals, unless the source restarts.
 const EXCLUDED_CHECKS: u64 = 20;
 
-/// After a source fails, the learner stays with the leader for an election timeout. The time doubles with each
-/// consecutive failure, at most this many times.
+/// After a source fails, the learner stays with the leader for an election timeout. The time
+/// doubles with each consecutive failure, at most this many times.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// After a promotion request, the learner stays with the leader for this many election timeouts. That is longer than
-/// the request is retried.
+/// After a promotion request, the learner stays with the leader for this many election timeouts.
+/// That is longer than the request is retried.
 const PROMOTION_TIMEOUTS: u64 = 30;
 
-/// A member's replication status, as the leader knows it. The order of the fields is part of the wire format.
+/// A member's replication status, as the leader knows it. The order of the fields is part of the
+/// wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationStatus {
     pub id: NodeId,
     /// The member that sends it entries.
     pub source: NodeId,
-    /// The number of committed entries that the member lacks. `None` if it has not reported to this leader.
+    /// The number of committed entries that the member lacks. `None` if it has not reported to this
+    /// leader.
     pub behind: Option<u64>,
     /// The age of `behind`.
     pub age_ticks: u64,
@@ -53,10 +61,11 @@ pub struct ReplicationStatus {
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct RelayTree {
-    learners: VecMap<NodeId, Learner>,
+    learners: BTreeMap<NodeId, Learner>,
     now_tick: u64,
     assignments: u64,
-    /// The commit index at the last planning round. A member that has not reached it is lagging and cannot be a source.
+    /// The commit index at the last planning round. A member that has not reached it is lagging and
+    /// cannot be a source.
     planned_commit: Index,
 }
 
@@ -74,9 +83,9 @@ struct Learner {
     /// The learner is not offered a source before this tick.
     held_until_tick: u64,
     failures: u32,
-    /// Sources that failed this learner, and the tick until which each is excluded. The pause after each failure keeps
-    /// this map small.
-    excluded: VecMap<NodeId, u64>,
+    /// Sources that failed this learner, and the tick until which each is excluded. The pause after
+    /// each failure keeps this map small.
+    excluded: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,7 +93,8 @@ enum Feed {
     /// The leader sends the entries.
     #[default]
     Direct,
-    /// The learner was assigned this source. The leader keeps sending until the source has delivered.
+    /// The learner was assigned this source. The leader keeps sending until the source has
+    /// delivered.
     Offered(NodeId),
     /// Only this source sends the entries.
     Relayed(NodeId),
@@ -130,7 +140,9 @@ impl RelayTree {
         // Wait until the founding boards of a new cluster have become voters.
         let held_until_tick = self.now_tick + 2 * u64::from(election_ticks);
         for id in ids {
-            self.learners.entry(*id).or_insert_with(|| Learner { held_until_tick, ..Learner::default() });
+            self.learners
+                .entry(*id)
+                .or_insert_with(|| Learner { held_until_tick, ..Learner::default() });
         }
     }
 
@@ -139,8 +151,8 @@ impl RelayTree {
     }
 
     /// The learners assigned to each source, including those that it has not delivered to yet.
-    fn subscribers(&self) -> VecMap<NodeId, Vec<NodeId>> {
-        let mut all = VecMap::<NodeId, Vec<NodeId>>::new();
+    fn subscribers(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
+        let mut all = BTreeMap::<NodeId, Vec<NodeId>>::new();
         for (id, learner) in &self.learners {
             if let Some(source) = learner.feed.source() {
                 all.entry(source).or_default().push(*id);
@@ -169,9 +181,12 @@ impl Node {
         let Some(Leader { peers, tree, .. }) = self.as_leader() else { return Vec::new() };
         let position = |id| {
             let learner = tree.learners.get(&id);
-            let source = learner.and_then(|learner| learner.feed.source()).filter(|_| tree.is_relayed(id));
-            let matched = peers.get(&id).map(|peer| peer.matched).filter(|matched| *matched > Index(0));
-            let (behind, age_ticks) = match (matched, learner.and_then(|learner| learner.reported)) {
+            let source =
+                learner.and_then(|learner| learner.feed.source()).filter(|_| tree.is_relayed(id));
+            let matched =
+                peers.get(&id).map(|peer| peer.matched).filter(|matched| *matched > Index(0));
+            let (behind, age_ticks) = match (matched, learner.and_then(|learner| learner.reported))
+            {
                 (Some(matched), _) => (Some(self.log.commit().0.saturating_sub(matched.0)), 0),
                 (None, Some((behind, tick))) => (Some(behind), tree.now_tick - tick),
                 (None, None) => (None, 0),
@@ -188,11 +203,13 @@ impl Node {
         let Some(learner) = tree.learners.get_mut(&id) else { return };
         if let Some(feed) = feed {
             tree.assignments += 1;
-            (learner.feed, learner.number, learner.sent_commit) = (feed, tree.assignments, Index(0));
+            (learner.feed, learner.number, learner.sent_commit) =
+                (feed, tree.assignments, Index(0));
         }
         learner.earlier_commit = std::mem::replace(&mut learner.sent_commit, self.log.commit());
         learner.sent_tick = tree.now_tick;
-        let message = RelayMessage::Assign { number: learner.number, source: learner.feed.source() };
+        let message =
+            RelayMessage::Assign { number: learner.number, source: learner.feed.source() };
         // The learner may have restarted with version 0.1.
         if self.supports_relay(id) {
             self.send_relay(id, message);
@@ -201,21 +218,25 @@ impl Node {
 
     /// Takes a learner back from its source, so that the leader sends it entries directly again.
     ///
-    /// The learner gets no new source for a while: `PROMOTION_TIMEOUTS` election timeouts before a promotion, otherwise
-    /// one, doubled for each consecutive failure. After a failure, that source is also excluded for this learner.
+    /// The learner gets no new source for a while: `PROMOTION_TIMEOUTS` election timeouts before a
+    /// promotion, otherwise one, doubled for each consecutive failure. After a failure, that source
+    /// is also excluded for this learner.
     fn recall(&mut self, id: NodeId, cause: RecallCause) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let (now_tick, election_ticks) = (leader.tree.now_tick, self.options.election_ticks);
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
-        let timeouts =
-            if cause == RecallCause::Promotion { PROMOTION_TIMEOUTS } else { 1 << learner.failures };
+        let timeouts = if cause == RecallCause::Promotion {
+            PROMOTION_TIMEOUTS
+        } else {
+            1 << learner.failures
+        };
         learner.held_until_tick =
             learner.held_until_tick.max(now_tick + timeouts * u64::from(election_ticks));
         let Some(source) = learner.feed.source() else { return };
         if cause == RecallCause::Failed {
             learner.failures = (learner.failures + 1).min(DOUBLINGS_MAX);
-            // If the source had delivered before, the cause may be a brief problem on any member. If the problem
-            // lasts, the next offer fails.
+            // If the source had delivered before, the cause may be a brief problem on any member.
+            // If the problem lasts, the next offer fails.
             let excluded_ticks = match learner.feed {
                 Feed::Offered(_) => EXCLUDED_CHECKS * u64::from(self.options.relay_check_ticks),
                 _ => 2 * timeouts * u64::from(election_ticks),
@@ -224,24 +245,27 @@ impl Node {
         }
         leader.peers.entry(id).or_insert_with(|| {
             let mut progress = Progress::new(self.log.last().index.next());
-            progress.silent_ticks = Some(if cause == RecallCause::Silent { election_ticks } else { 0 });
+            progress.silent_ticks =
+                Some(if cause == RecallCause::Silent { election_ticks } else { 0 });
             progress
         });
         self.assign(id, Some(Feed::Direct));
     }
 
-    /// Leader: recalls a learner from its source, because it must acknowledge entries directly to the leader before
-    /// it can become a voter. Returns false if it has not had time to do so yet.
+    /// Leader: recalls a learner from its source, because it must acknowledge entries directly to
+    /// the leader before it can become a voter. Returns false if it has not had time to do so yet.
     pub(in crate::raft) fn prepare_promotion(&mut self, id: NodeId) -> bool {
         self.recall(id, RecallCause::Promotion);
         self.is_caught_up(id) || !self.was_just_recalled(id)
     }
 
-    /// Returns whether the learner was recalled so recently that the leader may still be probing its log.
+    /// Returns whether the learner was recalled so recently that the leader may still be probing
+    /// its log.
     fn was_just_recalled(&self, id: NodeId) -> bool {
         let Some(Leader { tree, .. }) = self.as_leader() else { return false };
-        let is_recent =
-            |learner: &Learner| tree.now_tick - learner.sent_tick < self.options.election_ticks.into();
+        let is_recent = |learner: &Learner| {
+            tree.now_tick - learner.sent_tick < self.options.election_ticks.into()
+        };
         let was_recalled = |learner: &Learner| learner.number > 0 && learner.feed == Feed::Direct;
         tree.learners.get(&id).is_some_and(|learner| was_recalled(learner) && is_recent(learner))
     }
@@ -253,7 +277,8 @@ impl Node {
         }
     }
 
-    /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the leader recalls it.
+    /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the
+    /// leader recalls it.
     pub(super) fn tree_on_handshake(&mut self, peer: NodeId) {
         self.recall(peer, RecallCause::Moved);
         if let RoleState::Leader(leader) = &mut self.state {
@@ -269,9 +294,10 @@ impl Node {
         }
     }
 
-    /// Handles a learner's report on assignment `number`. The leader stops sending entries if the source delivers and
-    /// the learner keeps up, which means that it has all that was committed at the previous check. Otherwise the
-    /// learner is recalled. Reports on an older assignment are ignored.
+    /// Handles a learner's report on assignment `number`. The leader stops sending entries if the
+    /// source delivers and the learner keeps up, which means that it has all that was committed at
+    /// the previous check. Otherwise the learner is recalled. Reports on an older assignment are
+    /// ignored.
     pub(super) fn on_position(&mut self, id: NodeId, number: u64, is_relayed: bool, commit: Index) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
@@ -284,9 +310,11 @@ impl Node {
                 return self.send_relay(id, message);
             }
         };
-        learner.reported = Some((learner.sent_commit.0.saturating_sub(commit.0), leader.tree.now_tick));
+        learner.reported =
+            Some((learner.sent_commit.0.saturating_sub(commit.0), leader.tree.now_tick));
         // The leader also keeps a learner whose store transfer began after the offer.
-        let is_in_transfer = leader.peers.get(&id).is_some_and(|peer| peer.stage == ProgressState::CatchUp);
+        let is_in_transfer =
+            leader.peers.get(&id).is_some_and(|peer| peer.stage == ProgressState::CatchUp);
         if !is_relayed || is_in_transfer || commit < learner.earlier_commit {
             return self.recall(id, RecallCause::Failed);
         }
@@ -297,7 +325,8 @@ impl Node {
         leader.peers.remove(&id);
     }
 
-    /// Runs a planning round once per learner heartbeat: checks the current assignments, then makes new ones.
+    /// Runs a planning round once per learner heartbeat: checks the current assignments, then makes
+    /// new ones.
     pub(super) fn tick_tree(&mut self) {
         let every_ticks = self.learner_heartbeat_ticks().into();
         let RoleState::Leader(leader) = &mut self.state else { return };
@@ -306,7 +335,8 @@ impl Node {
         if tree.learners.is_empty() || !tree.now_tick.is_multiple_of(every_ticks) {
             return;
         }
-        let (now_tick, due) = (tree.now_tick, std::mem::replace(&mut tree.planned_commit, self.log.commit()));
+        let (now_tick, due) =
+            (tree.now_tick, std::mem::replace(&mut tree.planned_commit, self.log.commit()));
         for learner in tree.learners.values_mut() {
             learner.excluded.retain(|_, until_tick| *until_tick > now_tick);
         }
@@ -320,12 +350,15 @@ impl Node {
         }
     }
 
-    /// The healthy, up-to-date peers that the leader feeds directly. They can be a source or be assigned one.
+    /// The healthy, up-to-date peers that the leader feeds directly. They can be a source or be
+    /// assigned one.
     ///
-    /// A peer is up to date if it has acknowledged `due`, the commit index of the previous planning round.
+    /// A peer is up to date if it has acknowledged `due`, the commit index of the previous planning
+    /// round.
     fn healthy_peers(&self, due: Index) -> BTreeSet<NodeId> {
         let is_healthy = |(id, peer): &(&NodeId, &Progress)| {
-            let is_responsive = peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
+            let is_responsive =
+                peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
             is_responsive
                 && peer.stage == ProgressState::Replicate
                 && peer.matched >= due
@@ -337,18 +370,21 @@ impl Node {
         peers.filter(is_healthy).map(|(id, _)| *id).collect()
     }
 
-    /// Asks learners for their positions. Recalls those that do not respond or whose source is no longer usable.
+    /// Asks learners for their positions. Recalls those that do not respond or whose source is no
+    /// longer usable.
     fn check_learners(&mut self, now_tick: u64, healthy: &BTreeSet<NodeId>) {
         let is_usable = |id| {
             healthy.contains(&id)
                 || self.was_just_recalled(id)
                 || self.as_leader().is_some_and(|leader| leader.tree.is_relayed(id))
         };
-        for id in self.find_learners(|learner| learner.feed.source().is_some_and(|source| !is_usable(source)))
+        for id in self
+            .find_learners(|learner| learner.feed.source().is_some_and(|source| !is_usable(source)))
         {
             self.recall(id, RecallCause::Silent);
         }
-        let timeout_ticks = u64::from(self.options.election_ticks) * u64::from(FIRST_RESPONSE_TIMEOUTS);
+        let timeout_ticks =
+            u64::from(self.options.election_ticks) * u64::from(FIRST_RESPONSE_TIMEOUTS);
         let has_answered = |learner: &Learner| {
             matches!(learner.feed, Feed::Relayed(_))
                 && learner.reported.is_some_and(|(.., tick)| tick >= learner.sent_tick)
@@ -369,21 +405,27 @@ impl Node {
         }
     }
 
-    /// The members that can be sources, shallowest first. Each is connected to a root by working subscriptions, so a
-    /// learner that the leader feeds is never offered one of its subscribers.
+    /// The members that can be sources, shallowest first. Each is connected to a root by working
+    /// subscriptions, so a learner that the leader feeds is never offered one of its subscribers.
     ///
-    /// The roots are the healthy voters. If there are none, they are the `ROOTS` healthy learners with the most
-    /// subscribers among those that the leader feeds. Relayed learners follow in breadth-first order.
+    /// The roots are the healthy voters. If there are none, they are the `ROOTS` healthy learners
+    /// with the most subscribers among those that the leader feeds. Relayed learners follow in
+    /// breadth-first order.
     fn candidates(&self, tree: &RelayTree, healthy: &BTreeSet<NodeId>) -> Vec<SourceCandidate> {
         let subscribers = tree.subscribers();
         let count = |id: &NodeId| subscribers.get(id).map_or(0, Vec::len);
-        let candidate = |id: &NodeId, depth| SourceCandidate { depth, subscribers: count(id), id: *id };
-        let mut candidates: Vec<SourceCandidate> =
-            healthy.iter().filter(|id| self.members.is_voter(**id)).map(|id| candidate(id, 0)).collect();
+        let candidate =
+            |id: &NodeId, depth| SourceCandidate { depth, subscribers: count(id), id: *id };
+        let mut candidates: Vec<SourceCandidate> = healthy
+            .iter()
+            .filter(|id| self.members.is_voter(**id))
+            .map(|id| candidate(id, 0))
+            .collect();
         if candidates.is_empty() {
             let direct = tree.filter_learners(|learner| learner.feed == Feed::Direct);
-            candidates.extend(direct.iter().filter(|id| healthy.contains(id)).map(|id| candidate(id, 0)));
-            candidates.compact_sort_by_key(|candidate| Reverse(candidate.subscribers));
+            candidates
+                .extend(direct.iter().filter(|id| healthy.contains(id)).map(|id| candidate(id, 0)));
+            candidates.sort_by_key(|candidate| Reverse(candidate.subscribers));
             candidates.truncate(ROOTS);
         }
         let mut next = 0;
@@ -395,18 +437,22 @@ impl Node {
         candidates
     }
 
-    /// Returns the learners to assign now, each with its source. If there are none, it may instead return the deepest
-    /// learner with `None`, to recall it because a slot closer to the leader is free.
+    /// Returns the learners to assign now, each with its source. If there are none, it may instead
+    /// return the deepest learner with `None`, to recall it because a slot closer to the leader is
+    /// free.
     fn plan_assignments(&self, healthy: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
         let Some(Leader { tree, .. }) = self.as_leader() else { return Vec::new() };
         let mut candidates = self.candidates(tree, healthy);
-        // The index of the best candidate that has a free slot and is not excluded for learner `id`.
+        // The index of the best candidate that has a free slot and is not excluded for learner
+        // `id`.
         let best = |candidates: &[SourceCandidate], id: NodeId| {
             let is_free = |candidate: &SourceCandidate| {
                 candidate.subscribers < self.options.relay_fanout
                     && !tree.learners[&id].excluded.contains_key(&candidate.id)
             };
-            (0..candidates.len()).filter(|at| is_free(&candidates[*at])).min_by_key(|at| candidates[*at])
+            (0..candidates.len())
+                .filter(|at| is_free(&candidates[*at]))
+                .min_by_key(|at| candidates[*at])
         };
         let mut steps = Vec::new();
         for id in tree.filter_learners(|learner| {
@@ -421,9 +467,11 @@ impl Node {
             }
         }
         // A learner that was just recalled may be about to fill the free slot.
-        let is_stable = steps.is_empty() && !tree.learners.keys().any(|id| self.was_just_recalled(*id));
+        let is_stable =
+            steps.is_empty() && !tree.learners.keys().any(|id| self.was_just_recalled(*id));
         if let Some(deepest) = candidates.last().filter(|deepest| is_stable && deepest.depth > 1)
-            && best(&candidates, deepest.id).is_some_and(|at| candidates[at].depth + 1 < deepest.depth)
+            && best(&candidates, deepest.id)
+                .is_some_and(|at| candidates[at].depth + 1 < deepest.depth)
         {
             steps.push((deepest.id, None));
         }

@@ -5,8 +5,8 @@
 //!   adopt   close; check the copy; rename; sync the directory; open
 //! ```
 //!
-//! A crash before the rename leaves the old file, and the next start deletes the copy. A crash after the rename leaves
-//! the new file.
+//! A crash before the rename leaves the old file, and the next start deletes the copy. A crash
+//! after the rename leaves the new file.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -17,7 +17,8 @@ use rustix::fs::OFlags;
 use solder_base::system::{if_exists, rename_durably};
 
 use super::{
-    Backend as _, CopyCheck, Lmdb, OpenEnv, ReadTxn, StoreError, Usage, data_path, db_error, io_error,
+    Backend as _, CopyCheck, Lmdb, OpenEnv, ReadTxn, StoreError, Usage, data_path, db_error,
+    io_error,
 };
 
 fn copy_path(dir: &Path) -> PathBuf {
@@ -27,7 +28,9 @@ fn copy_path(dir: &Path) -> PathBuf {
 /// Removes an unfinished copy.
 pub(super) fn remove(dir: &Path) -> Result<(), StoreError> {
     let path = copy_path(dir);
-    if_exists(fs::remove_file(&path)).map(drop).map_err(|error| io_error(&path, "cannot be removed", error))
+    if_exists(fs::remove_file(&path))
+        .map(drop)
+        .map_err(|error| io_error(&path, "cannot be removed", error))
 }
 
 pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
@@ -48,8 +51,8 @@ pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
 
 fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     let path = copy_path(&lmdb.dir);
-    // Sync each 1 MiB chunk that LMDB writes before it writes the next, so that a WAL sync never waits for more than
-    // one chunk.
+    // Sync each 1 MiB chunk that LMDB writes before it writes the next, so that a WAL sync never
+    // waits for more than one chunk.
     let sync = OFlags::DSYNC.bits().cast_signed();
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).custom_flags(sync).mode(0o600);
@@ -72,7 +75,8 @@ pub(super) fn adopt(lmdb: &Lmdb, check: &mut CopyCheck<'_>) -> Result<(), StoreE
     *exclusive = None;
     let (path, data) = (copy_path(&lmdb.dir), data_path(&lmdb.dir));
     verify_copy(&path, check)?;
-    rename_durably(&path, &data).map_err(|error| io_error(&path, "cannot replace the database", error))?;
+    rename_durably(&path, &data)
+        .map_err(|error| io_error(&path, "cannot replace the database", error))?;
     *exclusive = Some(OpenEnv::new(&lmdb.dir, &lmdb.options)?);
     Ok(())
 }

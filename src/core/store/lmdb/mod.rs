@@ -6,14 +6,17 @@
 //!   DIR/LOCK            held (flock) while the store is open
 //! ```
 //!
-//! - NOSYNC, NOMETASYNC and WRITEMAP are never used, because a power failure could then corrupt the file.
-//! - The map is only resized, and the file only replaced, while no transaction is open. To enforce this, every
-//!   transaction holds a read lock on `open`.
+//! - NOSYNC, NOMETASYNC and WRITEMAP are never used, because a power failure could then corrupt the
+//!   file.
+//! - The map is only resized, and the file only replaced, while no transaction is open. To enforce
+//!   this, every transaction holds a read lock on `open`.
 //! - Read transactions are not tied to threads (NOTLS), so any thread can open one.
-//! - Disk blocks are preallocated (`headroom_bytes`), so that a full disk is detected before a commit. During a commit,
-//!   LMDB would see a short write and report it as EIO.
-//! - LMDB's own locking is disabled (see `txn_gate`). The first 0.1.0 used it and left DIR/lock.mdb, which is deleted.
-//! - On btrfs, copy-on-write is disabled for the file. Otherwise even deletes would fail on a full disk.
+//! - Disk blocks are preallocated (`headroom_bytes`), so that a full disk is detected before a
+//!   commit. During a commit, LMDB would see a short write and report it as EIO.
+//! - LMDB's own locking is disabled (see `txn_gate`). The first 0.1.0 used it and left
+//!   DIR/lock.mdb, which is deleted.
+//! - On btrfs, copy-on-write is disabled for the file. Otherwise even deletes would fail on a full
+//!   disk.
 //! - Kernel readahead is disabled, because lookups are scattered and memory is scarce.
 
 #![allow(unsafe_code)]
@@ -22,21 +25,25 @@ mod copy;
 mod txn_gate;
 
 use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
 use std::ops::{Bound, Deref};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::{io::ErrorKind, os::unix::fs::DirBuilderExt as _};
 
 use heed::types::Bytes;
-use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls};
+use heed::{
+    CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls,
+};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use solder_base::system::{disable_copy_on_write, is_copy_on_write, restrict_to_owner};
 
 use self::txn_gate::{ReadGuard, TxnGate};
 use super::{
-    Backend, CopyCheck, FileLock, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody, Usage,
+    Backend, CopyCheck, FileLock, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody,
+    Usage,
 };
 
 /// How the database is opened.
@@ -46,7 +53,8 @@ pub struct LmdbOptions {
     pub map_bytes: u64,
     /// The largest size of the map. On a 32-bit board it is at most `MAP_BYTES_MAX`.
     pub map_bytes_max: u64,
-    /// The disk space to preallocate beyond the pages in use. It should be at least twice the pending limit.
+    /// The disk space to preallocate beyond the pages in use. It should be at least twice the
+    /// pending limit.
     pub headroom_bytes: u64,
 }
 
@@ -57,11 +65,13 @@ impl Default for LmdbOptions {
     }
 }
 
-/// The maximum map size. A 32-bit board has 2 or 3 GiB of fragmented address space, and LMDB's file offsets end at 2
-/// GiB there. If the database outgrew what the board can map, Solder would fail at every start.
+/// The maximum map size. A 32-bit board has 2 or 3 GiB of fragmented address space, and LMDB's file
+/// offsets end at 2 GiB there. If the database outgrew what the board can map, Solder would fail at
+/// every start.
 const MAP_BYTES_MAX: u64 = if usize::BITS == 32 { 1 << 30 } else { 1 << 46 };
 
-/// `Lmdb::open` only stays `None` if replacing or reopening the file has failed, and that failure is fatal.
+/// `Lmdb::open` only stays `None` if replacing or reopening the file has failed, and that failure
+/// is fatal.
 const STILL_OPEN: &str = "the database is open";
 
 type Tables = [Database<'static, Bytes, Bytes>; Table::ALL.len()];
@@ -73,7 +83,8 @@ pub struct Lmdb {
     options: LmdbOptions,
     is_read_only: bool,
     dir: PathBuf,
-    /// Released last, after LMDB has been closed. `None`: the file system is read-only and has no lock file.
+    /// Released last, after LMDB has been closed. `None`: the file system is read-only and has no
+    /// lock file.
     _lock: Option<FileLock>,
 }
 
@@ -154,8 +165,8 @@ impl Lmdb {
         Ok(lmdb)
     }
 
-    /// Replaces a copy-on-write file with a file that is overwritten in place. If there is no space for both files, the
-    /// next start tries again.
+    /// Replaces a copy-on-write file with a file that is overwritten in place. If there is no space
+    /// for both files, the next start tries again.
     fn rewrite_without_cow(&self) -> Result<(), StoreError> {
         match copy::make(self).and_then(|()| copy::adopt(self, &mut |_| Ok(()))) {
             Err(StoreError::Full { what }) => {
@@ -169,11 +180,12 @@ impl Lmdb {
         }
     }
 
-    /// Opens the database read-only. This works on a read-only file system. Returns `None` if the database was never
-    /// fully created.
+    /// Opens the database read-only. This works on a read-only file system. Returns `None` if the
+    /// database was never fully created.
     pub fn open_read_only(dir: &Path) -> Result<Option<Lmdb>, StoreError> {
         let lock = find_lock(dir)?;
-        let file = fs::metadata(data_path(dir)).map_err(|error| io_error(dir, "cannot be read", error))?;
+        let file =
+            fs::metadata(data_path(dir)).map_err(|error| io_error(dir, "cannot be read", error))?;
         if file.len() == 0 {
             return Ok(None);
         }
@@ -183,9 +195,22 @@ impl Lmdb {
         Ok(open.map(|open| Lmdb::new(dir, open, options, read_only, lock)))
     }
 
-    fn new(dir: &Path, open: OpenEnv, options: LmdbOptions, read_only: bool, lock: Option<FileLock>) -> Self {
+    fn new(
+        dir: &Path,
+        open: OpenEnv,
+        options: LmdbOptions,
+        read_only: bool,
+        lock: Option<FileLock>,
+    ) -> Self {
         let (open, txn_gate) = (RwLock::new(Some(open)), TxnGate::default());
-        Lmdb { open, txn_gate, options, is_read_only: read_only, dir: dir.to_path_buf(), _lock: lock }
+        Lmdb {
+            open,
+            txn_gate,
+            options,
+            is_read_only: read_only,
+            dir: dir.to_path_buf(),
+            _lock: lock,
+        }
     }
 
     fn lock_shared(&self) -> EnvGuard<'_> {
@@ -197,8 +222,8 @@ impl Lmdb {
         self.open.write().expect("the lock is not poisoned")
     }
 
-    /// Runs `work` in one write transaction and commits it. A commit that fails with EIO on a nearly full disk is
-    /// reported as `Full`, which the caller may retry.
+    /// Runs `work` in one write transaction and commits it. A commit that fails with EIO on a
+    /// nearly full disk is reported as `Full`, which the caller may retry.
     fn try_write(&self, work: &mut TxnBody<'_>) -> Result<(), TxnError> {
         let open = self.lock_shared();
         // If no more space can be allocated, the transaction may still find enough in free pages.
@@ -208,12 +233,13 @@ impl Lmdb {
         }
         let _guard = self.txn_gate.write();
         let txn = open.env.write_txn().map_err(|error| db_error(&self.dir, error))?;
-        let mut writing = WriteTxn { txn, tables: &open.tables, dir: &self.dir, map_is_full: false };
+        let mut writing =
+            WriteTxn { txn, tables: &open.tables, dir: &self.dir, map_is_full: false };
         // Dropping the transaction, here or below, aborts it.
         work(&mut writing).map_err(|error| TxnError { error, map_is_full: writing.map_is_full })?;
         match writing.txn.commit() {
-            // Retrying is safe even if it was a sync that failed. All earlier commits are already synced, and the retry
-            // rewrites everything in this transaction.
+            // Retrying is safe even if it was a sync that failed. All earlier commits are already
+            // synced, and the retry rewrites everything in this transaction.
             Err(heed::Error::Io(error)) if is_eio(&error) && self.is_disk_full(&open)? => {
                 Err(disk_full(&self.dir).into())
             }
@@ -229,7 +255,8 @@ impl Lmdb {
         let headroom_bytes = self.options.headroom_bytes;
         let used_bytes = (open.env.info().last_page_number as u64 + 1) * u64::from(open.page_bytes);
         let wanted_bytes = used_bytes + headroom_bytes;
-        // Only allocate once half of the headroom is used, not for every page. The headroom may be 0.
+        // Only allocate once half of the headroom is used, not for every page. The headroom may
+        // be 0.
         if headroom_bytes == 0
             || open.allocated_bytes.load(Ordering::Relaxed) >= wanted_bytes - headroom_bytes / 2
         {
@@ -238,8 +265,11 @@ impl Lmdb {
         match fallocate(&open.data, FallocateFlags::KEEP_SIZE, used_bytes, headroom_bytes) {
             Ok(()) => open.allocated_bytes.store(wanted_bytes, Ordering::Relaxed),
             Err(Errno::NOSPC | Errno::DQUOT) => return Err(disk_full(&self.dir)),
-            // This file system cannot allocate ahead, so a full disk is only detected by a failing write.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => open.allocated_bytes.store(u64::MAX, Ordering::Relaxed),
+            // This file system cannot allocate ahead, so a full disk is only detected by a failing
+            // write.
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+                open.allocated_bytes.store(u64::MAX, Ordering::Relaxed)
+            }
             Err(error) => return Err(io_error(&self.dir, "cannot be extended", error.into())),
         }
         Ok(())
@@ -253,7 +283,8 @@ impl Lmdb {
     /// The free space of the file system.
     fn free_bytes(&self, open: &OpenEnv) -> Result<u64, StoreError> {
         let free = fstatvfs(&open.data);
-        let free = free.map_err(|error| io_error(&self.dir, "cannot be inspected", error.into()))?;
+        let free =
+            free.map_err(|error| io_error(&self.dir, "cannot be inspected", error.into()))?;
         Ok(free.f_bavail.saturating_mul(free.f_frsize))
     }
 
@@ -262,19 +293,22 @@ impl Lmdb {
         let exclusive = self.lock_exclusive();
         let open = exclusive.as_ref().expect(STILL_OPEN);
         let map_bytes = open.env.info().map_size as u64;
-        let larger = map_size(map_bytes.saturating_mul(2).min(self.options.map_bytes_max), open.page_bytes)?;
+        let larger =
+            map_size(map_bytes.saturating_mul(2).min(self.options.map_bytes_max), open.page_bytes)?;
         if larger as u64 <= map_bytes {
             return Ok(false);
         }
-        // SAFETY: every transaction of this environment is opened with `self.open` held for reading and closed before
-        // that is released, so none is open now. No other process has the file open, because of `LOCK`.
+        // SAFETY: every transaction of this environment is opened with `self.open` held for reading
+        // and closed before that is released, so none is open now. No other process has the file
+        // open, because of `LOCK`.
         unsafe { open.env.resize(larger) }.map_err(|error| db_error(&self.dir, error))?;
         Ok(true)
     }
 
-    /// Reopens the file if LMDB is in its permanent error state. That happens when a full disk interrupts the last page
-    /// write of a commit: every later transaction then fails with MDB_PANIC. The file is intact, with or without that
-    /// commit, and the retry writes the same rows again.
+    /// Reopens the file if LMDB is in its permanent error state. That happens when a full disk
+    /// interrupts the last page write of a commit: every later transaction then fails with
+    /// MDB_PANIC. The file is intact, with or without that commit, and the retry writes the same
+    /// rows again.
     fn reopen_after_panic(&self) -> Result<(), StoreError> {
         if !matches!(self.lock_shared().reader(), Err(heed::Error::Mdb(MdbError::Panic))) {
             return Ok(());
@@ -298,8 +332,8 @@ impl Backend for Lmdb {
         self.is_read_only
     }
 
-    /// Runs `work` in a transaction. If the map is full, doubles the map and runs `work` again, until the map has its
-    /// maximum size.
+    /// Runs `work` in a transaction. If the map is full, doubles the map and runs `work` again,
+    /// until the map has its maximum size.
     fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
         loop {
             match self.try_write(work) {
@@ -314,7 +348,8 @@ impl Backend for Lmdb {
         }
     }
 
-    /// Fails with `Full` unless both the disk and the largest allowed map have space for the headroom.
+    /// Fails with `Full` unless both the disk and the largest allowed map have space for the
+    /// headroom.
     fn reserve_space(&self) -> Result<(), StoreError> {
         self.allocate(&self.lock_shared())?;
         let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
@@ -330,7 +365,10 @@ impl Backend for Lmdb {
             let stat = table.stat(&txn).map_err(|error| db_error(&self.dir, error))?;
             used_bytes += stat.non_free_page_size() as u64;
         }
-        let file = open.data.metadata().map_err(|error| io_error(&self.dir, "cannot be inspected", error))?;
+        let file = open
+            .data
+            .metadata()
+            .map_err(|error| io_error(&self.dir, "cannot be inspected", error))?;
         Ok(Usage {
             page_bytes: open.page_bytes,
             word_bits: usize::BITS,
@@ -358,16 +396,23 @@ fn take_lock(dir: &Path) -> Result<FileLock, StoreError> {
     lock_file(dir, file.map_err(|error| io_error(&path, "cannot be created", error))?)
 }
 
-/// Takes the lock for a read-only open. Returns `None` if the file system is read-only and has no lock file.
+/// Takes the lock for a read-only open. Returns `None` if the file system is read-only and has no
+/// lock file.
 fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
     let path = dir.join(LOCK);
     match File::open(&path) {
         Ok(file) => lock_file(dir, file).map(Some),
         // Root reads directories of the service's user, and must not create the target of a link.
-        Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => match take_lock(dir) {
-            Err(StoreError::Io { error, .. }) if error.kind() == ErrorKind::ReadOnlyFilesystem => Ok(None),
-            taken => taken.map(Some),
-        },
+        Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
+            match take_lock(dir) {
+                Err(StoreError::Io { error, .. })
+                    if error.kind() == ErrorKind::ReadOnlyFilesystem =>
+                {
+                    Ok(None)
+                }
+                taken => taken.map(Some),
+            }
+        }
         Err(error) => Err(io_error(&path, "cannot be read", error)),
     }
 }
@@ -385,11 +430,13 @@ fn data_path(dir: &Path) -> PathBuf {
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, StoreError> {
     let mut env = EnvOpenOptions::new().read_txn_without_tls();
     env.map_size(map_size(map_bytes, 64 << 10)?).max_dbs(Table::ALL.len() as u32);
-    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnGate` does what NO_LOCK leaves to the caller. That
-    // is not needed while the tables are opened, or for a copy: then only this thread uses the environment.
+    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnGate` does what NO_LOCK leaves
+    // to the caller. That is not needed while the tables are opened, or for a copy: then only this
+    // thread uses the environment.
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };
-    // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this
-    // process either, and Solder itself changes the file through LMDB only. It is on a local disk.
+    // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not
+    // opened twice in this process either, and Solder itself changes the file through LMDB only. It
+    // is on a local disk.
     unsafe { env.open(path) }.map_err(|error| db_error(path, error))
 }
 
@@ -406,7 +453,8 @@ fn make_tables(env: &Env<WithoutTls>) -> heed::Result<Tables> {
     Ok(opened.unwrap_commit())
 }
 
-/// Opens the existing tables. Returns `None` if there are none. A single transaction creates all of them.
+/// Opens the existing tables. Returns `None` if there are none. A single transaction creates all of
+/// them.
 fn find_tables(env: &Env<WithoutTls>) -> heed::Result<Option<Tables>> {
     let txn = env.read_txn()?;
     let opened = env.open_databases_and_commit(txn, |opener, txn| -> heed::Result<_> {
@@ -423,7 +471,8 @@ fn find_tables(env: &Env<WithoutTls>) -> heed::Result<Option<Tables>> {
     })
 }
 
-/// Rounds a map size up to whole pages, as LMDB requires. Fails if the size exceeds the address space.
+/// Rounds a map size up to whole pages, as LMDB requires. Fails if the size exceeds the address
+/// space.
 fn map_size(bytes: u64, page_bytes: u32) -> Result<usize, StoreError> {
     let unit = u64::from(page_bytes).max(64 << 10);
     usize::try_from(bytes.next_multiple_of(unit)).map_err(|_| StoreError::Full {
@@ -476,7 +525,10 @@ fn db_error(path: &Path, error: heed::Error) -> StoreError {
         error @ heed::Error::Mdb(MdbError::PageNotFound | MdbError::Corrupted) => {
             StoreError::Corrupt { what: format!("{dir}: {error}") }
         }
-        error => StoreError::Io { what: dir.to_string(), error: std::io::Error::other(error.to_string()) },
+        error => StoreError::Io {
+            what: dir.to_string(),
+            error: std::io::Error::other(error.to_string()),
+        },
     }
 }
 
@@ -485,8 +537,8 @@ struct ReadTxn<'a> {
     txn: RoTxn<'static, WithoutTls>,
     tables: Tables,
     dir: &'a Path,
-    /// Declared after `txn`, so that it is dropped after it. `None` for a defragmented copy, which only one thread has
-    /// open.
+    /// Declared after `txn`, so that it is dropped after it. `None` for a defragmented copy, which
+    /// only one thread has open.
     _guard: Option<ReadGuard<'a>>,
     _open: Option<EnvGuard<'a>>,
 }
@@ -527,7 +579,9 @@ macro_rules! snapshot {
     ($view:ident) => {
         impl Snapshot for $view<'_> {
             fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-                self.tables[table as usize].get(&self.txn, key).map_err(|error| db_error(self.dir, error))
+                self.tables[table as usize]
+                    .get(&self.txn, key)
+                    .map_err(|error| db_error(self.dir, error))
             }
 
             fn seek(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
@@ -546,8 +600,9 @@ macro_rules! snapshot {
             }
 
             fn pages(&self, table: Table) -> Result<u64, StoreError> {
-                let stat =
-                    self.tables[table as usize].stat(&self.txn).map_err(|error| db_error(self.dir, error))?;
+                let stat = self.tables[table as usize]
+                    .stat(&self.txn)
+                    .map_err(|error| db_error(self.dir, error))?;
                 Ok((stat.branch_pages + stat.leaf_pages + stat.overflow_pages) as u64)
             }
 

@@ -1,20 +1,23 @@
 //! Keeps LMDB from reusing pages that a read transaction still needs.
 //!
-//! LMDB normally tracks readers in `lock.mdb`, which it writes through a shared mapping. On a copy-on-write file system
-//! (btrfs), such a write can need a new block. If the disk is full, the kernel kills the process with SIGBUS. Solder
-//! therefore runs LMDB without the reader table (`NO_LOCK`), and this module provides two guarantees instead:
+//! LMDB normally tracks readers in `lock.mdb`, which it writes through a shared mapping. On a
+//! copy-on-write file system (btrfs), such a write can need a new block. If the disk is full, the
+//! kernel kills the process with SIGBUS. Solder therefore runs LMDB without the reader table
+//! (`NO_LOCK`), and this module provides two guarantees instead:
 //!
 //! - Only one write transaction is open at a time.
-//! - No snapshot older than commit `n - 1` is open when the write transaction after commit `n` starts. That transaction
-//!   reuses pages freed up to commit `n - 1` (`mdb_find_oldest` in LMDB's mdb.c).
+//! - No snapshot older than commit `n - 1` is open when the write transaction after commit `n`
+//!   starts. That transaction reuses pages freed up to commit `n - 1` (`mdb_find_oldest` in LMDB's
+//!   mdb.c).
 //!
-//! Each read transaction is registered under the current commit count, and its snapshot is at least that new. A reader
-//! can stay open across one commit without delaying any write. The write that starts after a second commit waits for
-//! it.
+//! Each read transaction is registered under the current commit count, and its snapshot is at least
+//! that new. A reader can stay open across one commit without delaying any write. The write that
+//! starts after a second commit waits for it.
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 
-/// The number of snapshot generations that can be open: the last commit, the one before, and the one in progress.
+/// The number of snapshot generations that can be open: the last commit, the one before, and the
+/// one in progress.
 const GENERATIONS: usize = 3;
 
 const NO_PANIC: &str = "the lock is not poisoned";
@@ -29,29 +32,34 @@ pub(super) struct TxnGate {
 
 #[derive(Default)]
 struct GateState {
-    /// The number of write transactions so far. Aborted ones count, too; then writes wait for readers a little earlier
-    /// than necessary.
+    /// The number of write transactions so far. Aborted ones count, too; then writes wait for
+    /// readers a little earlier than necessary.
     commits: usize,
-    /// The number of open read transactions, indexed by the commit count at their start, modulo `GENERATIONS`.
+    /// The number of open read transactions, indexed by the commit count at their start, modulo
+    /// `GENERATIONS`.
     open: [usize; GENERATIONS],
-    /// A writer is waiting for a reader to finish. Readers only signal the condition variable if this is set.
+    /// A writer is waiting for a reader to finish. Readers only signal the condition variable if
+    /// this is set.
     writer_waits: bool,
 }
 
 impl GateState {
-    /// Returns whether a reader from two commits ago is still open. Modulo 3, `commits + 1` equals `commits - 2`.
+    /// Returns whether a reader from two commits ago is still open. Modulo 3, `commits + 1` equals
+    /// `commits - 2`.
     fn has_stale_reader(&self) -> bool {
         self.open[(self.commits + 1) % GENERATIONS] > 0
     }
 }
 
-/// A guard for a read transaction. Take it before the transaction starts, and hold it until the transaction ends.
+/// A guard for a read transaction. Take it before the transaction starts, and hold it until the
+/// transaction ends.
 pub(super) struct ReadGuard<'a> {
     gate: &'a TxnGate,
     generation: usize,
 }
 
-/// A guard for a write transaction. Take it before the transaction starts, and hold it until the transaction ends.
+/// A guard for a write transaction. Take it before the transaction starts, and hold it until the
+/// transaction ends.
 pub(super) struct WriteGuard<'a> {
     gate: &'a TxnGate,
     _exclusive: MutexGuard<'a, ()>,
@@ -101,7 +109,8 @@ impl Drop for WriteGuard<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::mpsc, thread};
+    use std::sync::mpsc;
+    use std::thread;
 
     use super::*;
 

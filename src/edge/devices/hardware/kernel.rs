@@ -1,15 +1,18 @@
 //! GPIO lines through the kernel's character devices (`/dev/gpiochip*`).
 //!
-//! The numbers of these files differ between kernels and boards, so a line is found by its name or by its chip's label.
-//! Setting a line takes microseconds, or up to a millisecond on an expander behind a slow bus.
+//! The numbers of these files differ between kernels and boards, so a line is found by its name or
+//! by its chip's label. Setting a line takes microseconds, or up to a millisecond on an expander
+//! behind a slow bus.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::task::{Context, Poll};
-use std::{io, time::Duration};
+use std::time::Duration;
 
 use async_io::Async;
 use gpiocdev::chip::{Chip, chips};
-use gpiocdev::line::{self, Direction, EdgeDetection::BothEdges, EdgeEvent, EdgeKind};
+use gpiocdev::line::EdgeDetection::BothEdges;
+use gpiocdev::line::{self, Direction, EdgeEvent, EdgeKind};
 use gpiocdev::{Error, Request};
 use solder_control::device::{Bias, Level, ListedLine, direction};
 
@@ -45,7 +48,8 @@ pub(super) fn line_address(line: &str) -> Result<String, String> {
 /// Opens all chips, and reads their names and the names of their lines.
 fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
     let paths = chips().map_err(|error| format!("cannot list this board's GPIO chips: {error}"))?;
-    let first = paths.first().ok_or("this machine has no GPIO chip. On a PC, use --gpio simulated")?;
+    let first =
+        paths.first().ok_or("this machine has no GPIO chip. On a PC, use --gpio simulated")?;
     let read = |path: &PathBuf| {
         // Skip a chip that has just been removed.
         let chip = Chip::from_path(path).ok()?;
@@ -57,10 +61,15 @@ fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
     };
     let all: (Vec<OpenChip>, Vec<line_names::ChipNames>) = paths.iter().filter_map(read).unzip();
     let advice = "The user that runs Solder must be in the group 'gpio'";
-    if all.0.is_empty() { Err(format!("cannot open {}. {advice}", first.display())) } else { Ok(all) }
+    if all.0.is_empty() {
+        Err(format!("cannot open {}. {advice}", first.display()))
+    } else {
+        Ok(all)
+    }
 }
 
-/// Returns the name of the chip's parent device, such as the address of an I2C expander. Empty if it is unknown.
+/// Returns the name of the chip's parent device, such as the address of an I2C expander. Empty if
+/// it is unknown.
 fn device(chip: &str) -> String {
     let dir = Path::new("/sys/bus/gpio/devices").join(chip).canonicalize();
     let name = |dir: PathBuf| Some(dir.parent()?.file_name()?.to_string_lossy().into_owned());
@@ -68,7 +77,11 @@ fn device(chip: &str) -> String {
 }
 
 /// Requests a device's line from the kernel. An output starts at `level`.
-pub(super) fn request(name: &str, device: &DeviceConfig, level: Level) -> Result<KernelLine, String> {
+pub(super) fn request(
+    name: &str,
+    device: &DeviceConfig,
+    level: Level,
+) -> Result<KernelLine, String> {
     let (mut all, names) = open_chips()?;
     let ((index, offset), warning) = line_names::find(&names, &device.line)?;
     if let Some(warning) = warning {
@@ -86,7 +99,9 @@ pub(super) fn request(name: &str, device: &DeviceConfig, level: Level) -> Result
         HardwareKind::Input(time) => {
             builder.as_input().with_edge_detection(BothEdges).with_debounce_period(time)
         }
-        HardwareKind::Output(Drive::OpenDrain) => builder.as_output(value).with_drive(line::Drive::OpenDrain),
+        HardwareKind::Output(Drive::OpenDrain) => {
+            builder.as_output(value).with_drive(line::Drive::OpenDrain)
+        }
         HardwareKind::Output(Drive::OpenSource) => {
             builder.as_output(value).with_drive(line::Drive::OpenSource)
         }
@@ -105,7 +120,8 @@ pub(super) fn request(name: &str, device: &DeviceConfig, level: Level) -> Result
         Ok(info) if info.used => format!("{} is in use by {:?}", device.line, info.consumer),
         _ => format!("cannot use {}: {}", device.line, io_error(error)),
     })?;
-    let request = Async::new(request).map_err(|error| format!("cannot watch {}: {error}", device.line))?;
+    let request =
+        Async::new(request).map_err(|error| format!("cannot watch {}: {error}", device.line))?;
     Ok(KernelLine { request, last_seqno: 0 })
 }
 
@@ -114,7 +130,8 @@ fn poll_event(request: &Async<Request>, context: &mut Context<'_>) -> Poll<io::R
     while !request.get_ref().has_edge_event().map_err(io_error)? {
         std::task::ready!(request.poll_readable(context))?;
     }
-    // `Request::read_edge_event` of gpiocdev 0.8 takes up to eight events from the kernel, and drops all but the first.
+    // `Request::read_edge_event` of gpiocdev 0.8 takes up to eight events from the kernel, and
+    // drops all but the first.
     Poll::Ready(request.get_ref().new_edge_event_buffer(1).read_event().map_err(io_error))
 }
 
@@ -129,11 +146,14 @@ impl OutputLine for KernelLine {
         self.request.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
     }
 
-    /// An output has no events, so it becomes readable only when its chip is removed. Kernels before 6.6 do not wake
-    /// the process for that. On those, the removal is noticed at the next wakeup for another reason.
+    /// An output has no events, so it becomes readable only when its chip is removed. Kernels
+    /// before 6.6 do not wake the process for that. On those, the removal is noticed at the next
+    /// wakeup for another reason.
     fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let event = std::task::ready!(poll_event(&self.request, context));
-        Poll::Ready(event.err().unwrap_or_else(|| io::Error::other("the output has become an input")))
+        Poll::Ready(
+            event.err().unwrap_or_else(|| io::Error::other("the output has become an input")),
+        )
     }
 }
 

@@ -1,14 +1,14 @@
 //! Resolves line names on a board with any number of GPIO chips.
 //!
-//! Line names come from the board's device tree or from the chip's driver. Many lines have no name. Two chips of the
-//! same model have identical line names and identical labels.
+//! Line names come from the board's device tree or from the chip's driver. Many lines have no name.
+//! Two chips of the same model have identical line names and identical labels.
 
 /// The label prefix of the chips that provide the lines of a Raspberry Pi's pin header.
 const HEADER_LABEL_PREFIX: &str = "pinctrl-";
 
 pub(super) struct ChipNames {
-    /// The chip's label (`pinctrl-bcm2711`), its parent device (`1-0020` on an I2C bus), and its file name. Users see
-    /// the first of these names that no other chip has.
+    /// The chip's label (`pinctrl-bcm2711`), its parent device (`1-0020` on an I2C bus), and its
+    /// file name. Users see the first of these names that no other chip has.
     pub(super) names: [String; 3],
     /// The offset and the kernel's name of each line.
     pub(super) lines: Vec<(u32, String)>,
@@ -35,15 +35,17 @@ impl ChipNames {
     fn offsets_named(&self, name: &str) -> Vec<u32> {
         let named = self.lines.iter().filter(|(_, other)| other == name);
         let named: Vec<u32> = named.map(|(offset, _)| *offset).collect();
-        // Fall back to the offset, which is correct on all models. Older kernels do not name lines, and GPIO0 and GPIO1
-        // are named after their function.
+        // Fall back to the offset, which is correct on all models. Older kernels do not name lines,
+        // and GPIO0 and GPIO1 are named after their function.
         let offset = name.strip_prefix("GPIO").and_then(|offset| offset.parse().ok());
-        let offset = offset.filter(|offset| named.is_empty() && self.is_header() && self.has_offset(*offset));
+        let offset = offset
+            .filter(|offset| named.is_empty() && self.is_header() && self.has_offset(*offset));
         named.into_iter().chain(offset).collect()
     }
 }
 
-/// Returns the `chip:offset` name that selects exactly this line in a config, such as `pinctrl-bcm2711:17`.
+/// Returns the `chip:offset` name that selects exactly this line in a config, such as
+/// `pinctrl-bcm2711:17`.
 pub(super) fn address(chips: &[ChipNames], (chip, offset): LinePosition) -> String {
     let is_unique = |name: &&String| {
         chips.iter().filter(|other| other.names.contains(name)).count() == 1 && !name.is_empty()
@@ -52,17 +54,23 @@ pub(super) fn address(chips: &[ChipNames], (chip, offset): LinePosition) -> Stri
     format!("{}:{offset}", names.iter().find(is_unique).unwrap_or(&names[2]))
 }
 
-/// Returns the line's name if that name selects exactly this line. Otherwise returns its `chip:offset` name.
+/// Returns the line's name if that name selects exactly this line. Otherwise returns its
+/// `chip:offset` name.
 pub(super) fn name(chips: &[ChipNames], (chip, offset): LinePosition) -> String {
     let name = chips[chip].lines.iter().find(|(other, _)| *other == offset).map(|(_, name)| name);
     let name = name.filter(|name| all(chips, name).is_ok_and(|all| all == [(chip, offset)]));
     name.cloned().unwrap_or_else(|| address(chips, (chip, offset)))
 }
 
-/// Resolves a line name. Also returns a warning if the name is ambiguous. The error is a message for the user.
-pub(super) fn find(chips: &[ChipNames], line: &str) -> Result<(LinePosition, Option<String>), String> {
+/// Resolves a line name. Also returns a warning if the name is ambiguous. The error is a message
+/// for the user.
+pub(super) fn find(
+    chips: &[ChipNames],
+    line: &str,
+) -> Result<(LinePosition, Option<String>), String> {
     let all = all(chips, line)?;
-    // Version 0.1 used the first match, so an ambiguous name is only a warning and existing configs keep working.
+    // Version 0.1 used the first match, so an ambiguous name is only a warning and existing configs
+    // keep working.
     let warning = (all.len() > 1).then(|| {
         let addresses: Vec<String> = all.iter().map(|position| address(chips, *position)).collect();
         let (count, choices) = (addresses.len(), addresses.join(" or "));
@@ -76,14 +84,16 @@ pub(super) fn find(chips: &[ChipNames], line: &str) -> Result<(LinePosition, Opt
 
 /// Returns the lines that match this name. The result is never empty.
 fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
-    let parts = line.rsplit_once(':').and_then(|(chip, offset)| Some((chip, offset.parse::<u32>().ok()?)));
+    let parts =
+        line.rsplit_once(':').and_then(|(chip, offset)| Some((chip, offset.parse::<u32>().ok()?)));
     if let Some((chip_name, offset)) = parts {
-        let all = (0..chips.len()).filter(|chip| chips[*chip].names.iter().any(|name| name == chip_name));
+        let all =
+            (0..chips.len()).filter(|chip| chips[*chip].names.iter().any(|name| name == chip_name));
         let all: Vec<LinePosition> = all.map(|chip| (chip, offset)).collect();
         return match &all[..] {
-            [] => {
-                Err(format!("there is no GPIO chip {chip_name:?}. Run `solder gpio list` to see all lines"))
-            }
+            [] => Err(format!(
+                "there is no GPIO chip {chip_name:?}. Run `solder gpio list` to see all lines"
+            )),
             [(chip, _)] if !chips[*chip].has_offset(offset) => {
                 Err(format!("{chip_name} has no line {offset}"))
             }
@@ -100,7 +110,9 @@ fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
     let all: Vec<LinePosition> = (0..chips.len()).flat_map(lines_on).collect();
     let header: Vec<_> = all.iter().copied().filter(|(chip, _)| chips[*chip].is_header()).collect();
     match (&all[..], &header[..]) {
-        ([], _) => Err(format!("there is no line {line:?}. Run `solder gpio list` to see all lines")),
+        ([], _) => {
+            Err(format!("there is no line {line:?}. Run `solder gpio list` to see all lines"))
+        }
         // An expander may repeat the names of the header.
         (_, [position]) => Ok(vec![*position]),
         _ => Ok(all),
@@ -112,7 +124,8 @@ mod tests {
     use super::*;
 
     fn chip(names: [&str; 3], lines: &[&str]) -> ChipNames {
-        let lines = lines.iter().enumerate().map(|(offset, name)| (offset as u32, (*name).to_owned()));
+        let lines =
+            lines.iter().enumerate().map(|(offset, name)| (offset as u32, (*name).to_owned()));
         ChipNames { names: names.map(str::to_owned), lines: lines.collect() }
     }
 
@@ -169,7 +182,8 @@ mod tests {
     #[test]
     fn every_line_is_listed_under_a_name_that_finds_it() {
         let board = board();
-        let addresses = |chip: usize| board[chip].lines.iter().map(move |(offset, _)| (chip, *offset));
+        let addresses =
+            |chip: usize| board[chip].lines.iter().map(move |(offset, _)| (chip, *offset));
         let all: Vec<LinePosition> = (0..board.len()).flat_map(addresses).collect();
         let names: Vec<String> = all.iter().map(|position| name(&board, *position)).collect();
         for (place, name) in all.iter().zip(&names) {

@@ -7,17 +7,17 @@ mod sensor_channels;
 mod simulated;
 mod sysfs;
 
+use std::io;
+use std::path::Path;
 use std::task::{Context, Poll};
-use std::{io, path::Path};
 
 use solder_control::device::{Level, ListedLine};
-
-use super::settings::{DeviceConfig, GpioBackend, HardwareKind};
 
 pub use self::sensor::{SensorConfig, SensorSource};
 pub use self::sensor_channels::{sensor_names, unit_of_sensor};
 use self::simulated::{SimulatedChip, SimulatedDimmer};
 use self::sysfs::{Led, PwmChannel};
+use super::settings::{DeviceConfig, GpioBackend, HardwareKind};
 
 const SYSFS_ROOT: &str = "/sys";
 
@@ -29,8 +29,8 @@ pub(super) trait OutputLine {
         false
     }
 
-    /// Resolves with the error once the chip is removed. For LEDs and PWM channels, only a failed `set` reveals a
-    /// removal.
+    /// Resolves with the error once the chip is removed. For LEDs and PWM channels, only a failed
+    /// `set` reveals a removal.
     fn poll_lost(&mut self, _: &mut Context<'_>) -> Poll<io::Error> {
         Poll::Pending
     }
@@ -45,7 +45,8 @@ pub(super) trait InputLine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EdgeChange {
     pub(super) is_on: bool,
-    /// The number of edges since the last change was returned. More than one means that events were lost.
+    /// The number of edges since the last change was returned. More than one means that events were
+    /// lost.
     pub(super) edges: u32,
 }
 
@@ -62,8 +63,8 @@ impl Hardware {
         }
     }
 
-    /// Lists all lines of the board in chip order, including lines that other programs use. The error explains why no
-    /// line can be used.
+    /// Lists all lines of the board in chip order, including lines that other programs use. The
+    /// error explains why no line can be used.
     pub(super) fn lines(&self) -> Result<Vec<ListedLine>, String> {
         match self {
             Hardware::Kernel => kernel::lines(),
@@ -71,14 +72,16 @@ impl Hardware {
         }
     }
 
-    /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a GPIO line, returns
-    /// its `chip:offset` name. The error is a message for the user.
+    /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a
+    /// GPIO line, returns its `chip:offset` name. The error is a message for the user.
     pub(super) fn locate(&self, device: &DeviceConfig) -> Result<Option<String>, String> {
         match (&device.kind, self) {
             (HardwareKind::Sensor(sensor), _) => sensor.source.check().map(|()| None),
             (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
             (HardwareKind::Led(name), _) => sysfs::led(Path::new(SYSFS_ROOT), name).map(|_| None),
-            (HardwareKind::Pwm(pwm), _) => sysfs::check_channel(Path::new(SYSFS_ROOT), pwm).map(|()| None),
+            (HardwareKind::Pwm(pwm), _) => {
+                sysfs::check_channel(Path::new(SYSFS_ROOT), pwm).map(|()| None)
+            }
             (_, Hardware::Kernel) => kernel::line_address(&device.line).map(Some),
             (_, Hardware::Simulated(_)) => simulated::line_address(device).map(Some),
         }
@@ -97,13 +100,19 @@ impl Hardware {
                 Box::new(SimulatedDimmer)
             }
             (HardwareKind::Led(name), _) => Box::new(Led::open(sys, name, level)?),
-            (HardwareKind::Pwm(pwm), _) => Box::new(PwmChannel::open(sys, pwm, device.is_active_low, level)?),
+            (HardwareKind::Pwm(pwm), _) => {
+                Box::new(PwmChannel::open(sys, pwm, device.is_active_low, level)?)
+            }
             (_, Hardware::Kernel) => Box::new(kernel::request(name, device, level)?),
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })
     }
 
-    pub(super) fn open_input(&self, name: &str, device: &DeviceConfig) -> Result<Box<dyn InputLine>, String> {
+    pub(super) fn open_input(
+        &self,
+        name: &str,
+        device: &DeviceConfig,
+    ) -> Result<Box<dyn InputLine>, String> {
         match self {
             Hardware::Kernel => Ok(Box::new(kernel::request(name, device, Level::OFF)?)),
             Hardware::Simulated(simulated) => Ok(Box::new(simulated.request(name, device)?)),

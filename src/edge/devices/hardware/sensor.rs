@@ -1,8 +1,8 @@
-//! The kinds of sensor, and how to read them: from the kernel's files, from files that programs write, and from the
-//! output of programs.
+//! The kinds of sensor, and how to read them: from the kernel's files, from files that programs
+//! write, and from the output of programs.
 //!
-//! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The controller, MQTT
-//! and the web UI see only a number and a unit.
+//! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The
+//! controller, MQTT and the web UI see only a number and a unit.
 //!
 //! ```text
 //!   21562                                      a file of /sys, in thousandths of a degree
@@ -13,15 +13,15 @@
 //!   21,5 °C                                    a file written by a script
 //! ```
 
+use std::fs::File;
 use std::io::{self, Read as _};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fs::File, ops::RangeInclusive};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use solder_base::input;
-use solder_base::signal::unblock;
 use solder_control::device::controller::SensorSpec;
 
 use super::SYSFS_ROOT;
@@ -29,20 +29,24 @@ use super::sensor_channels::{self, SensorChannel};
 use crate::devices::check::{check_file, check_program};
 use crate::programs::{Program, ProgramRunner};
 
-/// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each thermometer.
+/// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each
+/// thermometer.
 const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// Larger than any sensor value. The limit matters if the file is not a sensor.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// The first two digits of the names of 1-Wire thermometers: DS18S20, DS1822, DS18B20, DS1825, DS28EA00.
+/// The first two digits of the names of 1-Wire thermometers: DS18S20, DS1822, DS18B20, DS1825,
+/// DS28EA00.
 const THERMOMETER_FAMILIES: [&str; 5] = ["10", "22", "28", "3b", "42"];
 
-/// The value that a 1-Wire thermometer returns between power-on and its first measurement, in thousandths of a degree.
+/// The value that a 1-Wire thermometer returns between power-on and its first measurement, in
+/// thousandths of a degree.
 const POWER_ON_VALUE: f64 = 85_000.0;
 
-/// A 1-Wire thermometer's reading of 85 °C is accepted only if the previous reading was this close to it. A boiler can
-/// really have 85 °C, but a larger jump within one interval indicates a loose contact.
+/// A 1-Wire thermometer's reading of 85 °C is accepted only if the previous reading was this close
+/// to it. A boiler can really have 85 °C, but a larger jump within one interval indicates a loose
+/// contact.
 const POWER_ON_MARGIN: f64 = 10_000.0;
 
 /// Units are short. A longer text after the number is more likely an error message.
@@ -78,7 +82,8 @@ pub struct SensorConfig {
 /// The kinds of sensor, by where their number comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SensorSource {
-    /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
+    /// A file that the kernel or a program updates, or the name of a kernel sensor such as
+    /// `bme280/temperature`.
     File(PathBuf),
     /// A program that prints the number.
     Program(Program),
@@ -91,7 +96,8 @@ impl SensorConfig {
     /// Applies the scale and the offset, and rejects an implausible result.
     pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, String> {
         let value = number * self.scale + self.offset;
-        let implausible = || format!("the value {value:.3} is outside `min` and `max`. Check the sensor");
+        let implausible =
+            || format!("the value {value:.3} is outside `min` and `max`. Check the sensor");
         self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
     }
 
@@ -115,7 +121,8 @@ impl SensorSource {
         }
     }
 
-    /// Returns the number as it was read, and the value with the kernel's scale. `previous` is the previous number.
+    /// Returns the number as it was read, and the value with the kernel's scale. `previous` is the
+    /// previous number.
     pub(in crate::devices) async fn read(
         self,
         runner: ProgramRunner,
@@ -123,8 +130,9 @@ impl SensorSource {
         previous: Option<f64>,
     ) -> Result<(f64, f64), String> {
         match self {
-            // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
-            SensorSource::File(file) => unblock(move || read_scaled(&file, previous)).await,
+            // A sensor on a slow bus takes up to a second, and one on a broken bus may never
+            // return.
+            SensorSource::File(file) => smol::unblock(move || read_scaled(&file, previous)).await,
             SensorSource::Program(program) => match &*runner.run(name, program, None).await? {
                 "" => Err("the sensor's program printed nothing".to_owned()),
                 text => parse_number(text)
@@ -135,11 +143,13 @@ impl SensorSource {
     }
 }
 
-/// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be
-/// loaded later.
+/// A relative path that does not exist is the name of a sensor. It is looked up for each read,
+/// because a driver may be loaded later.
 fn named_channel(file: &Path) -> Result<Option<SensorChannel>, String> {
     let is_name = file.is_relative() && !file.exists();
-    is_name.then(|| sensor_channels::find(Path::new(SYSFS_ROOT), &file.to_string_lossy())).transpose()
+    is_name
+        .then(|| sensor_channels::find(Path::new(SYSFS_ROOT), &file.to_string_lossy()))
+        .transpose()
 }
 
 fn read_scaled(file: &Path, previous: Option<f64>) -> Result<(f64, f64), String> {
@@ -154,11 +164,12 @@ fn read_number(file: &Path, previous: Option<f64>) -> Result<f64, String> {
         io::ErrorKind::NotFound => ERROR_MISSING.to_owned(),
         _ => format!("cannot be read: {error}"),
     });
-    read.and_then(|text| parse(file, &text, previous)).map_err(|error| format!("{} {error}", file.display()))
+    read.and_then(|text| parse(file, &text, previous))
+        .map_err(|error| format!("{} {error}", file.display()))
 }
 
-/// Parses the content of a sensor's file, and rejects the known failures of 1-Wire thermometers. An error is the rest
-/// of a sentence that starts with the file's name.
+/// Parses the content of a sensor's file, and rejects the known failures of 1-Wire thermometers. An
+/// error is the rest of a sentence that starts with the file's name.
 fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, String> {
     let one_wire = text.split_once("crc=");
     // A grounded data line passes the checksum test, because the checksum of zeros is zero.
@@ -181,10 +192,12 @@ fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, String> 
     }
 }
 
-/// Reads a file in any encoding. A degree sign in another encoding is no reason to reject the number.
+/// Reads a file in any encoding. A degree sign in another encoding is no reason to reject the
+/// number.
 fn read(file: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
-    let mut file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(file)?.take(FILE_BYTES_MAX);
+    let mut file =
+        File::options().read(true).custom_flags(libc::O_NONBLOCK).open(file)?.take(FILE_BYTES_MAX);
     let is_pipe = file.get_ref().metadata()?.file_type().is_fifo();
     let deadline = Instant::now() + FILE_TIME_LIMIT;
     // A pipe or a serial port that stays silent must not occupy this thread forever.
@@ -205,8 +218,8 @@ fn read(file: &Path) -> io::Result<String> {
     Ok(input::decode_text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Tells whether the file belongs to a 1-Wire thermometer. Once links are resolved, its files are below a directory
-/// such as `28-0316a2790dd1`. This includes its `hwmon` files.
+/// Tells whether the file belongs to a 1-Wire thermometer. Once links are resolved, its files are
+/// below a directory such as `28-0316a2790dd1`. This includes its `hwmon` files.
 fn is_thermometer(file: &Path) -> bool {
     let path = file.canonicalize().unwrap_or_else(|_| file.to_owned());
     path.iter().any(|part| is_thermometer_id(&part.to_string_lossy()))
@@ -219,8 +232,8 @@ pub(super) fn is_thermometer_id(name: &str) -> bool {
     })
 }
 
-/// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. The error quotes the text and names the
-/// problem.
+/// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. The error quotes the
+/// text and names the problem.
 fn parse_number(text: &str) -> Result<f64, String> {
     let text = input::unquote(text);
     let invalid = |what: &str| {
@@ -239,7 +252,10 @@ fn parse_number(text: &str) -> Result<f64, String> {
     let unit = unit.trim();
     let is_unit = |char: char| !char.is_whitespace() && !char.is_ascii_digit();
     // `0xff` must not be read as 0 with the unit `xff`.
-    if !unit.chars().all(is_unit) || unit.chars().count() > UNIT_CHARS_MAX || unit.starts_with(['x', 'X']) {
+    if !unit.chars().all(is_unit)
+        || unit.chars().count() > UNIT_CHARS_MAX
+        || unit.starts_with(['x', 'X'])
+    {
         return Err(invalid("is not a number"));
     }
     if let Some((integer, fraction)) = digits.split_once(',')
@@ -247,7 +263,9 @@ fn parse_number(text: &str) -> Result<f64, String> {
         && fraction.bytes().all(|byte| byte.is_ascii_digit())
         && !matches!(integer.trim_start_matches(['+', '-']), "" | "0")
     {
-        return Err(invalid("has an ambiguous comma. Use a decimal point, and no thousands separator"));
+        return Err(invalid(
+            "has an ambiguous comma. Use a decimal point, and no thousands separator",
+        ));
     }
     let digits = if digits.contains('.') { digits.to_owned() } else { digits.replace(',', ".") };
     finite(&digits).ok_or_else(|| invalid("is not a number"))
@@ -255,7 +273,8 @@ fn parse_number(text: &str) -> Result<f64, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::symlink};
+    use std::fs;
+    use std::os::unix::fs::symlink;
 
     use tempfile::TempDir;
 
@@ -270,13 +289,17 @@ mod tests {
 
     fn refused(result: Result<f64, String>, file: &Path, what: &str) {
         let error = result.expect_err(what);
-        assert!(error.starts_with(&format!("{} ", file.display())) && error.contains(what), "{error}");
+        assert!(
+            error.starts_with(&format!("{} ", file.display())) && error.contains(what),
+            "{error}"
+        );
     }
 
     #[test]
     fn a_thermometer_after_power_on_has_no_temperature() {
         let dir = TempDir::new().expect("a temporary directory");
-        let answer = "50 05 4b 46 7f ff 0c 10 1c : crc=1c YES\n50 05 4b 46 7f ff 0c 10 1c t=85000\n";
+        let answer =
+            "50 05 4b 46 7f ff 0c 10 1c : crc=1c YES\n50 05 4b 46 7f ff 0c 10 1c t=85000\n";
         let device = "devices/w1_bus_master1/28-0316a2790dd1";
         symlink(dir.path().join(device), dir.path().join("boiler")).expect("free space");
         for (name, text) in [
@@ -297,7 +320,9 @@ mod tests {
         let link = dir.path().join("boiler/temperature");
         refused(read_number(&link, None), &link, "losing power");
         // A processor may have 85 °C at any time, and so may a thermocouple on the same bus.
-        for name in ["class/thermal/thermal_zone0/temp", "26-0316a2790dd1/x", "28-12/x", "2026-12-28/x"] {
+        for name in
+            ["class/thermal/thermal_zone0/temp", "26-0316a2790dd1/x", "28-12/x", "2026-12-28/x"]
+        {
             assert_eq!(read_number(&file(&dir, name, "85000\n"), None), Ok(85_000.0), "{name}");
         }
     }
@@ -326,13 +351,18 @@ mod tests {
             refused(read_number(&empty, None), &empty, "is empty");
         }
         let text = file(&dir, "level", "sensor timeout\n");
-        refused(read_number(&text, None), &text, "contains \"sensor timeout\", which is not a number");
+        refused(
+            read_number(&text, None),
+            &text,
+            "contains \"sensor timeout\", which is not a number",
+        );
     }
 
     #[test]
     fn numbers_as_programs_write_them() {
         let dir = TempDir::new().expect("a temporary directory");
-        let utf16: Vec<u8> = "\u{feff}21,5 °C\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16: Vec<u8> =
+            "\u{feff}21,5 °C\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [utf16, b"\xef\xbb\xbf21.5\r\n".to_vec(), b"21.5 \xb0C\n".to_vec()] {
             assert_eq!(read_number(&file(&dir, "level", &bytes), None), Ok(21.5), "{bytes:?}");
         }
@@ -377,7 +407,10 @@ mod tests {
             );
         }
         for text in ["1,250", "-21,562 l"] {
-            assert!(parse_number(text).is_err_and(|error| error.contains("ambiguous comma")), "{text}");
+            assert!(
+                parse_number(text).is_err_and(|error| error.contains("ambiguous comma")),
+                "{text}"
+            );
         }
     }
 
@@ -385,7 +418,8 @@ mod tests {
     fn the_output_of_a_program_is_parsed_like_a_file() {
         let run = |script: &str| {
             let argv = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
-            let program = crate::programs::Program { argv, time_limit: std::time::Duration::from_secs(60) };
+            let program =
+                crate::programs::Program { argv, time_limit: std::time::Duration::from_secs(60) };
             smol::block_on(SensorSource::Program(program).read(
                 ProgramRunner::default(),
                 "a".to_owned(),
@@ -393,7 +427,9 @@ mod tests {
             ))
         };
         assert_eq!(run("echo 21,5 °C"), Ok((21.5, 21.5)));
-        assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is not")));
+        assert!(
+            run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is not"))
+        );
         assert!(run("true").is_err_and(|error| error.contains("printed nothing")));
     }
 }

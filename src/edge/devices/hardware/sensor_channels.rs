@@ -1,4 +1,5 @@
-//! Finds the kernel's sensors by names that stay the same, because the numbers in their paths change between boots.
+//! Finds the kernel's sensors by names that stay the same, because the numbers in their paths
+//! change between boots.
 //!
 //! | name | file |
 //! |---|---|
@@ -8,20 +9,20 @@
 //! | `28-0316a2790dd1` | `bus/w1/devices/28-0316a2790dd1/w1_slave` |
 //! | `cpu/temperature` | the processor's thermal zone or hwmon chip |
 //!
-//! Paths are relative to `/sys`. IIO (Industrial I/O) and hwmon are the kernel's two subsystems for sensor chips.
+//! Paths are relative to `/sys`. IIO (Industrial I/O) and hwmon are the kernel's two subsystems for
+//! sensor chips.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use solder_base::collections::CompactSort as _;
-
-use super::{SYSFS_ROOT, sensor::is_thermometer_id};
+use super::SYSFS_ROOT;
+use super::sensor::is_thermometer_id;
 
 /// A quantity's name and unit, and then its channel type and factor in IIO and in hwmon.
 type Quantity = (&'static str, &'static str, [(&'static str, f64); 2]);
 
-/// From the kernel's `sysfs-bus-iio` and `sysfs-class-hwmon`. A new quantity needs a row here, and one in
-/// `mqtt::classes` if Home Assistant has a class for it.
+/// From the kernel's `sysfs-bus-iio` and `sysfs-class-hwmon`. A new quantity needs a row here, and
+/// one in `mqtt::classes` if Home Assistant has a class for it.
 const QUANTITIES: [Quantity; 10] = [
     ("temperature", "°C", [("temp", 1e-3), ("temp", 1e-3)]),
     ("humidity", "%", [("humidityrelative", 1e-3), ("humidity", 1e-3)]),
@@ -55,8 +56,13 @@ pub(super) struct SensorChannel {
 /// The unit that a sensor of this name has. `None`: the text is not such a name.
 pub fn unit_of_sensor(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
-    let Some((_, channel)) = name.split_once('/') else { return is_thermometer_id(&name).then_some("°C") };
-    QUANTITIES.iter().find(|(quantity, ..)| is_numbered(channel, quantity)).map(|(_, unit, _)| *unit)
+    let Some((_, channel)) = name.split_once('/') else {
+        return is_thermometer_id(&name).then_some("°C");
+    };
+    QUANTITIES
+        .iter()
+        .find(|(quantity, ..)| is_numbered(channel, quantity))
+        .map(|(_, unit, _)| *unit)
 }
 
 /// The names of this board's sensors. It reads no values, so it does not wait for a bus.
@@ -66,8 +72,9 @@ pub fn sensor_names() -> Vec<String> {
 
 pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, String> {
     let all = channels(sys);
-    let mut found =
-        all.iter().filter(|channel| channel.names.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
+    let mut found = all
+        .iter()
+        .filter(|channel| channel.names.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
     let problem = match (found.next(), found.next()) {
         (Some(channel), None) => return Ok(channel.clone()),
         (None, _) => "was not found. Check its wiring and its dtoverlay line",
@@ -79,29 +86,40 @@ pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, String> {
 
 /// The shortest unique name of each channel.
 fn names(all: &[SensorChannel]) -> Vec<String> {
-    let is_unique = |name: &&String| all.iter().filter(|other| other.names.contains(name)).count() == 1;
-    let mut names =
-        Vec::from_iter(all.iter().filter_map(|channel| channel.names.iter().find(is_unique).cloned()));
-    names.compact_sort();
+    let is_unique =
+        |name: &&String| all.iter().filter(|other| other.names.contains(name)).count() == 1;
+    let mut names = Vec::from_iter(
+        all.iter().filter_map(|channel| channel.names.iter().find(is_unique).cloned()),
+    );
+    names.sort();
     names
 }
 
-/// Lists all sensors: 1-Wire thermometers, the processor's temperature, and the channels of IIO and hwmon chips.
+/// Lists all sensors: 1-Wire thermometers, the processor's temperature, and the channels of IIO and
+/// hwmon chips.
 fn channels(sys: &Path) -> Vec<SensorChannel> {
-    let thermometer =
-        |name: &str, file| SensorChannel { names: vec![name.to_owned()], file, offset: 0.0, scale: 1e-3 };
-    let one_wire = entries(&sys.join("bus/w1/devices")).into_iter().filter(|(id, _)| is_thermometer_id(id));
+    let thermometer = |name: &str, file| SensorChannel {
+        names: vec![name.to_owned()],
+        file,
+        offset: 0.0,
+        scale: 1e-3,
+    };
+    let one_wire =
+        entries(&sys.join("bus/w1/devices")).into_iter().filter(|(id, _)| is_thermometer_id(id));
     let mut all = Vec::from_iter(one_wire.map(|(id, dir)| thermometer(&id, dir.join("w1_slave"))));
-    let mut processors = [("class/thermal", "type", "temp"), ("class/hwmon", "name", "temp1_input")]
-        .into_iter()
-        .flat_map(|(class, name, file)| {
-            let is_processor = move |dir: &PathBuf| {
-                CPU_NAME_PREFIXES.iter().any(|start| text(&dir.join(name)).starts_with(start))
-            };
-            let folders = entries(&sys.join(class)).into_iter().map(|(_, dir)| dir);
-            folders.filter(is_processor).map(move |dir| dir.join(file))
-        });
-    all.extend(processors.find(|file| file.exists()).map(|file| thermometer("cpu/temperature", file)));
+    let mut processors =
+        [("class/thermal", "type", "temp"), ("class/hwmon", "name", "temp1_input")]
+            .into_iter()
+            .flat_map(|(class, name, file)| {
+                let is_processor = move |dir: &PathBuf| {
+                    CPU_NAME_PREFIXES.iter().any(|start| text(&dir.join(name)).starts_with(start))
+                };
+                let folders = entries(&sys.join(class)).into_iter().map(|(_, dir)| dir);
+                folders.filter(is_processor).map(move |dir| dir.join(file))
+            });
+    all.extend(
+        processors.find(|file| file.exists()).map(|file| thermometer("cpu/temperature", file)),
+    );
     for (subsystem, (dir, prefix)) in SUBSYSTEMS.into_iter().enumerate() {
         for (_, chip) in entries(&sys.join(dir)) {
             all.extend(channels_of_chip(&chip, subsystem, prefix));
@@ -112,8 +130,9 @@ fn channels(sys: &Path) -> Vec<SensorChannel> {
 
 /// Lists the channels in one chip's directory. `subsystem` is an index into `SUBSYSTEMS`.
 ///
-/// A channel is a file `<prefix><type><number>_input`, or else `..._raw` with its offset and scale. It gets four names:
-/// with and without the chip's address, and with and without the channel's number.
+/// A channel is a file `<prefix><type><number>_input`, or else `..._raw` with its offset and scale.
+/// It gets four names: with and without the chip's address, and with and without the channel's
+/// number.
 fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorChannel> {
     let (name, files) = (text(&dir.join("name")), entries(dir));
     // An IIO device is a child of its chip. An hwmon device links to it.
@@ -130,7 +149,9 @@ fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorCha
             let Some((stem, suffix)) = parts else { continue };
             // Channels of one type may share an attribute.
             let attribute = |name| {
-                [stem, &kind].iter().find_map(|of| text(&dir.join(format!("{of}_{name}"))).parse().ok())
+                [stem, &kind]
+                    .iter()
+                    .find_map(|of| text(&dir.join(format!("{of}_{name}"))).parse().ok())
             };
             let (offset, scale) = match suffix {
                 "input" => (0.0, 1.0),
@@ -141,10 +162,16 @@ fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorCha
             };
             let number = &stem[kind.len()..];
             let names = [chip.to_owned(), format!("{chip}@{address}")].into_iter();
-            let names =
-                names.flat_map(|chip| [format!("{chip}/{quantity}"), format!("{chip}/{quantity}{number}")]);
+            let names = names.flat_map(|chip| {
+                [format!("{chip}/{quantity}"), format!("{chip}/{quantity}{number}")]
+            });
             let scale = scale * factor;
-            channels.push(SensorChannel { names: names.collect(), file: path.clone(), offset, scale });
+            channels.push(SensorChannel {
+                names: names.collect(),
+                file: path.clone(),
+                offset,
+                scale,
+            });
         }
     }
     channels
@@ -157,9 +184,10 @@ fn is_numbered(text: &str, start: &str) -> bool {
 
 pub(super) fn entries(dir: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut entries =
-        Vec::from_iter(entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())));
-    entries.compact_sort();
+    let mut entries = Vec::from_iter(
+        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())),
+    );
+    entries.sort();
     entries
 }
 
@@ -177,7 +205,8 @@ mod tests {
 
     /// Adds a device below its parent, and links to it from its class, as the kernel does.
     fn add(sys: &TempDir, class: &str, parent: &str, name: &str, files: &[(&str, &str)]) {
-        let (dir, class) = (sys.path().join("devices").join(parent).join(name), sys.path().join(class));
+        let (dir, class) =
+            (sys.path().join("devices").join(parent).join(name), sys.path().join(class));
         [&dir, &class].into_iter().try_for_each(fs::create_dir_all).expect("free space");
         files
             .iter()
@@ -214,8 +243,11 @@ mod tests {
             ("in_voltage0_scale", "2"),
             ("in_voltage1_raw", "7"),
         ];
-        let shared =
-            [("in_voltage_scale", "0.5"), ("in_voltage_offset", "3"), ("in_voltage0-voltage1_raw", "9")];
+        let shared = [
+            ("in_voltage_scale", "0.5"),
+            ("in_voltage_offset", "3"),
+            ("in_voltage0-voltage1_raw", "9"),
+        ];
         add(&sys, "bus/iio/devices", "1-0048", "iio:device1", &[&adc[..], &shared].concat());
         add(
             &sys,
@@ -224,8 +256,12 @@ mod tests {
             "iio:device2",
             &[("name", "dht11@4"), ("in_temp_input", "-2500")],
         );
-        let ina =
-            [("name", "ina219"), ("in0_input", "12"), ("in1_input", "5020"), ("power1_input", "1500000")];
+        let ina = [
+            ("name", "ina219"),
+            ("in0_input", "12"),
+            ("in1_input", "5020"),
+            ("power1_input", "1500000"),
+        ];
         add(&sys, "class/hwmon", "1-0040", "hwmon1", &ina);
         add(
             &sys,
@@ -234,8 +270,20 @@ mod tests {
             "hwmon2",
             &[("name", "w1_slave_temp"), ("temp1_input", "0")],
         );
-        add(&sys, "class/thermal", "virtual", "thermal_zone0", &[("type", "acpitz"), ("temp", "1")]);
-        add(&sys, "class/thermal", "virtual", "thermal_zone1", &[("type", "cpu-thermal"), ("temp", "47200")]);
+        add(
+            &sys,
+            "class/thermal",
+            "virtual",
+            "thermal_zone0",
+            &[("type", "acpitz"), ("temp", "1")],
+        );
+        add(
+            &sys,
+            "class/thermal",
+            "virtual",
+            "thermal_zone1",
+            &[("type", "cpu-thermal"), ("temp", "47200")],
+        );
         add(&sys, "bus/w1/devices", "w1", "28-0316a2790dd1", &[("w1_slave", "18062")]);
         add(&sys, "bus/w1/devices", "w1", "w1_bus_master1", &[]);
         let expected = [
@@ -272,7 +320,10 @@ mod tests {
             bme280(&sys, second, "1-0077", "5000");
             assert_eq!(value(&sys, "bme280@1-0077/temperature"), Ok(5.0));
             let error = value(&sys, "bme280/temperature").expect_err("there are two");
-            assert!(error.contains("several") && error.contains("bme280@1-0076/temperature"), "{error}");
+            assert!(
+                error.contains("several") && error.contains("bme280@1-0076/temperature"),
+                "{error}"
+            );
         }
     }
 }

@@ -1,22 +1,27 @@
-//! Simulated hardware, for trying Solder on any machine. It has the 28 lines of a Raspberry Pi, and accepts any LED or
-//! PWM channel.
+//! Simulated hardware, for trying Solder on any machine. It has the 28 lines of a Raspberry Pi, and
+//! accepts any LED or PWM channel.
 
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::{cell::RefCell, io, rc::Rc};
 
 use solder_control::device::{Level, ListedLine, direction};
 
 use super::{EdgeChange, InputLine, OutputLine};
-use crate::devices::{Bias, settings::DeviceConfig};
+use crate::devices::Bias;
+use crate::devices::settings::DeviceConfig;
 
 const LABEL: &str = "simulated";
 const LINES: usize = 28;
 
 /// Accepts `GPIO17` and `simulated:17`.
 fn line_offset(line: &str) -> Result<usize, String> {
-    let found =
-        (0..LINES).find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
-    found.ok_or_else(|| format!("there is no line {line:?}. The simulated lines are GPIO0 to GPIO27"))
+    let found = (0..LINES)
+        .find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
+    found.ok_or_else(|| {
+        format!("there is no line {line:?}. The simulated lines are GPIO0 to GPIO27")
+    })
 }
 
 pub(super) fn line_address(device: &DeviceConfig) -> Result<String, String> {
@@ -65,13 +70,18 @@ impl Pin {
 }
 
 impl ChipState {
-    /// Computes a line's voltage. An output wins over a button, and a button wins over a pull resistor. The line's own
-    /// pull wins over a pull at the other end of a cable.
+    /// Computes a line's voltage. An output wins over a button, and a button wins over a pull
+    /// resistor. The line's own pull wins over a pull at the other end of a cable.
     fn is_high(&self, line: usize) -> bool {
-        let ends = self.cables.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
+        let ends =
+            self.cables.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
         let pins = [&self.lines[line]].into_iter().chain(ends);
-        let forces: [fn(&Pin) -> Option<bool>; 3] = [|pin| pin.driven, Pin::button_level, Pin::pull];
-        forces.iter().find_map(|force| pins.clone().find_map(force)).unwrap_or(self.lines[line].floats_high)
+        let forces: [fn(&Pin) -> Option<bool>; 3] =
+            [|pin| pin.driven, Pin::button_level, Pin::pull];
+        forces
+            .iter()
+            .find_map(|force| pins.clone().find_map(force))
+            .unwrap_or(self.lines[line].floats_high)
     }
 
     fn update_pin(&mut self, line: usize, change: impl FnOnce(&mut Pin)) {
@@ -101,8 +111,9 @@ impl OutputLine for SimulatedDimmer {
 
 impl SimulatedChip {
     pub(super) fn new(pairs: &[(String, String)]) -> SimulatedChip {
-        let cables =
-            pairs.iter().filter_map(|(one, other)| line_offset(one).ok().zip(line_offset(other).ok()));
+        let cables = pairs
+            .iter()
+            .filter_map(|(one, other)| line_offset(one).ok().zip(line_offset(other).ok()));
         let cables = cables.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
         SimulatedChip(Rc::new(RefCell::new(ChipState { cables, lines: Default::default() })))
     }
@@ -111,12 +122,21 @@ impl SimulatedChip {
         let line = |(number, pin): (usize, &Pin)| {
             let (name, line_address) = (format!("GPIO{number}"), format!("{LABEL}:{number}"));
             let consumer = pin.consumer.clone().unwrap_or_default();
-            ListedLine { name, address: line_address, direction: direction(pin.is_output), consumer }
+            ListedLine {
+                name,
+                address: line_address,
+                direction: direction(pin.is_output),
+                consumer,
+            }
         };
         self.0.borrow().lines.iter().enumerate().map(line).collect()
     }
 
-    pub(super) fn request(&self, name: &str, device: &DeviceConfig) -> Result<SimulatedLine, String> {
+    pub(super) fn request(
+        &self,
+        name: &str,
+        device: &DeviceConfig,
+    ) -> Result<SimulatedLine, String> {
         let (line, mut chip) = (line_offset(&device.line)?, self.0.borrow_mut());
         if let Some(consumer) = &chip.lines[line].consumer {
             return Err(format!("GPIO{line} is in use by {consumer:?}"));
@@ -164,7 +184,8 @@ pub(super) struct SimulatedLine {
 impl Drop for SimulatedLine {
     fn drop(&mut self) {
         self.chip.0.borrow_mut().update_pin(self.line, |pin| {
-            // Like a real line, it keeps its pull resistor, and a connected button stays pressed or released.
+            // Like a real line, it keeps its pull resistor, and a connected button stays pressed or
+            // released.
             (pin.consumer, pin.is_output, pin.driven) = (None, false, None);
         });
     }
@@ -223,8 +244,9 @@ mod tests {
         let chip = SimulatedChip::new(&[("GPIO22".into(), "GPIO27".into())]);
         let mut lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
         let mut sensor = chip.request("sensor", &input("GPIO27")).expect("free");
-        let mut inverted =
-            chip.request("low", &DeviceConfig { is_active_low: true, ..input("GPIO5") }).expect("free");
+        let mut inverted = chip
+            .request("low", &DeviceConfig { is_active_low: true, ..input("GPIO5") })
+            .expect("free");
         assert_eq!((change(&mut sensor), inverted.is_on().expect("in memory")), (None, false));
         lamp.set(Level::ON).expect("in memory");
         assert_eq!(change(&mut sensor), Some(EdgeChange { is_on: true, edges: 1 }));
@@ -240,8 +262,9 @@ mod tests {
     #[test]
     fn pulls_are_weak() {
         let chip = SimulatedChip::new(&[("GPIO22".into(), "GPIO27".into())]);
-        let pulled =
-            |line: &str, bias| chip.request("x", &DeviceConfig { bias, ..input(line) }).expect("free");
+        let pulled = |line: &str, bias| {
+            chip.request("x", &DeviceConfig { bias, ..input(line) }).expect("free")
+        };
         let up = pulled("GPIO22", Bias::PullUp);
         let down = pulled("GPIO27", Bias::PullDown);
         let is_on = |line: &SimulatedLine| line.is_on().expect("in memory");
@@ -266,8 +289,9 @@ mod tests {
         ] {
             let device = DeviceConfig { bias, is_active_low, ..input("GPIO5") };
             let mut button = chip.request("button", &device).expect("free");
-            let mut other =
-                chip.request("other", &DeviceConfig { is_active_low, ..input("GPIO6") }).expect("free");
+            let mut other = chip
+                .request("other", &DeviceConfig { is_active_low, ..input("GPIO6") })
+                .expect("free");
             assert_eq!(button.is_on().expect("in memory"), idle, "{device:?}");
             for level in [Level::ON, Level::OFF] {
                 chip.simulate_press(&device, level).expect("a line");
@@ -291,7 +315,10 @@ mod tests {
         let button = chip.request("button", &input("GPIO5")).expect("free");
         chip.simulate_press(&device, Level::ON).expect("a line");
         drop(button);
-        assert!(!chip.request("button", &device).expect("free").is_on().expect("in memory"), "still pressed");
+        assert!(
+            !chip.request("button", &device).expect("free").is_on().expect("in memory"),
+            "still pressed"
+        );
         assert_eq!(change(&mut other), Some(EdgeChange { is_on: false, edges: 1 }));
     }
 
@@ -301,7 +328,8 @@ mod tests {
         let lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
         let opened = chip.output("other", &output("GPIO22"), Level::OFF).map(drop);
         assert_eq!(opened, Err("GPIO22 is in use by \"solder lamp\"".to_owned()));
-        let line = |name: &str| chip.lines().into_iter().find(|line| line.name == name).expect("there");
+        let line =
+            |name: &str| chip.lines().into_iter().find(|line| line.name == name).expect("there");
         assert_eq!(line("GPIO22").consumer, "solder lamp");
         drop(lamp);
         assert_eq!(line("GPIO22").consumer, "");

@@ -3,11 +3,13 @@
 //! They keep their state when the process ends.
 
 use std::path::{Path, PathBuf};
-use std::{fs, io, time::Duration};
+use std::time::Duration;
+use std::{fs, io};
 
 use solder_control::device::Level;
 
-use super::{OutputLine, sensor_channels::entries};
+use super::OutputLine;
+use super::sensor_channels::entries;
 use crate::devices::settings::Pwm;
 
 /// An LED of `/sys/class/leds`.
@@ -58,7 +60,12 @@ pub(super) struct PwmChannel {
 }
 
 impl PwmChannel {
-    pub(super) fn open(sys: &Path, pwm: &Pwm, is_active_low: bool, level: Level) -> Result<Self, String> {
+    pub(super) fn open(
+        sys: &Path,
+        pwm: &Pwm,
+        is_active_low: bool,
+        level: Level,
+    ) -> Result<Self, String> {
         let chip = chip(sys, &pwm.chip)?;
         let dir = chip.join(format!("pwm{}", pwm.channel));
         if !dir.is_dir() {
@@ -66,8 +73,9 @@ impl PwmChannel {
         }
         let (period, length) = (dir.join("period"), pwm.period.as_nanos().to_string());
         if fs::write(&period, &length).is_err() {
-            // The period cannot be shorter than the current pulse, so clear the pulse first. The write also fails if
-            // udev has not yet set the permissions of a new channel. The controller then retries the device.
+            // The period cannot be shorter than the current pulse, so clear the pulse first. The
+            // write also fails if udev has not yet set the permissions of a new channel. The
+            // controller then retries the device.
             write(&dir.join("duty_cycle"), "0")?;
             write(&period, &length)?;
         }
@@ -113,15 +121,16 @@ impl Pwm {
             return Level::OFF;
         }
         let (shortest, longest) = self.range();
-        let fraction_of_max =
-            pulse.saturating_sub(shortest).as_secs_f64() / longest.saturating_sub(shortest).as_secs_f64();
+        let fraction_of_max = pulse.saturating_sub(shortest).as_secs_f64()
+            / longest.saturating_sub(shortest).as_secs_f64();
         // Zero is off, so the shortest pulse is one step longer, which is a few nanoseconds.
         let millionths = (fraction_of_max * f64::from(Level::ON.as_millionths())).round() as u32;
         Level::from_millionths(millionths.max(1))
     }
 }
 
-/// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device (`fe20c000.pwm`).
+/// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device
+/// (`fe20c000.pwm`).
 fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
     let all = sys.join("class/pwm");
     let is_match = |path: &PathBuf| {
@@ -132,11 +141,13 @@ fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
     found.ok_or_else(|| format!("there is no PWM chip {name:?}. This board has {}", names(&all)))
 }
 
-/// Checks that the chip has this channel. It uses the channel count, because sysfs shows only exported channels.
+/// Checks that the chip has this channel. It uses the channel count, because sysfs shows only
+/// exported channels.
 pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
     let channels = read_number(&chip(sys, &pwm.chip)?.join("npwm"))?;
-    let missing =
-        || format!("{} has no channel {}. It has {channels}, numbered from 0", pwm.chip, pwm.channel);
+    let missing = || {
+        format!("{} has no channel {}. It has {channels}, numbered from 0", pwm.chip, pwm.channel)
+    };
     (pwm.channel < channels).then_some(()).ok_or_else(missing)
 }
 
@@ -147,7 +158,9 @@ fn names(folder: &Path) -> String {
 
 fn read_number(path: &Path) -> Result<u32, String> {
     let text = read(path)?;
-    text.trim().parse().map_err(|_| format!("{} does not contain a number: {text:?}", path.display()))
+    text.trim()
+        .parse()
+        .map_err(|_| format!("{} does not contain a number: {text:?}", path.display()))
 }
 
 fn read(path: &Path) -> Result<String, String> {
@@ -159,7 +172,8 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 }
 
 fn write_error(path: &Path, error: &io::Error) -> String {
-    let advice = ". The user that runs Solder needs write access, which the package's udev rules grant";
+    let advice =
+        ". The user that runs Solder needs write access, which the package's udev rules grant";
     let advice = if error.kind() == io::ErrorKind::PermissionDenied { advice } else { "" };
     format!("cannot write {}: {error}{advice}", path.display())
 }
@@ -182,10 +196,12 @@ mod tests {
     #[test]
     fn an_led_has_as_many_levels_as_the_kernel_says() {
         let led = "class/leds/ACT";
-        let files = [("trigger", "none [mmc0] timer"), ("max_brightness", "255\n"), ("brightness", "255")];
+        let files =
+            [("trigger", "none [mmc0] timer"), ("max_brightness", "255\n"), ("brightness", "255")];
         let files = files.map(|(name, text)| (format!("{led}/{name}"), text));
         let dir = sys(&files.each_ref().map(|(name, text)| (name.as_str(), *text)));
-        let is = |name: &str| fs::read_to_string(dir.path().join(led).join(name)).expect("it is there");
+        let is =
+            |name: &str| fs::read_to_string(dir.path().join(led).join(name)).expect("it is there");
         let mut act = Led::open(dir.path(), "ACT", Level::OFF).expect("it is there");
         assert_eq!((is("trigger"), is("brightness")), ("none".into(), "0".into()));
         for (millionths, brightness) in [(1_000_000, "255"), (500_000, "128"), (1, "1")] {
@@ -198,9 +214,11 @@ mod tests {
 
     #[test]
     fn pulses_follow_the_level() {
-        let dir = sys(&[("class/pwm/pwmchip0/pwm1/period", "0"), ("class/pwm/pwmchip0/export", "")]);
+        let dir =
+            sys(&[("class/pwm/pwmchip0/pwm1/period", "0"), ("class/pwm/pwmchip0/export", "")]);
         let is = |name: &str| {
-            fs::read_to_string(dir.path().join("class/pwm/pwmchip0/pwm1").join(name)).expect("it is there")
+            fs::read_to_string(dir.path().join("class/pwm/pwmchip0/pwm1").join(name))
+                .expect("it is there")
         };
         let ms = Duration::from_millis;
         let pwm = Pwm { chip: "pwmchip0".into(), channel: 1, period: ms(20), servo_range: None };
@@ -213,7 +231,8 @@ mod tests {
         assert_eq!(is("duty_cycle"), "5000000");
         // A program has set another frequency.
         let faster = Pwm { period: ms(4), ..pwm.clone() };
-        PwmChannel::open(dir.path(), &faster, false, Level::from_millionths(250_000)).expect("it is there");
+        PwmChannel::open(dir.path(), &faster, false, Level::from_millionths(250_000))
+            .expect("it is there");
         assert_eq!((is("period"), is("duty_cycle")), ("4000000".into(), "1000000".into()));
         let mut servo = PwmChannel::open(
             dir.path(),
@@ -231,8 +250,12 @@ mod tests {
         assert_eq!(is("duty_cycle"), "20000000");
         inverted.set(Level::from_millionths(250_000)).expect("free space");
         assert_eq!(is("duty_cycle"), "15000000");
-        let missing =
-            PwmChannel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, false, Level::OFF);
+        let missing = PwmChannel::open(
+            dir.path(),
+            &Pwm { chip: "pwmchip1".into(), ..pwm },
+            false,
+            Level::OFF,
+        );
         assert!(missing.map(drop).is_err_and(|error| error.contains("This board has pwmchip0")));
     }
 
@@ -253,11 +276,14 @@ mod tests {
         let missing = check_channel(dir.path(), &pwm("pwmchip0", 2));
         assert_eq!(missing, Err("pwmchip0 has no channel 2. It has 2, numbered from 0".to_owned()));
         assert!(
-            check_channel(dir.path(), &pwm("pwmchip1", 0)).is_err_and(|error| error.contains("has pwmchip0"))
+            check_channel(dir.path(), &pwm("pwmchip1", 0))
+                .is_err_and(|error| error.contains("has pwmchip0"))
         );
         assert!(led(dir.path(), "ACT").is_ok());
         assert!(led(dir.path(), "").is_err_and(|error| error.contains("This board has ACT")));
-        let file = |name: &str| fs::read_to_string(dir.path().join("class").join(name)).expect("it is there");
+        let file = |name: &str| {
+            fs::read_to_string(dir.path().join("class").join(name)).expect("it is there")
+        };
         assert_eq!(
             (file("pwm/pwmchip0/export"), file("leds/ACT/trigger")),
             ("".into(), "none [mmc0]".into())
@@ -267,7 +293,8 @@ mod tests {
     #[test]
     fn a_channel_gives_the_pulse_that_a_program_wants() {
         let us = Duration::from_micros;
-        let lamp = Pwm { chip: "pwmchip0".into(), channel: 1, period: us(20_000), servo_range: None };
+        let lamp =
+            Pwm { chip: "pwmchip0".into(), channel: 1, period: us(20_000), servo_range: None };
         let servo = Pwm { servo_range: Some((us(600), us(2400))), ..lamp.clone() };
         for (pwm, wanted, given) in [
             (&lamp, 0, 0),
@@ -281,7 +308,10 @@ mod tests {
             (&servo, 2500, 2400),
         ] {
             let pulse = pwm.pulse(pwm.level(us(wanted)));
-            assert!(pulse.abs_diff(us(given)) < Duration::from_nanos(10), "{wanted} of {pwm:?}: {pulse:?}");
+            assert!(
+                pulse.abs_diff(us(given)) < Duration::from_nanos(10),
+                "{wanted} of {pwm:?}: {pulse:?}"
+            );
         }
     }
 }

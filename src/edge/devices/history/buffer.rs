@@ -1,16 +1,18 @@
-//! Buffers the history entries that have not been written yet. This module does no I/O and reads no clock.
+//! Buffers the history entries that have not been written yet. This module does no I/O and reads no
+//! clock.
 //!
 //! Times are relative to the start of the process, because the board may not know the date yet.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use solder_base::collections::VecMap;
-use solder_control::device::{Report, UNKNOWN, controller::STARTUP_CAUSE};
+use solder_control::device::controller::STARTUP_CAUSE;
+use solder_control::device::{Report, UNKNOWN};
 
 use super::{CHANGES_MAX, DeviceHistory};
 
-/// Enough for one hour of a hundred sensors. This also limits the buffer on a board whose clock is never set.
+/// Enough for one hour of a hundred sensors. This also limits the buffer on a board whose clock is
+/// never set.
 const ENTRIES_MAX: usize = 400;
 
 /// A summary of a sensor's values during 15 minutes.
@@ -55,26 +57,30 @@ pub(super) struct HistoryEntry {
 #[derive(Default)]
 pub(super) struct HistoryBuffer {
     /// The summary of the current interval for each sensor that has a value.
-    sensors: VecMap<String, Sample>,
+    sensors: BTreeMap<String, Sample>,
     /// The last state of each other device, with its counts of changes and presses.
-    states: VecMap<String, (String, u64, u64)>,
+    states: BTreeMap<String, (String, u64, u64)>,
     /// The unwritten entries, oldest first. Their times count from the start of this process.
     entries: VecDeque<HistoryEntry>,
 }
 
 impl HistoryBuffer {
-    /// Takes the current reports of all devices. A sensor updates its summary, and any other device gets an entry if it
-    /// has changed. A report without a line belongs to no real device. Devices without a report are forgotten.
-    pub(super) fn record(&mut self, now: Duration, reports: &VecMap<String, Report>) {
-        let (sensors, states) = (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
+    /// Takes the current reports of all devices. A sensor updates its summary, and any other device
+    /// gets an entry if it has changed. A report without a line belongs to no real device. Devices
+    /// without a report are forgotten.
+    pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
+        let (sensors, states) =
+            (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
         for (name, report) in reports.iter().filter(|(_, report)| !report.device.line.is_empty()) {
             if report.device.kind == "sensor" {
                 let value = report.state.parse::<f64>().ok().filter(|value| value.is_finite());
-                self.sensors
-                    .extend(value.map(|value| (name.clone(), Sample::including(sensors.get(name), value))));
+                self.sensors.extend(
+                    value.map(|value| (name.clone(), Sample::including(sensors.get(name), value))),
+                );
                 continue;
             }
-            self.states.insert(name.clone(), (report.state.clone(), report.changes, report.presses));
+            self.states
+                .insert(name.clone(), (report.state.clone(), report.changes, report.presses));
             if self.states.get(name) != states.get(name) {
                 let by = if report.state == UNKNOWN { &report.error } else { &report.by };
                 let change = StateChange { state: report.state.clone(), by: by.clone() };
@@ -84,19 +90,29 @@ impl HistoryBuffer {
     }
 
     fn add(&mut self, now: Duration, device: &str, event: HistoryEvent) {
-        // Keep only the latest changes of each device, so that a blinking lamp cannot fill the buffer.
-        let is_device_change =
-            |point: &HistoryEntry| point.device == device && matches!(point.event, HistoryEvent::Change(_));
+        // Keep only the latest changes of each device, so that a blinking lamp cannot fill the
+        // buffer.
+        let is_device_change = |point: &HistoryEntry| {
+            point.device == device && matches!(point.event, HistoryEvent::Change(_))
+        };
         if self.entries.iter().filter(|point| is_device_change(point)).count() >= CHANGES_MAX {
-            self.entries.iter().position(is_device_change).map(|oldest| self.entries.remove(oldest));
+            self.entries
+                .iter()
+                .position(is_device_change)
+                .map(|oldest| self.entries.remove(oldest));
         }
         if self.entries.len() >= ENTRIES_MAX {
             self.entries.pop_front();
         }
-        self.entries.push_back(HistoryEntry { at_s: now.as_secs() as i64, device: device.to_owned(), event });
+        self.entries.push_back(HistoryEntry {
+            at_s: now.as_secs() as i64,
+            device: device.to_owned(),
+            event,
+        });
     }
 
-    /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the interval.
+    /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the
+    /// interval.
     pub(super) fn end_interval(&mut self, now: Duration) {
         for (name, measured) in std::mem::take(&mut self.sensors) {
             self.add(now, &name, HistoryEvent::Sample(measured));
@@ -104,9 +120,13 @@ impl HistoryBuffer {
         }
     }
 
-    /// Removes all entries and converts their times. `zero_s` is the Unix time at which this process started.
+    /// Removes all entries and converts their times. `zero_s` is the Unix time at which this
+    /// process started.
     pub(super) fn take(&mut self, zero_s: i64) -> Vec<HistoryEntry> {
-        self.entries.drain(..).map(|point| HistoryEntry { at_s: zero_s + point.at_s, ..point }).collect()
+        self.entries
+            .drain(..)
+            .map(|point| HistoryEntry { at_s: zero_s + point.at_s, ..point })
+            .collect()
     }
 
     /// Adds the entries that are not written yet.
@@ -150,7 +170,7 @@ mod tests {
         }
     }
 
-    fn reports<const N: usize>(reports: [(&str, Report); N]) -> VecMap<String, Report> {
+    fn reports<const N: usize>(reports: [(&str, Report); N]) -> BTreeMap<String, Report> {
         reports.into_iter().map(|(name, report)| (name.to_owned(), report)).collect()
     }
 
@@ -167,7 +187,8 @@ mod tests {
         let mut history = DeviceHistory::default();
         series.copy_into("t", 1_000_000, &mut history);
         let measured = |last, low, high| Sample { last, low, high };
-        let expected = [(1_000_900, measured(21.6, 20.9, 22.0)), (1_001_800, measured(21.6, 21.6, 21.6))];
+        let expected =
+            [(1_000_900, measured(21.6, 20.9, 22.0)), (1_001_800, measured(21.6, 21.6, 21.6))];
         assert_eq!(history.samples, expected, "a sensor that cannot be read has a gap");
         assert_eq!(series.take(0).len(), 2);
         assert!(series.take(0).is_empty());
@@ -176,9 +197,12 @@ mod tests {
     #[test]
     fn changes_have_their_causes() {
         let mut series = HistoryBuffer::default();
-        for (second, state, by) in
-            [(0, "off", STARTUP_CAUSE), (5, "on", "phone"), (6, "on", "phone"), (9, "off", "hall/motion")]
-        {
+        for (second, state, by) in [
+            (0, "off", STARTUP_CAUSE),
+            (5, "on", "phone"),
+            (6, "on", "phone"),
+            (9, "off", "hall/motion"),
+        ] {
             series.record(s(second), &reports([("lamp", report("", state, by))]));
         }
         let pressed = Report { presses: 1, ..report("", "off", "") };
@@ -187,10 +211,14 @@ mod tests {
         let changes = |device| {
             let mut history = DeviceHistory::default();
             series.copy_into(device, 0, &mut history);
-            let text = |(at, change): &(i64, StateChange)| format!("{at} {} {}", change.state, change.by);
+            let text =
+                |(at, change): &(i64, StateChange)| format!("{at} {} {}", change.state, change.by);
             history.changes.iter().map(text).collect::<Vec<_>>().join(", ")
         };
-        assert_eq!(changes("lamp"), format!("0 off {STARTUP_CAUSE}, 5 on phone, 9 off hall/motion"));
+        assert_eq!(
+            changes("lamp"),
+            format!("0 off {STARTUP_CAUSE}, 5 on phone, 9 off hall/motion")
+        );
         assert_eq!(changes("button"), "10 off , 11 off ", "a short press is a change");
     }
 
@@ -200,7 +228,8 @@ mod tests {
         series.record(s(0), &reports([("fan", report("", "on", "phone"))]));
         for second in 0..1000 {
             let lamp = report("", if second % 2 == 0 { "on" } else { "off" }, "program");
-            series.record(s(second), &reports([("fan", report("", "on", "phone")), ("lamp", lamp)]));
+            series
+                .record(s(second), &reports([("fan", report("", "on", "phone")), ("lamp", lamp)]));
         }
         let points = series.take(0);
         assert_eq!(points.len(), 1 + CHANGES_MAX);

@@ -1,12 +1,13 @@
-//! The history files. There is one file per UTC day, such as `past/2026-12-24`, with one JSON array per line:
+//! The history files. There is one file per UTC day, such as `past/2026-12-24`, with one JSON array
+//! per line:
 //!
 //! ```text
 //!   [1766600100,"temperature",21.6,20.9,22]     15 minutes of a sensor: last, lowest and highest value
 //!   [1766600160,"lamp","on","phone"]            a state change and its cause
 //! ```
 //!
-//! The lowest and highest value are omitted if both equal the last value. Readers skip invalid lines, because a power
-//! cut may truncate the last line or fill it with zeros.
+//! The lowest and highest value are omitted if both equal the last value. Readers skip invalid
+//! lines, because a power cut may truncate the last line or fill it with zeros.
 //!
 //! Each write starts with an empty line. If the clock is not confirmed, a header follows, so that
 //! the entries up to the next empty line can be moved when the clock is corrected:
@@ -18,6 +19,7 @@
 //! Moved entries stay in their file, which makes the correction atomic. So a file's name does not
 //! always tell the age of its entries.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -25,8 +27,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use solder_base::collections::{CompactSort as _, VecMap};
-use solder_base::{logging, system::write_atomic};
+use solder_base::logging;
+use solder_base::system::write_atomic;
 use solder_node::clock;
 
 use super::buffer::{HistoryEntry, HistoryEvent};
@@ -60,7 +62,8 @@ impl ClockHeader {
 
     /// How far the clock has been set forward since `earlier`, if it has been set in the same boot.
     fn step_since_s(&self, earlier: &ClockHeader) -> Option<i64> {
-        let has_stepped = self.boot == earlier.boot && clock::is_step(earlier.booted_at_s, self.booted_at_s);
+        let has_stepped =
+            self.boot == earlier.boot && clock::is_step(earlier.booted_at_s, self.booted_at_s);
         has_stepped.then_some(self.booted_at_s.wrapping_sub(earlier.booted_at_s) as i64)
     }
 }
@@ -76,10 +79,12 @@ pub(super) fn append_with_header(
     header: Option<&ClockHeader>,
 ) -> io::Result<()> {
     let header = header.map(ClockHeader::line).unwrap_or_default();
-    let mut days: VecMap<String, String> = VecMap::new();
+    let mut days: BTreeMap<String, String> = BTreeMap::new();
     for point in points {
         let Ok(at_s) = u64::try_from(point.at_s) else { continue };
-        days.entry(logging::format_utc(at_s).chars().take(10).collect()).or_default().push_str(&line(point));
+        days.entry(logging::format_utc(at_s).chars().take(10).collect())
+            .or_default()
+            .push_str(&line(point));
     }
     if days.is_empty() {
         return Ok(());
@@ -87,7 +92,8 @@ pub(super) fn append_with_header(
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let written: Vec<String> = days.keys().cloned().collect();
     for (day, text) in days {
-        let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(folder.join(day))?;
+        let mut file =
+            OpenOptions::new().append(true).create(true).mode(0o600).open(folder.join(day))?;
         // Start a new line, because the previous line may be truncated. Then add the empty line.
         file.write_all(format!("\n\n{header}{text}").as_bytes())?;
     }
@@ -137,12 +143,13 @@ fn rewrite(path: &Path, mut edit: impl FnMut(&str) -> Option<String>) -> io::Res
 }
 
 /// Returns the names and sizes of the history files, oldest first. Ignores all other files.
-fn days(folder: &Path) -> io::Result<VecMap<String, u64>> {
-    let mut days = VecMap::new();
+fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
+    let mut days = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_day = name.len() == 10 && name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+        let is_day =
+            name.len() == 10 && name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
         if is_day {
             days.insert(name, entry.metadata()?.len());
         }
@@ -154,13 +161,15 @@ fn days(folder: &Path) -> io::Result<VecMap<String, u64>> {
 /// because they look oldest if the clock is behind.
 fn prune(folder: &Path, written: &[String]) -> io::Result<()> {
     let mut sizes = days(folder)?;
-    let fits =
-        |sizes: &VecMap<String, u64>| sizes.len() <= DAYS_MAX && sizes.values().sum::<u64>() <= BYTES_MAX;
+    let fits = |sizes: &BTreeMap<String, u64>| {
+        sizes.len() <= DAYS_MAX && sizes.values().sum::<u64>() <= BYTES_MAX
+    };
     if fits(&sizes) {
         return Ok(());
     }
 
-    let mut candidates: Vec<String> = sizes.keys().filter(|day| !written.contains(day)).cloned().collect();
+    let mut candidates: Vec<String> =
+        sizes.keys().filter(|day| !written.contains(day)).cloned().collect();
     candidates.sort_by_cached_key(|day| {
         let text = fs::read(folder.join(day)).unwrap_or_default();
         text.rsplit(|byte| *byte == b'\n').find_map(point).map(|entry| entry.at_s)
@@ -175,7 +184,8 @@ fn prune(folder: &Path, written: &[String]) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads the history of one device. Skips unreadable files, because a partial history is better than none.
+/// Reads the history of one device. Skips unreadable files, because a partial history is better
+/// than none.
 pub(super) fn read(folder: &Path, device: &str) -> DeviceHistory {
     let mut history = DeviceHistory::default();
     for day in days(folder).unwrap_or_default().into_keys() {
@@ -186,12 +196,12 @@ pub(super) fn read(folder: &Path, device: &str) -> DeviceHistory {
         }
     }
     // The clock may have been set back.
-    history.samples.compact_sort_by_key(|(at, _)| *at);
-    history.changes.compact_sort_by_key(|(at, _)| *at);
+    history.samples.sort_by_key(|(at, _)| *at);
+    history.changes.sort_by_key(|(at, _)| *at);
     history
 }
 
-pub(super) fn rename(folder: &Path, names: &VecMap<String, String>) -> io::Result<()> {
+pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) -> io::Result<()> {
     if names.is_empty() || !folder.exists() {
         return Ok(());
     }
@@ -271,7 +281,10 @@ mod tests {
         assert!(!folder.exists());
         append(
             &folder,
-            &[changed(1_766_600_160, "lamp", "Anna's \"phone\""), measured(1_766_600_100, "t", 21.6)],
+            &[
+                changed(1_766_600_160, "lamp", "Anna's \"phone\""),
+                measured(1_766_600_100, "t", 21.6),
+            ],
         )
         .expect("room");
         let path = folder.join("2025-12-24");
@@ -298,7 +311,9 @@ mod tests {
         assert_eq!(first, 20_002 * DAY_S);
         // With many devices, fewer days are kept. The newest day is always kept.
         let many = |day: i64| {
-            (0..9000).map(|i| changed(20_020 * DAY_S + day * DAY_S + i, "fan", "x")).collect::<Vec<_>>()
+            (0..9000)
+                .map(|i| changed(20_020 * DAY_S + day * DAY_S + i, "fan", "x"))
+                .collect::<Vec<_>>()
         };
         for day in 0..4 {
             append(dir.path(), &many(day)).expect("room");
@@ -310,14 +325,22 @@ mod tests {
     #[test]
     fn the_past_follows_a_new_name() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let names =
-            |pairs: &[(&str, &str)]| pairs.iter().map(|(old, new)| ((*old).into(), (*new).into())).collect();
+        let names = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(old, new)| ((*old).into(), (*new).into())).collect()
+        };
         rename(&dir.path().join("none"), &names(&[("a", "b")])).expect("there is nothing");
-        append(dir.path(), &[changed(1, "lamp", "1"), changed(2, "fan", "2"), changed(3, "light", "3")])
-            .expect("room");
+        append(
+            dir.path(),
+            &[changed(1, "lamp", "1"), changed(2, "fan", "2"), changed(3, "light", "3")],
+        )
+        .expect("room");
         rename(dir.path(), &names(&[("lamp", "light")])).expect("room");
         let causes = |device: &str| {
-            read(dir.path(), device).changes.into_iter().map(|(_, change)| change.by).collect::<Vec<_>>()
+            read(dir.path(), device)
+                .changes
+                .into_iter()
+                .map(|(_, change)| change.by)
+                .collect::<Vec<_>>()
         };
         assert_eq!((causes("light"), causes("fan")), (vec!["1".to_owned()], vec!["2".to_owned()]));
         assert!(causes("lamp").is_empty());

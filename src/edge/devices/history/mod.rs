@@ -1,31 +1,36 @@
-//! Records the history of this board's devices: a week of sensor values, and the latest changes of all other devices.
+//! Records the history of this board's devices: a week of sensor values, and the latest changes of
+//! all other devices.
 //!
 //! ```text
 //!   the agent's reports --> buffer in memory --once an hour--> files, one per day
 //!                                   \--------- queries ---------/--> the web UI of any board
 //! ```
 //!
-//! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may lose the last hour.
-//! One hour of twenty sensors takes 4 KB, which is one or two blocks on the card.
+//! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may
+//! lose the last hour. One hour of twenty sensors takes 4 KB, which is one or two blocks on the
+//! card.
 
 mod buffer;
 mod files;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, io, rc::Rc};
 
 use async_io::Timer;
 use futures_lite::future::or;
+use solder_base::signal::within;
 use solder_node::clock;
 
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
 pub use self::buffer::{Sample, StateChange};
 use self::files::ClockHeader;
-use super::{agent::unix_time_of_zero, handle::AgentHandle};
-use solder_base::collections::VecMap;
-use solder_base::signal::{unblock, within};
+use super::agent::unix_time_of_zero;
+use super::handle::AgentHandle;
 
 /// The name of the history directory inside the data directory.
 pub(super) const HISTORY_DIR: &str = "past";
@@ -78,14 +83,16 @@ impl HistoryFiles {
         }
         match files::correct_times(&self.dir, &ClockHeader::current()) {
             Ok(()) => self.booted_at_s = Some(booted_at_s),
-            Err(error) => log::debug!("cannot correct the times in {} yet: {error}", self.dir.display()),
+            Err(error) => {
+                log::debug!("cannot correct the times in {} yet: {error}", self.dir.display())
+            }
         }
     }
 }
 
 impl RecorderState {
-    /// Takes the buffered entries, and returns the blocking work that saves them. They stay in memory
-    /// until the system clock has been set.
+    /// Takes the buffered entries, and returns the blocking work that saves them. They stay in
+    /// memory until the system clock has been set.
     fn prepare_flush(&self) -> Option<impl FnOnce(&mut HistoryFiles) + Send + use<>> {
         let header = (!clock::is_confirmed()).then(ClockHeader::current);
         let zero_s = unix_time_of_zero(self.started.elapsed())?;
@@ -103,8 +110,13 @@ impl RecorderState {
 impl HistoryRecorder {
     /// `dir` is the data directory.
     pub fn new(dir: &Path) -> HistoryRecorder {
-        let files = Arc::new(Mutex::new(HistoryFiles { dir: dir.join(HISTORY_DIR), booted_at_s: None }));
-        HistoryRecorder(Rc::new(RecorderState { files, started: Instant::now(), buffer: RefCell::default() }))
+        let files =
+            Arc::new(Mutex::new(HistoryFiles { dir: dir.join(HISTORY_DIR), booted_at_s: None }));
+        HistoryRecorder(Rc::new(RecorderState {
+            files,
+            started: Instant::now(),
+            buffer: RefCell::default(),
+        }))
     }
 
     /// Records this board's devices until the agent stops.
@@ -112,11 +124,13 @@ impl HistoryRecorder {
         or(self.record(agent), self.watch_clock()).await;
     }
 
-    /// Corrects the files soon after the clock, because that is no longer possible after a power cut.
+    /// Corrects the files soon after the clock, because that is no longer possible after a power
+    /// cut.
     async fn watch_clock(&self) {
         loop {
-            // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per write.
-            unblock(clock::confirm_locally).await;
+            // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per
+            // write.
+            smol::unblock(clock::confirm_locally).await;
             let is_confirmed = clock::is_confirmed();
             self.with_files(HistoryFiles::follow_clock).await;
             if is_confirmed {
@@ -139,7 +153,7 @@ impl HistoryRecorder {
         work: impl FnOnce(&mut HistoryFiles) -> T + Send + 'static,
     ) -> T {
         let files = self.0.files.clone();
-        unblock(move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner))).await
+        smol::unblock(move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner))).await
     }
 
     async fn record(&self, agent: AgentHandle) {
@@ -152,14 +166,15 @@ impl HistoryRecorder {
                 Some(remaining) => within(remaining, changes.recv()).await,
                 None => None,
             };
-            // `Err`: the agent, which runs the devices, has stopped. `Ok`: a device has changed. `None`: the interval
-            // is over.
+            // `Err`: the agent, which runs the devices, has stopped. `Ok`: a device has changed.
+            // `None`: the interval is over.
             match changed {
                 Some(Err(_)) => return,
                 Some(Ok(())) => drop(Timer::after(BATCH_DELAY).await),
                 None => {
                     self.0.buffer.borrow_mut().end_interval(self.now());
-                    // Count from now, because a board that was suspended has no values for the missed intervals.
+                    // Count from now, because a board that was suspended has no values for the
+                    // missed intervals.
                     next = self.now() + SAMPLE_INTERVAL;
                     intervals += 1;
                     if intervals % SAMPLES_PER_FLUSH == 0 {
@@ -174,14 +189,16 @@ impl HistoryRecorder {
         self.0.started.elapsed()
     }
 
-    /// Appends the buffered entries to the files. They stay in memory until the system clock has been set.
+    /// Appends the buffered entries to the files. They stay in memory until the system clock has
+    /// been set.
     pub async fn flush(&self) {
         if let Some(save) = self.0.prepare_flush() {
             self.with_files(save).await;
         }
     }
 
-    /// Returns the history of one of this board's devices. Sensor values are limited to the last `max_age_s` seconds.
+    /// Returns the history of one of this board's devices. Sensor values are limited to the last
+    /// `max_age_s` seconds.
     pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
         let name = device.to_owned();
         let read = move |history: &mut HistoryFiles| {
@@ -199,8 +216,8 @@ impl HistoryRecorder {
     }
 }
 
-/// Writes the buffered entries if the server stops because of an error. A cancelled task may keep the recorder alive until
-/// the process exits, so an orderly stop calls `flush`.
+/// Writes the buffered entries if the server stops because of an error. A cancelled task may keep
+/// the recorder alive until the process exits, so an orderly stop calls `flush`.
 impl Drop for RecorderState {
     fn drop(&mut self) {
         if let Some(save) = self.prepare_flush() {
@@ -209,23 +226,30 @@ impl Drop for RecorderState {
     }
 }
 
-/// Imports history for a device. The board that owns `data_dir` must not be running. This function blocks.
+/// Imports history for a device. The board that owns `data_dir` must not be running. This function
+/// blocks.
 pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> io::Result<()> {
-    let measured = history.samples.into_iter().map(|(at_s, measured)| (at_s, HistoryEvent::Sample(measured)));
-    let changes = history.changes.into_iter().map(|(at_s, change)| (at_s, HistoryEvent::Change(change)));
+    let measured =
+        history.samples.into_iter().map(|(at_s, measured)| (at_s, HistoryEvent::Sample(measured)));
+    let changes =
+        history.changes.into_iter().map(|(at_s, change)| (at_s, HistoryEvent::Change(change)));
     let point = |(at_s, event)| HistoryEntry { at_s, device: device.to_owned(), event };
-    files::append(&data_dir.join(HISTORY_DIR), &measured.chain(changes).map(point).collect::<Vec<_>>())
+    files::append(
+        &data_dir.join(HISTORY_DIR),
+        &measured.chain(changes).map(point).collect::<Vec<_>>(),
+    )
 }
 
 /// Moves the history of renamed devices to their new names. This function blocks.
-pub(super) fn rename(dir: &Path, names: &VecMap<String, String>) {
+pub(super) fn rename(dir: &Path, names: &BTreeMap<String, String>) {
     if let Err(error) = files::rename(&dir.join(HISTORY_DIR), names) {
         log::warn!("cannot move the history of renamed devices to their new names: {error}");
     }
 }
 
 impl DeviceHistory {
-    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX` changes.
+    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX`
+    /// changes.
     fn compact(&mut self) {
         self.changes.dedup_by(|later, earlier| later.1.repeats(&earlier.1));
         let old = self.changes.len().saturating_sub(CHANGES_MAX);

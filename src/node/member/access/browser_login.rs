@@ -1,4 +1,5 @@
-//! Browser login: a phone scans a one-time code and exchanges it for its own secret, which is tied to an access token.
+//! Browser login: a phone scans a one-time code and exchanges it for its own secret, which is tied
+//! to an access token.
 //!
 //! ```text
 //!   https://10.0.0.5:2379/#phone.CODE   shown by `solder access new phone`; single use, valid for ten minutes
@@ -8,8 +9,8 @@
 //!   /_solder/access/~browser.phone      the hash of the secret; it has the rights and lifetime of the token `phone`
 //! ```
 //!
-//! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts with `~`, unless a
-//! member ID follows.
+//! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts
+//! with `~`, unless a member ID follows.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use solder_base::types::{CompareValue, LeaseId, TxnOp};
 
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, Secret};
 use crate::member::board::secret::random_secret;
-use crate::member::engine::{handle::AuthHandle, token_cache::TokenRecord};
+use crate::member::engine::handle::AuthHandle;
+use crate::member::engine::token_cache::TokenRecord;
 use crate::member::requests::internal_keys::{compare, delete_key, put};
 use crate::member::threads::token_feed::ACCESS_PREFIX;
 use crate::member::trust::InviteError;
@@ -41,11 +43,13 @@ pub(super) fn delete_browser_ops(token_name: &str) -> [TxnOp; 2] {
 }
 
 impl AuthHandle<'_> {
-    /// Returns the lease of an unused code. Revoke it when deleting the code, because clients would see a lease without
-    /// keys.
+    /// Returns the lease of an unused code. Revoke it when deleting the code, because clients would
+    /// see a lease without keys.
     pub(super) fn code_lease(self, token_name: &str) -> LeaseId {
         let code = format!("{CODE_PREFIX}{token_name}");
-        self.engine.with_core(|core| core.tokens.tokens().get(&code).map_or(LeaseId::NONE, |code| code.lease))
+        self.engine.with_core(|core| {
+            core.tokens.tokens().get(&code).map_or(LeaseId::NONE, |code| code.lease)
+        })
     }
 
     /// Creates a one-time code for an access token, and the operation that stores it.
@@ -56,7 +60,8 @@ impl AuthHandle<'_> {
         (code, put(browser_key(CODE_PREFIX, token_name), value.encode(), lease))
     }
 
-    /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is never used.
+    /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is
+    /// never used.
     fn secret_record(self, secret: &Secret) -> TokenRecord {
         let rights = Rights { read_only: true, ..Rights::default() };
         TokenRecord::new(&AccessToken { hash: secret.hash(), rights }, self.engine.identity.cluster)
@@ -65,14 +70,16 @@ impl AuthHandle<'_> {
     /// Waits until this board would accept a code that it has just stored.
     pub(super) async fn wait_for_code(self, token_name: &str) {
         let code = format!("{CODE_PREFIX}{token_name}");
-        self.engine.wait_with_timeout(CACHE_TIMEOUT, |core| core.tokens.tokens().contains_key(&code)).await;
+        self.engine
+            .wait_with_timeout(CACHE_TIMEOUT, |core| core.tokens.tokens().contains_key(&code))
+            .await;
     }
 
     /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
     pub async fn redeem_browser_code(self, code: &Credential) -> Result<Credential, InviteError> {
         let token_name = &code.name;
-        // Check locally first, so that a wrong code causes no write. The board that created a code knows it
-        // immediately.
+        // Check locally first, so that a wrong code causes no write. The board that created a code
+        // knows it immediately.
         let lease = self.engine.with_core(|core| {
             let tokens = core.tokens.tokens();
             let stored = tokens.get(&format!("{CODE_PREFIX}{token_name}"))?;
@@ -82,17 +89,23 @@ impl AuthHandle<'_> {
         let Some(lease) = lease else { return Err(invalid_code(token_name)) };
         let (secret, code_lease) = (Secret(random_secret()), self.code_lease(token_name));
         let code_record = self.secret_record(&code.secret).encode();
-        let is_unused = compare(&browser_key(CODE_PREFIX, token_name), CompareValue::Value(code_record));
+        let is_unused =
+            compare(&browser_key(CODE_PREFIX, token_name), CompareValue::Value(code_record));
         let [_, delete_code] = delete_browser_ops(token_name);
-        let browser =
-            put(browser_key(BROWSER_PREFIX, token_name), self.secret_record(&secret).encode(), lease);
+        let browser = put(
+            browser_key(BROWSER_PREFIX, token_name),
+            self.secret_record(&secret).encode(),
+            lease,
+        );
         if !self.member.internal_txn(vec![is_unused], vec![delete_code, browser]).await? {
             return Err(invalid_code(token_name));
         }
         self.discard_lease(code_lease).await;
         log::info!("a browser has logged in with the access token {token_name}");
         let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
-        self.engine.wait_with_timeout(CACHE_TIMEOUT, |core| core.rights(&credential).is_some()).await;
+        self.engine
+            .wait_with_timeout(CACHE_TIMEOUT, |core| core.rights(&credential).is_some())
+            .await;
         Ok(credential)
     }
 }

@@ -20,7 +20,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::signal::{unblock, within};
+use solder_base::signal::within;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::{CompareValue, Error, from_hex, hex, scaled_timeout};
 
@@ -47,8 +47,10 @@ impl AuthHandle<'_> {
         clock::confirm_locally();
 
         loop {
-            self.wait_until(|core| core.tokens.tokens().iter().any(|(name, token)| expires(name, token)))
-                .await;
+            self.wait_until(|core| {
+                core.tokens.tokens().iter().any(|(name, token)| expires(name, token))
+            })
+            .await;
             let count = self.engine.with_core(|core| core.tokens.tokens().len());
 
             self.record_expired().await;
@@ -89,15 +91,17 @@ impl AuthHandle<'_> {
     /// Makes the expiry of tokens final on this board, whatever its clock shows later.
     async fn record_expired(self) {
         let tokens = self.expiring_tokens().into_iter().map(|(_, token)| token);
-        let hashes = tokens.filter(CachedToken::is_expired).map(|token| token.access.hash).collect();
+        let hashes =
+            tokens.filter(CachedToken::is_expired).map(|token| token.access.hash).collect();
         if !self.engine.with_core(|core| core.tokens.mark_expired(hashes)) {
             return;
         }
 
-        let text: String =
-            self.engine.with_core(|core| core.tokens.expired().map(|hash| hex(hash) + "\n").collect());
+        let text: String = self
+            .engine
+            .with_core(|core| core.tokens.expired().map(|hash| hex(hash) + "\n").collect());
         let dir = self.engine.tls_dir();
-        let saved = unblock(move || {
+        let saved = smol::unblock(move || {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
             write_atomic(&dir.join(EXPIRED_FILE), &text)
         });
@@ -107,8 +111,10 @@ impl AuthHandle<'_> {
     }
 
     async fn update_tokens(self) -> Result<(), Error> {
-        let has_work =
-            self.expiring_tokens().iter().any(|(_, token)| token.is_expired() || token.needs_date());
+        let has_work = self
+            .expiring_tokens()
+            .iter()
+            .any(|(_, token)| token.is_expired() || token.needs_date());
         if !has_work || !self.member.health().has_leader() {
             return Ok(());
         }
@@ -158,13 +164,17 @@ impl AuthHandle<'_> {
         let value = token.record.with_date(Duration::from_secs(remaining_s + 1)).encode();
         let key = format!("{ACCESS_PREFIX}{name}");
         let unchanged = compare(&key, CompareValue::Value(token.stored));
-        self.member.internal_txn(vec![unchanged], vec![put(key, value, token.lease)]).await.map(drop)
+        self.member
+            .internal_txn(vec![unchanged], vec![put(key, value, token.lease)])
+            .await
+            .map(drop)
     }
 
     /// The time until the earliest limit of a token that has a lease.
     pub(super) async fn token_remaining_s(self, token: &CachedToken) -> Result<i64, Error> {
         let lease_s = self.member.leases().remaining_s(token.lease).await?;
-        let local_s = token.remaining().and_then(|remaining| i64::try_from(remaining.as_secs()).ok());
+        let local_s =
+            token.remaining().and_then(|remaining| i64::try_from(remaining.as_secs()).ok());
         Ok(local_s.map_or(lease_s, |local_s| local_s.min(lease_s)))
     }
 }

@@ -1,16 +1,16 @@
-//! Finds the addresses at which other hosts can reach this board: the source addresses of its packets to them. They
-//! come from the routing table, so no packets are sent. Also guesses URLs for other boards whose known addresses do not
-//! work.
+//! Finds the addresses at which other hosts can reach this board: the source addresses of its
+//! packets to them. They come from the routing table, so no packets are sent. Also guesses URLs for
+//! other boards whose known addresses do not work.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use rustix::net::netdevice::name_to_index;
-use solder_base::collections::CompactSort as _;
 use solder_base::system::is_own_address;
 
 use super::hardware::is_virtual;
-use crate::{mdns::Network, peer::PeerUrl};
+use crate::mdns::Network;
+use crate::peer::PeerUrl;
 
 /// Addresses reserved for documentation: no host has them, and the default route leads there.
 const PROBE_TARGET_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
@@ -20,7 +20,8 @@ const PROBE_TARGET_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0,
 const ROUTES_V4: &str = "/proc/net/route";
 const ADDRESSES_V6: &str = "/proc/net/if_inet6";
 
-/// This board's address for packets to `other`. `None`: there is no route, or the address is of no use to other boards.
+/// This board's address for packets to `other`. `None`: there is no route, or the address is of no
+/// use to other boards.
 pub fn source_address_for(other: IpAddr) -> Option<IpAddr> {
     let own: SocketAddr = match other {
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -38,14 +39,15 @@ pub fn is_local_url(url: &str) -> bool {
     url.is_loopback() || url.host.parse().is_ok_and(is_own_address)
 }
 
-/// Returns whether this address is meaningful to another board. An IPv6 link-local address is not, because it does not
-/// identify its link. Loopback is not checked here.
+/// Returns whether this address is meaningful to another board. An IPv6 link-local address is not,
+/// because it does not identify its link. Loopback is not checked here.
 pub fn is_advertisable(address: &IpAddr) -> bool {
     let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     !address.is_unspecified() && !is_link_local
 }
 
-/// The address that most other boards see: that of the default route, else the first that is not loopback.
+/// The address that most other boards see: that of the default route, else the first that is not
+/// loopback.
 pub fn primary_address() -> Option<IpAddr> {
     let on_link = || on_link_ipv4().map(IpAddr::V4);
     let last = || interface_ipv6s().first().copied();
@@ -57,7 +59,8 @@ pub(crate) fn primary_ipv4() -> Option<Ipv4Addr> {
     v4(source_address_for(PROBE_TARGET_V4)).or_else(on_link_ipv4)
 }
 
-/// One address in each network where mDNS queries can be sent. IPv6 addresses are used only if there is no IPv4.
+/// One address in each network where mDNS queries can be sent. IPv6 addresses are used only if
+/// there is no IPv4.
 pub fn mdns_source_addresses() -> Vec<IpAddr> {
     let found = distinct(primary_ipv4().into_iter().chain(interface_ipv4s()).map(IpAddr::V4));
     if found.is_empty() { interface_ipv6s() } else { found }
@@ -65,7 +68,8 @@ pub fn mdns_source_addresses() -> Vec<IpAddr> {
 
 /// All addresses at which others may reach this board, starting with the one that most of them see.
 pub fn addresses() -> Vec<IpAddr> {
-    let ipv4s = interface_ipv4s().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
+    let ipv4s =
+        interface_ipv4s().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
     distinct(primary_address().into_iter().chain(ipv4s).chain(interface_ipv6s()))
 }
 
@@ -86,12 +90,14 @@ pub fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
     found
 }
 
-/// The networks of this board, with its address in each. An IPv6 address is used only where there is no IPv4.
+/// The networks of this board, with its address in each. An IPv6 address is used only where there
+/// is no IPv4.
 pub fn networks() -> Vec<Network> {
     let table = fs::read_to_string(ROUTES_V4).unwrap_or_default();
     let Ok(socket) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)) else { return Vec::new() };
     let network = |(interface, network, mask): (&str, Ipv4Addr, Ipv4Addr)| {
-        let address = v4(source_address_for(IpAddr::V4(Ipv4Addr::from_bits(network.to_bits() | 1))))?;
+        let address =
+            v4(source_address_for(IpAddr::V4(Ipv4Addr::from_bits(network.to_bits() | 1))))?;
         let prefix_len = mask.to_bits().leading_ones() as u8;
         let interface = name_to_index(&socket, interface).ok()?;
         Some(Network { interface, address: address.into(), prefix_len })
@@ -101,16 +107,24 @@ pub fn networks() -> Vec<Network> {
     one_per_interface(ipv4, ipv6, primary_address())
 }
 
-/// Picks one address per interface. Prefers the `primary` address, and uses a link-local IPv4 address only if there is
-/// no other IPv4 address.
-fn one_per_interface(mut ipv4: Vec<Network>, ipv6: Vec<Network>, primary: Option<IpAddr>) -> Vec<Network> {
-    let is_fallback = |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
+/// Picks one address per interface. Prefers the `primary` address, and uses a link-local IPv4
+/// address only if there is no other IPv4 address.
+fn one_per_interface(
+    mut ipv4: Vec<Network>,
+    ipv6: Vec<Network>,
+    primary: Option<IpAddr>,
+) -> Vec<Network> {
+    let is_fallback =
+        |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
     // False sorts first: the primary address leads, and link-local addresses come last.
-    ipv4.compact_sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
+    ipv4.sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
     let mut found: Vec<Network> = Vec::new();
     for network in ipv4.into_iter().chain(ipv6) {
         // Two interfaces in one network have the same route, and therefore the same source address.
-        if !found.iter().any(|seen| seen.interface == network.interface || seen.address == network.address) {
+        if !found
+            .iter()
+            .any(|seen| seen.interface == network.interface || seen.address == network.address)
+        {
             found.push(network);
         }
     }
@@ -130,7 +144,8 @@ fn v4(address: Option<IpAddr>) -> Option<Ipv4Addr> {
     }
 }
 
-/// This board's addresses in directly connected networks. Each comes from a route lookup, which sends nothing.
+/// This board's addresses in directly connected networks. Each comes from a route lookup, which
+/// sends nothing.
 fn interface_ipv4s() -> Vec<Ipv4Addr> {
     let table = fs::read_to_string(ROUTES_V4).unwrap_or_default();
     let networks = parse_routes_v4(&table).into_iter();
@@ -139,8 +154,8 @@ fn interface_ipv4s() -> Vec<Ipv4Addr> {
     hosts.filter_map(|host| v4(source_address_for(IpAddr::V4(host)))).collect()
 }
 
-/// `eth0 00004D0A 00000000 0001 0 0 0 00FFFFFF ...`: interface, network, router, four numbers, mask. Returns
-/// interfaces, networks and masks.
+/// `eth0 00004D0A 00000000 0001 0 0 0 00FFFFFF ...`: interface, network, router, four numbers,
+/// mask. Returns interfaces, networks and masks.
 fn parse_routes_v4(table: &str) -> Vec<(&str, Ipv4Addr, Ipv4Addr)> {
     let number = |word: &str| u32::from_str_radix(word, 16).ok().map(u32::from_be);
     let network = |line| {
@@ -158,8 +173,9 @@ fn interface_ipv6s() -> Vec<IpAddr> {
     found.into_iter().map(|network| network.address).collect()
 }
 
-/// `fd77..01 02 40 00 80 eth0`: address, interface number, prefix length, scope, flags, interface. Returns one address
-/// of each interface. Temporary addresses come last; tentative, failed and deprecated ones are left out.
+/// `fd77..01 02 40 00 80 eth0`: address, interface number, prefix length, scope, flags, interface.
+/// Returns one address of each interface. Temporary addresses come last; tentative, failed and
+/// deprecated ones are left out.
 fn parse_addresses_v6(table: &str) -> Vec<Network> {
     const SCOPE_GLOBAL: u8 = 0;
     const TEMPORARY: u8 = 0x01;
@@ -167,21 +183,29 @@ fn parse_addresses_v6(table: &str) -> Vec<Network> {
     const UNUSABLE: u8 = 0x08 | 0x20 | 0x40;
     let address = |line: &str| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-        let [address, number, prefix_len, scope, flags, interface] = fields[..] else { return None };
+        let [address, number, prefix_len, scope, flags, interface] = fields[..] else {
+            return None;
+        };
         let byte = |word: &str| u8::from_str_radix(word, 16).ok();
-        let (address, flags) = (Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?), byte(flags)?);
+        let (address, flags) =
+            (Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?), byte(flags)?);
         let (number, prefix_len) = (u32::from_str_radix(number, 16).ok()?, byte(prefix_len)?);
-        let is_usable = byte(scope)? == SCOPE_GLOBAL && flags & UNUSABLE == 0 && !is_virtual(interface);
-        is_usable.then(|| (interface.to_owned(), flags & TEMPORARY, IpAddr::V6(address), number, prefix_len))
+        let is_usable =
+            byte(scope)? == SCOPE_GLOBAL && flags & UNUSABLE == 0 && !is_virtual(interface);
+        is_usable.then(|| {
+            (interface.to_owned(), flags & TEMPORARY, IpAddr::V6(address), number, prefix_len)
+        })
     };
     let mut found: Vec<_> = table.lines().filter_map(address).collect();
-    found.compact_sort();
+    found.sort();
     found.dedup_by(|later, first| later.0 == first.0);
-    let network = |(_, _, address, interface, prefix_len)| Network { interface, address, prefix_len };
+    let network =
+        |(_, _, address, interface, prefix_len)| Network { interface, address, prefix_len };
     found.into_iter().map(network).collect()
 }
 
-/// Suffixes to try for a host name. A host that is not in the network's DNS may still be found by mDNS.
+/// Suffixes to try for a host name. A host that is not in the network's DNS may still be found by
+/// mDNS.
 const SUFFIXES: [&str; 2] = [".local", ""];
 
 /// The URLs at which a board of this name may be found if its host has the same name.
@@ -199,14 +223,19 @@ mod tests {
         let home = IpAddr::V4(Ipv4Addr::LOCALHOST);
         assert_eq!(source_address_for(home), Some(home));
         assert!(
-            ["http://localhost:1", "https://127.0.0.1:1", "http://[::1]:1"].into_iter().all(is_local_url)
+            ["http://localhost:1", "https://127.0.0.1:1", "http://[::1]:1"]
+                .into_iter()
+                .all(is_local_url)
         );
-        assert!(!["https://192.0.2.7:1", "https://kitchen:1", "kitchen"].into_iter().any(is_local_url));
+        assert!(
+            !["https://192.0.2.7:1", "https://kitchen:1", "kitchen"].into_iter().any(is_local_url)
+        );
     }
 
     #[test]
     fn who_is_called_as_its_host_may_be_there() {
-        let places = |name| urls_for_name(name, 2380).iter().map(ToString::to_string).collect::<Vec<_>>();
+        let places =
+            |name| urls_for_name(name, 2380).iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(places("kitchen"), ["https://kitchen.local:2380", "https://kitchen:2380"]);
         assert_eq!((places(""), places("two words")), (Vec::new(), Vec::new()));
     }

@@ -12,12 +12,12 @@
 //!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
 //! ```
 //!
-//! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete `member.toml`. The next start
-//! continues from there. `clear` first renames `member.toml` to `member.toml.old`, so that after a crash the next start
-//! can delete what is left.
+//! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete
+//! `member.toml`. The next start continues from there. `clear` first renames `member.toml` to
+//! `member.toml.old`, so that after a crash the next start can delete what is left.
 //!
-//! `tls/` may exist before the board is a member, because the board needs its key to join. A directory that has other
-//! files but no `member.toml` is not Solder's, and is not touched.
+//! `tls/` may exist before the board is a member, because the board needs its key to join. A
+//! directory that has other files but no `member.toml` is not Solder's, and is not touched.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -27,7 +27,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use solder_base::system::{if_exists, sync_directory, write_atomic};
 use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
-use solder_core::{snapshot::clean_up_unfinished, store::FileLock};
+use solder_core::snapshot::clean_up_unfinished;
+use solder_core::store::FileLock;
 
 use super::open_error::OpenError;
 use super::swap;
@@ -46,11 +47,11 @@ const DB: &str = "db";
 /// These files belong to the member, although another layer writes them.
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
 /// Other layers write these too. They belong to the board, and stay when the member is cleared.
-const BOARD_FILES: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
+const BOARD_FILES: [&str; 5] =
+    ["services.toml", "services.toml.new", "devices.live", "past", "console"];
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
-const FILE_HEADER: &str =
-    "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
+const FILE_HEADER: &str = "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
 
 /// The identity of this member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,28 +63,30 @@ pub(crate) struct Identity {
     pub(crate) host_name: Option<String>,
     /// The name under which the cluster may still have the keys of this board's devices.
     pub(crate) former_name: Option<String>,
-    /// The name of the member that this board has joined to replace, while the replacement is still undecided.
+    /// The name of the member that this board has joined to replace, while the replacement is still
+    /// undecided.
     pub(crate) replaces: Option<String>,
-    /// A random number chosen when the directory is created. A board with the same ids but a different incarnation has
-    /// lost its data.
+    /// A random number chosen when the directory is created. A board with the same ids but a
+    /// different incarnation has lost its data.
     pub(crate) incarnation: u64,
-    /// All device state saved from this directory carries `incarnation`. That is not so if a version
-    /// before 0.3 has run here. Those versions drop this field when they start.
+    /// All device state saved from this directory carries `incarnation`. That is not so if a
+    /// version before 0.3 has run here. Those versions drop this field when they start.
     pub(crate) has_always_stamped: bool,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
     pub(crate) converting_to: Option<ClusterId>,
-    /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
-    /// the setting resets this.
+    /// A `force-new-cluster` setting in the config file or the environment has already taken
+    /// effect. Starting without the setting resets this.
     pub(crate) is_forced: bool,
-    /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or
-    /// the time is unknown.
+    /// When this member founded its cluster, alone or with others, in Unix seconds by its own
+    /// clock. 0: it did not, or the time is unknown.
     pub(crate) founded_s: u64,
-    /// This member's recent process starts. The last one is the running process. Empty if no start has been recorded
-    /// yet, or if the last one could not be written.
+    /// This member's recent process starts. The last one is the running process. Empty if no start
+    /// has been recorded yet, or if the last one could not be written.
     pub(crate) starts: StartHistory,
 }
 
-/// The contents of `member.toml`. TOML's integers are signed, so ids are hexadecimal strings, as everywhere.
+/// The contents of `member.toml`. TOML's integers are signed, so ids are hexadecimal strings, as
+/// everywhere.
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
     format: u32,
@@ -101,7 +104,8 @@ struct IdentityFile {
     is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
-    /// Each start as `number-mark`, in hexadecimal. Absent in directories from early builds of 0.1.0.
+    /// Each start as `number-mark`, in hexadecimal. Absent in directories from early builds of
+    /// 0.1.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
 }
@@ -118,15 +122,18 @@ pub struct DataDir {
     _lock: FileLock,
 }
 
-/// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory that is not Solder's.
+/// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory
+/// that is not Solder's.
 pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     create_data_dir(path)?;
     swap::settle_interrupted(path)?;
     if !clean_up_unfinished(path, has_data(path)) {
-        let problem = "a restore was interrupted. Run `solder snapshot restore` again to start over";
+        let problem =
+            "a restore was interrupted. Run `solder snapshot restore` again to start over";
         return Err(OpenError::no_store(path, problem));
     }
-    // Unexpected files are acceptable only if a member owns the directory, or if `clear` was interrupted.
+    // Unexpected files are acceptable only if a member owns the directory, or if `clear` was
+    // interrupted.
     if let Some(file) = foreign_file(path)?
         && !has_data(path)
         && !path.join(MEMBER_OLD).exists()
@@ -141,8 +148,8 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
 }
 
 impl DataDir {
-    /// Removes the member with all its files except the lock, so that the board can join a cluster. If power fails
-    /// part-way, the next start finishes it.
+    /// Removes the member with all its files except the lock, so that the board can join a cluster.
+    /// If power fails part-way, the next start finishes it.
     pub fn clear(&self) -> Result<(), OpenError> {
         let old = self.path.join(MEMBER_OLD);
         let cleared = || {
@@ -180,8 +187,12 @@ impl DataDir {
         self.path.join(WAL)
     }
 
-    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `create`.
-    pub(crate) fn ensure_identity(&self, create: impl FnOnce() -> Identity) -> Result<Identity, OpenError> {
+    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result
+    /// of `create`.
+    pub(crate) fn ensure_identity(
+        &self,
+        create: impl FnOnce() -> Identity,
+    ) -> Result<Identity, OpenError> {
         let path = self.path.join(MEMBER);
         match fs::read_to_string(&path) {
             Ok(text) => {
@@ -191,10 +202,12 @@ impl DataDir {
                 }
                 self.save_identity(Identity { incarnation: random_id(), ..identity })
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => match foreign_file(&self.path)? {
-                Some(file) => Err(foreign_dir_error(&self.path, &file)),
-                None => self.save_identity(create()),
-            },
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                match foreign_file(&self.path)? {
+                    Some(file) => Err(foreign_dir_error(&self.path, &file)),
+                    None => self.save_identity(create()),
+                }
+            }
             Err(error) => Err(io_error(&path, "cannot be read", &error)),
         }
     }
@@ -206,9 +219,10 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// Records another process start of this member. Peers remember the latest start, and so notice if this disk is
-    /// later replaced by an older copy. The start must therefore be durable before they learn of it. If the write
-    /// fails, for example on a full disk, the member runs without a start count.
+    /// Records another process start of this member. Peers remember the latest start, and so notice
+    /// if this disk is later replaced by an older copy. The start must therefore be durable before
+    /// they learn of it. If the write fails, for example on a full disk, the member runs without a
+    /// start count.
     pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
         identity.starts.record_start(random_id());
         if let Err(error) = self.write(&identity) {
@@ -222,8 +236,9 @@ impl DataDir {
         identity
     }
 
-    /// Resets the list of starts (see `StartHistory::reset`). If the write fails, peers that were offline for a long
-    /// time may again conclude that this member's storage was rolled back, and the leader repairs it again.
+    /// Resets the list of starts (see `StartHistory::reset`). If the write fails, peers that were
+    /// offline for a long time may again conclude that this member's storage was rolled back, and
+    /// the leader repairs it again.
     pub(crate) fn reset_starts(&self, identity: &mut Identity) {
         identity.starts.reset();
         if let Err(error) = self.write(identity) {
@@ -232,7 +247,8 @@ impl DataDir {
     }
 
     fn write(&self, identity: &Identity) -> io::Result<()> {
-        let starts = identity.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
+        let starts =
+            identity.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
         let written = IdentityFile {
             format: FORMAT,
             cluster_id: identity.cluster.to_string(),
@@ -261,11 +277,13 @@ pub fn tls_dir(data_dir: &Path) -> PathBuf {
 /// The cluster that a data directory belongs to. Works while its member runs.
 pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
     let path = data_dir.join(MEMBER);
-    let text = fs::read_to_string(&path).map_err(|error| io_error(&path, "cannot be read", &error))?;
+    let text =
+        fs::read_to_string(&path).map_err(|error| io_error(&path, "cannot be read", &error))?;
     parse_identity(&path, &text).map(|identity| identity.cluster)
 }
 
-/// The name of the member that a data directory belongs to. `None`: there is none, or it cannot be read.
+/// The name of the member that a data directory belongs to. `None`: there is none, or it cannot be
+/// read.
 pub fn member_name(data_dir: &Path) -> Option<String> {
     let path = data_dir.join(MEMBER);
     parse_identity(&path, &fs::read_to_string(&path).ok()?).ok().map(|identity| identity.name)
@@ -278,8 +296,8 @@ pub fn incarnation(data_dir: &Path) -> Option<u64> {
     parse_identity(&path, &text).ok().map(|identity| identity.incarnation)
 }
 
-/// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the lock could make another
-/// process fail.
+/// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the
+/// lock could make another process fail.
 pub fn is_in_use(data_dir: &Path) -> bool {
     let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
@@ -289,12 +307,16 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 }
 
 /// Returns whether `locks` has an flock on a file. `locks` and `mounts` identify a file system by
-/// the same device number. On btrfs and overlayfs, `stat` can report a number that no mount has, and
-/// then only the inode is compared.
+/// the same device number. On btrfs and overlayfs, `stat` can report a number that no mount has,
+/// and then only the inode is compared.
 fn lists_lock(locks: &str, mounts: &str, (major, minor): (u32, u32), inode: u64) -> bool {
     let device = format!("{major}:{minor}");
     let is_mounted = mounts.lines().any(|line| line.split(' ').nth(2) == Some(device.as_str()));
-    let file = if is_mounted { format!(" {major:02x}:{minor:02x}:{inode} ") } else { format!(":{inode} ") };
+    let file = if is_mounted {
+        format!(" {major:02x}:{minor:02x}:{inode} ")
+    } else {
+        format!(":{inode} ")
+    };
     locks.lines().any(|line| line.contains("FLOCK") && line.contains(&file))
 }
 
@@ -305,7 +327,8 @@ pub(crate) fn is_known_file(name: &str) -> bool {
         || swap::is_left_by_swap(name)
 }
 
-/// Returns whether this data directory belongs to a member. If it does, the settings for a first start are ignored.
+/// Returns whether this data directory belongs to a member. If it does, the settings for a first
+/// start are ignored.
 pub fn has_data(data_dir: &Path) -> bool {
     data_dir.join(MEMBER).exists()
 }
@@ -315,8 +338,8 @@ pub(crate) fn random_id() -> u64 {
     fastrand::u64(1..)
 }
 
-/// Finds a file that should not exist before the board is a member. Without `member.toml`, such a file means that the
-/// directory is not Solder's.
+/// Finds a file that should not exist before the board is a member. Without `member.toml`, such a
+/// file means that the directory is not Solder's.
 fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
     // A swap leaves the operator's files in place. Its backup shows that the directory is Solder's.
     let was_swapped = swap::has_backup(path);
@@ -375,7 +398,10 @@ fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
         replaces: written.replaces,
         incarnation: written.incarnation.map_or(Ok(0), |text| id("incarnation", &text))?,
         has_always_stamped: written.has_always_stamped.unwrap_or(false),
-        converting_to: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
+        converting_to: written
+            .becomes
+            .map(|text| id("becomes", &text).map(ClusterId))
+            .transpose()?,
         is_forced: written.is_forced.unwrap_or(false),
         founded_s: written.founded_s.unwrap_or(0),
         starts: parse_starts(&written.starts)
@@ -396,7 +422,9 @@ fn create_data_dir(path: &Path) -> Result<(), OpenError> {
     let failed = |error| io_error(path, "cannot be created", &error);
     match fs::metadata(path) {
         Ok(found) if found.is_dir() => Ok(()),
-        Ok(_) => Err(OpenError(format!("{} is not a directory. Use another --data-dir", path.display()))),
+        Ok(_) => {
+            Err(OpenError(format!("{} is not a directory. Use another --data-dir", path.display())))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
             sync_directory(path.parent().unwrap_or(path)).map_err(failed)
@@ -407,14 +435,20 @@ fn create_data_dir(path: &Path) -> Result<(), OpenError> {
 
 fn lock(path: &Path) -> Result<FileLock, OpenError> {
     let name = path.join(LOCK);
-    let opened =
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&name);
+    let opened = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&name);
     let file = opened.map_err(|error| io_error(path, "cannot be written", &error))?;
     match FileLock::try_lock(file).map_err(|error| io_error(&name, "cannot be locked", &error))? {
         Ok(lock) => {
             let mut file: &File = &lock;
             let result = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-            // The pid is only for a second process's error message. A full copy-on-write disk may reject the write.
+            // The pid is only for a second process's error message. A full copy-on-write disk may
+            // reject the write.
             result.unwrap_or_else(|error| {
                 log::debug!("cannot write the process ID to {}: {error}", name.display())
             });
@@ -425,7 +459,8 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
             // The process id is only for the message: if it cannot be read, it is left out.
             let _ = lock_file.read_to_string(&mut pid);
             let pid = pid.trim().parse::<u32>();
-            let holder = pid.map_or_else(|_| "another process".to_owned(), |pid| format!("process {pid}"));
+            let holder =
+                pid.map_or_else(|_| "another process".to_owned(), |pid| format!("process {pid}"));
             Err(OpenError(format!(
                 "the data directory {} is in use by {holder}. Stop that process, or use another --data-dir",
                 path.display()
@@ -448,13 +483,15 @@ mod tests {
 
     fn names(path: &Path) -> Vec<String> {
         let files = fs::read_dir(path).expect("it can be listed");
-        let mut names: Vec<String> =
-            files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned()).collect();
+        let mut names: Vec<String> = files
+            .map(|file| file.expect("a file").file_name().to_string_lossy().into_owned())
+            .collect();
         names.sort();
         names
     }
 
-    /// After a power cut at any step, the next start finds the whole member or removes what is left of it.
+    /// After a power cut at any step, the next start finds the whole member or removes what is left
+    /// of it.
     #[test]
     fn a_member_is_cleared_whole_or_not_at_all() {
         let scratch = tempfile::TempDir::new().expect("a temporary directory");
@@ -489,7 +526,8 @@ mod tests {
 
     #[test]
     fn ignores_locks_on_other_file_systems() {
-        let mounts = "20 1 179:3 / /data rw - ext4 /dev/mmcblk0p3 rw\n21 1 0:30 / / rw - btrfs /dev/sda rw";
+        let mounts =
+            "20 1 179:3 / /data rw - ext4 /dev/mmcblk0p3 rw\n21 1 0:30 / / rw - btrfs /dev/sda rw";
         let partition_lock = "1: FLOCK  ADVISORY  WRITE 500 b3:03:12 0 EOF";
         let btrfs_lock = "1: FLOCK  ADVISORY  WRITE 500 00:1e:12 0 EOF";
         let partition = (179, 3);

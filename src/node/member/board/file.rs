@@ -1,6 +1,7 @@
 //! Small TOML files in a board's data directory. Errors are one line that names the file.
 
-use std::{fs, path::Path};
+use std::fs;
+use std::path::Path;
 
 use serde::Serialize;
 use solder_base::system::{if_exists, write_atomic};

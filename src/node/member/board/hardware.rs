@@ -1,7 +1,8 @@
-//! This board's hardware id: its serial number, or else its MAC address. The cluster uses the id to recognize a board
-//! that returns without its data. Safety does not depend on it.
+//! This board's hardware id: its serial number, or else its MAC address. The cluster uses the id to
+//! recognize a board that returns without its data. Safety does not depend on it.
 
-use std::{fs, path::Path};
+use std::fs;
+use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 use solder_base::types::Bytes;
@@ -13,9 +14,11 @@ const BOARD_SERIALS: [&str; 2] =
 /// The file with a PC's serial number. Some manufacturers do not set it.
 const PC_SERIALS: [&str; 1] = ["/sys/class/dmi/id/product_serial"];
 
-/// Name prefixes of virtual network interfaces. Other machines may have such interfaces with the same addresses.
-const VIRTUAL_PREFIXES: [&str; 12] =
-    ["docker", "br-", "veth", "virbr", "lxc", "tun", "tap", "wg", "podman", "cni", "flannel", "cali"];
+/// Name prefixes of virtual network interfaces. Other machines may have such interfaces with the
+/// same addresses.
+const VIRTUAL_PREFIXES: [&str; 12] = [
+    "docker", "br-", "veth", "virbr", "lxc", "tun", "tap", "wg", "podman", "cni", "flannel", "cali",
+];
 const INTERFACES_DIR: &str = "/sys/class/net";
 
 /// The `addr_assign_type` of a MAC address that is randomly generated at each boot.
@@ -29,7 +32,9 @@ impl Hardware {
     pub fn detect() -> Hardware {
         let serial = |paths: &[&str]| paths.iter().find_map(|path| read_serial(Path::new(path)));
         let mac = || lowest_mac(Path::new(INTERFACES_DIR));
-        Hardware(serial(&BOARD_SERIALS).or_else(mac).or_else(|| serial(&PC_SERIALS)).unwrap_or_default())
+        Hardware(
+            serial(&BOARD_SERIALS).or_else(mac).or_else(|| serial(&PC_SERIALS)).unwrap_or_default(),
+        )
     }
 
     /// A board with this id, for tests.
@@ -38,8 +43,9 @@ impl Hardware {
         Hardware(id.into())
     }
 
-    /// A hash of the hardware id, for the member's row. It includes the peer port, because one machine may run several
-    /// members. The id cannot be derived from the hash. Empty if the board has no hardware id.
+    /// A hash of the hardware id, for the member's row. It includes the peer port, because one
+    /// machine may run several members. The id cannot be derived from the hash. Empty if the board
+    /// has no hardware id.
     pub fn fingerprint(&self, port: u16) -> Bytes {
         if self.0.is_empty() {
             return Bytes::default();
@@ -75,7 +81,8 @@ pub(super) fn is_virtual(network: &str) -> bool {
     VIRTUAL_PREFIXES.iter().any(|kind| network.starts_with(kind))
 }
 
-/// The lowest MAC address. It is the same at every boot, regardless of the order in which interfaces are detected.
+/// The lowest MAC address. It is the same at every boot, regardless of the order in which
+/// interfaces are detected.
 fn lowest_mac(network: &Path) -> Option<String> {
     let is_real = |interface: &fs::DirEntry| {
         let kind = fs::read_to_string(interface.path().join("addr_assign_type"));
@@ -86,8 +93,8 @@ fn lowest_mac(network: &Path) -> Option<String> {
     let address = |path: &Path| {
         let text = fs::read_to_string(path.join("address")).ok()?;
         let text = text.trim().to_owned();
-        // Bit 1 of the first byte marks a locally administered address, as bridges and tunnels have. Such an address is
-        // used only if there is no other.
+        // Bit 1 of the first byte marks a locally administered address, as bridges and tunnels
+        // have. Such an address is used only if there is no other.
         let is_local_mac = u8::from_str_radix(text.get(..2)?, 16).ok()? & 2 != 0;
         text.bytes().any(|byte| !b"0:".contains(&byte)).then_some((is_local_mac, text))
     };

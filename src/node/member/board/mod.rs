@@ -1,4 +1,5 @@
-//! Facts about this board and its configuration: options, data directory, hardware id and addresses.
+//! Facts about this board and its configuration: options, data directory, hardware id and
+//! addresses.
 
 pub(super) mod addresses;
 pub(super) mod data_dir;

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use solder_base::types::Command;
-use solder_core::{store::StoreError, wal::WalError};
+use solder_core::store::StoreError;
+use solder_core::wal::WalError;
 
 /// Why a member does not start: one line with the problem, the file, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -29,8 +30,8 @@ impl From<WalError> for OpenError {
     }
 }
 
-/// Fails if the cluster's feature level is too new for this version. The member would otherwise fail on the first entry
-/// that it does not support.
+/// Fails if the cluster's feature level is too new for this version. The member would otherwise
+/// fail on the first entry that it does not support.
 pub(crate) fn check_level(cluster_level: u32) -> Result<(), OpenError> {
     let supported = Command::supported_level();
     if cluster_level <= supported {

@@ -1,9 +1,10 @@
 //! The options of a member, resolved by its caller.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::{net::IpAddr, time::Duration};
+use std::time::Duration;
 
-use solder_base::collections::VecMap;
 use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
 use solder_core::{lease, store, wal};
 
@@ -26,50 +27,58 @@ pub struct Options {
     pub is_default_name: bool,
     /// The host's name, if the board takes its name from it.
     pub host_name: Option<String>,
-    /// The member that this board replaces once it has joined by URL. See `join::cluster::replacement`.
+    /// The member that this board replaces once it has joined by URL. See
+    /// `join::cluster::replacement`.
     pub replaces: Option<String>,
-    /// The board has devices. Their keys contain the board's name, so the name does not change with the host name.
+    /// The board has devices. Their keys contain the board's name, so the name does not change with
+    /// the host name.
     pub has_devices: bool,
-    /// Part of the ids of a new cluster, so that two clusters of boards with equal URLs have different ids.
+    /// Part of the ids of a new cluster, so that two clusters of boards with equal URLs have
+    /// different ids.
     pub cluster_token: String,
     pub peer_urls: Vec<String>,
     /// How a member starts in an empty directory.
     pub start: Bootstrap,
     /// Turns this member's data into a new single-member cluster.
     pub force_new_cluster: bool,
-    /// `force_new_cluster` comes from the config file or the environment, so it will be there at the next start too.
+    /// `force_new_cluster` comes from the config file or the environment, so it will be there at
+    /// the next start too.
     pub is_force_persistent: bool,
     pub client_urls: Vec<String>,
     /// The settings for serving clients over HTTPS.
     pub https: HttpsOptions,
     /// The maximum number of learners.
     pub learners_max: usize,
-    /// The autopilot settings for a cluster that this board founds alone. `None` means that operators choose the
-    /// voters.
+    /// The autopilot settings for a cluster that this board founds alone. `None` means that
+    /// operators choose the voters.
     pub autopilot: Option<AutopilotChange>,
     /// Members are added and removed only if the remaining ones can be reached.
     pub strict_reconfig: bool,
     /// The heartbeat interval, which is also the length of a tick.
     pub heartbeat: Duration,
     pub election: Duration,
-    /// The heartbeat interval and election timeout of the board's profile. `None` if the operator has set either.
+    /// The heartbeat interval and election timeout of the board's profile. `None` if the operator
+    /// has set either.
     pub profile_timeouts_ms: Option<(u32, u32)>,
-    /// How long a request waits for its response. As in etcd, it is five seconds plus two election timeouts.
+    /// How long a request waits for its response. As in etcd, it is five seconds plus two election
+    /// timeouts.
     pub request_timeout: Duration,
-    /// The limit on used database pages plus pending changes. Above it, puts are rejected and the NOSPACE alarm is
-    /// raised.
+    /// The limit on used database pages plus pending changes. Above it, puts are rejected and the
+    /// NOSPACE alarm is raised.
     pub quota_bytes: u64,
     pub auto_compaction: Option<AutoCompaction>,
-    /// The longest time before pending changes are flushed to the database, so that the WAL can reuse its files.
+    /// The longest time before pending changes are flushed to the database, so that the WAL can
+    /// reuse its files.
     pub flush_interval: Duration,
     pub wal_segment_bytes: u32,
     pub store: store::Options,
     pub lmdb: store::LmdbOptions,
-    /// The maximum number of proposals and linearizable reads in progress, about 500 bytes each. Further requests fail
-    /// with "too many requests".
+    /// The maximum number of proposals and linearizable reads in progress, about 500 bytes each.
+    /// Further requests fail with "too many requests".
     pub requests_max: usize,
-    /// The maximum number of concurrent store queries. Each holds a slice of at most 64 KiB until it is consumed.
-    /// Further queries wait, and fail with "too many requests" if the wait times out.
+    /// The maximum number of concurrent store queries. Each holds a slice of at most 64 KiB until
+    /// it is consumed. Further queries wait, and fail with "too many requests" if the wait times
+    /// out.
     pub queries_max: usize,
     /// The limit on uncommitted proposals. Above it, requests fail with "too many requests".
     pub uncommitted_bytes_max: u64,
@@ -82,16 +91,19 @@ pub struct Options {
     /// The election timeout determines the shortest TTL.
     pub lease: lease::Options,
     pub bugs: Bugs,
-    /// How other boards reach this one once they are invited. `None` if the operator has set its URLs and certificates.
+    /// How other boards reach this one once they are invited. `None` if the operator has set its
+    /// URLs and certificates.
     pub peer_network: Option<PeerNetwork>,
-    /// The board starts with its own keys, because it has joined by URL or has admitted other boards.
+    /// The board starts with its own keys, because it has joined by URL or has admitted other
+    /// boards.
     pub uses_board_keys: bool,
     /// The initial autopilot settings for a cluster that boards join by URL.
     pub join_autopilot: AutopilotOptions,
     /// How long boards can still join with a discovery URL's token after the cluster has formed.
     pub founding_ttl_s: i64,
     pub hardware: Hardware,
-    /// Called after this board has created keys in the given directory, so that other code can add its files.
+    /// Called after this board has created keys in the given directory, so that other code can add
+    /// its files.
     pub on_keys_created: Option<fn(&Path, &Hardware)>,
 }
 
@@ -105,7 +117,7 @@ pub struct HttpsOptions {
 }
 
 /// Names and their peer URLs.
-pub type InitialCluster = VecMap<String, Vec<String>>;
+pub type InitialCluster = BTreeMap<String, Vec<String>>;
 
 /// How a member without data starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -183,7 +195,8 @@ impl Options {
         (ms(self.heartbeat), ms(self.election))
     }
 
-    /// Sets the heartbeat interval, the election timeout, and the request timeout that follows from it.
+    /// Sets the heartbeat interval, the election timeout, and the request timeout that follows from
+    /// it.
     pub(crate) fn set_timeouts(&mut self, heartbeat: Duration, election: Duration) {
         (self.heartbeat, self.election) = (heartbeat, election);
         self.request_timeout = REQUEST_TIMEOUT + 2 * election;
@@ -200,9 +213,11 @@ impl Options {
 pub struct PeerNetwork {
     /// The URLs on which this board listens for peers.
     pub listen: Vec<PeerUrl>,
-    /// The URLs to publish. If empty, they are derived from the board's addresses and republished when those change.
+    /// The URLs to publish. If empty, they are derived from the board's addresses and republished
+    /// when those change.
     pub fixed_urls: Vec<String>,
-    /// The URLs to listen on while the board is alone. Until it invites others, it need not be visible on the network.
+    /// The URLs to listen on while the board is alone. Until it invites others, it need not be
+    /// visible on the network.
     pub standalone_listen: Vec<PeerUrl>,
     /// Addresses at which members may be found if their known URLs do not work.
     pub hints: Vec<PeerUrl>,
@@ -223,10 +238,11 @@ impl PeerNetwork {
         self.listen.iter().map(url).collect()
     }
 
-    /// Returns whether the URLs are independent of the board's current address. That is the case if they are
-    /// configured, or if the board listens only on specific addresses.
+    /// Returns whether the URLs are independent of the board's current address. That is the case if
+    /// they are configured, or if the board listens only on specific addresses.
     pub fn has_fixed_urls(&self) -> bool {
-        let is_specific = |url: &PeerUrl| url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified());
+        let is_specific =
+            |url: &PeerUrl| url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified());
         !self.fixed_urls.is_empty() || self.listen.iter().all(is_specific)
     }
 

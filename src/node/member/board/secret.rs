@@ -2,7 +2,8 @@
 
 use rustls::crypto::ring;
 
-/// Returns 128 cryptographically secure random bits. Use `fastrand` for numbers that only need to be unique.
+/// Returns 128 cryptographically secure random bits. Use `fastrand` for numbers that only need to
+/// be unique.
 pub fn random_secret() -> [u8; 16] {
     let mut secret = [0; 16];
     let filled = ring::default_provider().secure_random.fill(&mut secret);

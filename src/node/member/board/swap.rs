@@ -112,8 +112,8 @@ impl ContentSwap {
         Ok(backup_path(&self.dir.join(BACKUP_STEM)))
     }
 
-    /// Completes a committed swap, or reverts a swap that was not committed. Returns the path of the
-    /// backup if this call created it.
+    /// Completes a committed swap, or reverts a swap that was not committed. Returns the path of
+    /// the backup if this call created it.
     pub fn settle(&self) -> io::Result<Option<PathBuf>> {
         let outgoing = self.dir.join(OUTGOING);
         let incoming = self.dir.join(INCOMING);
@@ -163,7 +163,10 @@ pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
     ContentSwap::lock(dir)
         .map_err(|error| io_error(dir, "has an unfinished restore, recovery or join", &error))?;
     let outcome = if is_committed { "new" } else { "old" };
-    log::warn!("a restore, recovery or join was interrupted. {} has the {outcome} data", dir.display());
+    log::warn!(
+        "a restore, recovery or join was interrupted. {} has the {outcome} data",
+        dir.display()
+    );
     Ok(())
 }
 
@@ -189,12 +192,14 @@ fn is_backup(name: &str) -> bool {
 
 /// Returns whether a swap has left a backup in `dir`.
 pub fn has_backup(dir: &Path) -> bool {
-    list_member_last(dir).is_ok_and(|names| names.iter().any(|name| is_backup(&name.to_string_lossy())))
+    list_member_last(dir)
+        .is_ok_and(|names| names.iter().any(|name| is_backup(&name.to_string_lossy())))
 }
 
 /// Returns an unused path of the form `STEM.old-DATE`.
 pub fn backup_path(stem: &Path) -> PathBuf {
-    let now = format_utc(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+    let now =
+        format_utc(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
     let date = now.split('T').next().unwrap_or_default();
     unused_path(&with_suffix(stem, &format!("{BACKUP_SUFFIX}{date}")))
 }
@@ -207,7 +212,8 @@ pub fn unused_path(path: &Path) -> PathBuf {
 }
 
 fn try_lock(file: File) -> io::Result<FileLock> {
-    let in_use = |_| io::Error::new(io::ErrorKind::ResourceBusy, "another Solder process is using it");
+    let in_use =
+        |_| io::Error::new(io::ErrorKind::ResourceBusy, "another Solder process is using it");
     FileLock::try_lock(file)?.map_err(in_use)
 }
 
@@ -230,8 +236,9 @@ fn list_member_last(dir: &Path) -> io::Result<Vec<OsString>> {
 }
 
 fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot move {}: {error}", from.display())))?;
+    fs::rename(from, to).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot move {}: {error}", from.display()))
+    })?;
     for parent in [to.parent(), from.parent()].into_iter().flatten() {
         sync_directory(parent)?;
     }

@@ -1,25 +1,24 @@
-//! Checks that all members hold the same data. At each compaction, every voter sends two checksums to all members, and
-//! each member compares them with its own.
+//! Checks that all members hold the same data. At each compaction, every voter sends two checksums
+//! to all members, and each member compares them with its own.
 //!
 //! ```text
 //!   compaction applied --> checksum of all entries applied so far       immediately, at no cost
 //!                      --> checksum of all keys at that revision        in slices, between other work
 //! ```
 //!
-//! If a member's checksum differs from that of a majority of the voters, its data is corrupt. Each member detects this
-//! itself, so it does not have to trust another member's verdict. If no majority agrees, some member is corrupt, but it
-//! is unknown which.
+//! If a member's checksum differs from that of a majority of the voters, its data is corrupt. Each
+//! member detects this itself, so it does not have to trust another member's verdict. If no
+//! majority agrees, some member is corrupt, but it is unknown which.
 //!
 //! `engine/core/corruption.rs` handles the consequences of a mismatch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::collections::VecMap;
 use solder_base::types::NodeId;
 use solder_core::replica::DigestScope;
 
-/// The maximum number of comparisons of each kind to keep. Compactions are minutes apart and a comparison takes
-/// seconds. A member that lags further behind is compared at the next compaction.
+/// The maximum number of comparisons of each kind to keep. Compactions are minutes apart and a
+/// comparison takes seconds. A member that lags further behind is compared at the next compaction.
 const COMPARISONS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +34,7 @@ pub(super) enum Verdict {
 /// The checksums received so far, by kind, subject and member.
 #[derive(Debug, Default)]
 pub(super) struct Checksums {
-    received: [VecMap<DigestScope, VecMap<NodeId, u32>>; 2],
+    received: [BTreeMap<DigestScope, BTreeMap<NodeId, u32>>; 2],
 }
 
 impl Checksums {
@@ -47,10 +46,18 @@ impl Checksums {
         }
     }
 
-    pub(super) fn compare(&self, subject: DigestScope, me: NodeId, voters: &BTreeSet<NodeId>) -> Verdict {
-        let Some(received) = self.received[kind(subject)].get(&subject) else { return Verdict::NoMismatch };
+    pub(super) fn compare(
+        &self,
+        subject: DigestScope,
+        me: NodeId,
+        voters: &BTreeSet<NodeId>,
+    ) -> Verdict {
+        let Some(received) = self.received[kind(subject)].get(&subject) else {
+            return Verdict::NoMismatch;
+        };
         let Some(own) = received.get(&me) else { return Verdict::NoMismatch };
-        let voter_hashes: Vec<u32> = voters.iter().filter_map(|voter| received.get(voter).copied()).collect();
+        let voter_hashes: Vec<u32> =
+            voters.iter().filter_map(|voter| received.get(voter).copied()).collect();
         let majority = voters.len() / 2 + 1;
         let votes_for = |hash: &u32| voter_hashes.iter().filter(|other| *other == hash).count();
         match voter_hashes.iter().find(|hash| votes_for(hash) >= majority) {
@@ -61,15 +68,17 @@ impl Checksums {
     }
 }
 
-/// The index into `Checksums::received`. Each kind has its own map, so that a burst of one kind cannot evict the other.
+/// The index into `Checksums::received`. Each kind has its own map, so that a burst of one kind
+/// cannot evict the other.
 fn kind(subject: DigestScope) -> usize {
     matches!(subject, DigestScope::Keys { .. }).into()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{EntryId, Revision};
+
+    use super::*;
 
     const AT: DigestScope = DigestScope::Applied(EntryId::new(1, 7));
 
@@ -95,7 +104,8 @@ mod tests {
     fn what_is_kept_is_bounded() {
         let mut digests = Checksums::default();
         for revision in 0..100 {
-            let subject = DigestScope::Keys { revision: Revision(revision), compacted: Revision(revision) };
+            let subject =
+                DigestScope::Keys { revision: Revision(revision), compacted: Revision(revision) };
             digests.record(subject, NodeId(1), 0);
         }
         assert_eq!(digests.received[1].len(), COMPARISONS_MAX);

@@ -1,21 +1,27 @@
 //! Decides when the engine ticks, and how the main thread sleeps in between.
 //!
-//! An idle learner sleeps through the ticks that have no effects (`Replica::idle_ticks`). It delivers them when it
-//! wakes, before any other input, so the replica sees the same sequence of events as if it had woken for each tick.
+//! An idle learner sleeps through the ticks that have no effects (`Replica::idle_ticks`). It
+//! delivers them when it wakes, before any other input, so the replica sees the same sequence of
+//! events as if it had woken for each tick.
 
-use std::sync::{Arc, atomic::AtomicBool, atomic::Ordering::SeqCst};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
-use std::{future::poll_fn, pin::pin};
 
 use super::handle::Member;
 use crate::member::threads::mailbox::Mailbox;
 
-/// The longest delay of a tick. The periodic checks of the engine and the watchdog's liveness clock depend on ticks.
+/// The longest delay of a tick. The periodic checks of the engine and the watchdog's liveness clock
+/// depend on ticks.
 const TICK_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The main thread is busy if it was polled more than `BUSY_POLLS` times in the last `LOAD_WINDOW`. That is about 100
-/// events per second, at which both ways to sleep cost the same number of wake-ups.
+/// The main thread is busy if it was polled more than `BUSY_POLLS` times in the last `LOAD_WINDOW`.
+/// That is about 100 events per second, at which both ways to sleep cost the same number of
+/// wake-ups.
 const BUSY_POLLS: u32 = 100;
 const LOAD_WINDOW: Duration = Duration::from_millis(250);
 
@@ -24,7 +30,8 @@ const POLLS_PER_IO_CHECK: usize = 4;
 
 pub(super) struct TickClock {
     next_tick: Instant,
-    /// When the engine has planned to wake. This is later than `next_tick` if it sleeps through ticks.
+    /// When the engine has planned to wake. This is later than `next_tick` if it sleeps through
+    /// ticks.
     wake_at: Instant,
 }
 
@@ -36,16 +43,19 @@ impl TickClock {
     /// Returns the number of ticks that are due, and schedules the next tick.
     pub(super) fn take_due(&mut self, now: Instant, interval: Duration) -> u32 {
         let Some(late) = now.checked_duration_since(self.next_tick) else { return 0 };
-        // A process that was suspended must not catch up on missed ticks, so its clock restarts from now.
+        // A process that was suspended must not catch up on missed ticks, so its clock restarts
+        // from now.
         let has_slept = self.wake_at > self.next_tick && now < self.wake_at + interval;
         let ticks = if has_slept { 1 + late.div_duration_f64(interval) as u32 } else { 1 };
         self.next_tick = if has_slept { self.next_tick } else { now } + interval * ticks;
         ticks
     }
 
-    /// Returns when to wake: at the last of the `idle_ticks` ticks without effects, or else at the next tick.
+    /// Returns when to wake: at the last of the `idle_ticks` ticks without effects, or else at the
+    /// next tick.
     pub(super) fn plan_sleep(&mut self, idle_ticks: u32, interval: Duration) -> Instant {
-        self.wake_at = self.next_tick + (interval * idle_ticks.saturating_sub(1)).min(TICK_DELAY_MAX);
+        self.wake_at =
+            self.next_tick + (interval * idle_ticks.saturating_sub(1)).min(TICK_DELAY_MAX);
         self.wake_at
     }
 }
@@ -72,8 +82,9 @@ impl Wake for PollWaker {
     }
 }
 
-/// Like `async_io::block_on`, but polls again immediately if a poll has caused a wake-up. Every request does that, when
-/// its task wakes the engine and when the engine wakes the task. async-io would make five system calls each time.
+/// Like `async_io::block_on`, but polls again immediately if a poll has caused a wake-up. Every
+/// request does that, when its task wakes the engine and when the engine wakes the task. async-io
+/// would make five system calls each time.
 fn block_on_busy<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
     async_io::block_on(async {
         // This waker stays the same for the whole call.
@@ -100,10 +111,11 @@ fn block_on_busy<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
 impl Member {
     /// Runs `future` on this thread. Each poll of `future` must poll this member's engine.
     ///
-    /// While the member is busy, this is `async_io::block_on`, in which the thread waits for sockets itself. That call
-    /// is costly when idle: async-io's own thread then wakes about ten times after each event, to check whether it must
-    /// take over. So an idle main thread leaves the sockets to that thread, and sleeps until the engine's deadline.
-    /// No other thread may stay in `async_io::block_on`, because that has the same cost.
+    /// While the member is busy, this is `async_io::block_on`, in which the thread waits for
+    /// sockets itself. That call is costly when idle: async-io's own thread then wakes about ten
+    /// times after each event, to check whether it must take over. So an idle main thread leaves
+    /// the sockets to that thread, and sleeps until the engine's deadline. No other thread may stay
+    /// in `async_io::block_on`, because that has the same cost.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         let (mut window_start, mut polls) = (Instant::now(), 0);
@@ -162,7 +174,8 @@ mod tests {
     #[test]
     fn a_busy_thread_misses_no_wake_up() {
         let (sender, receiver) = smol::channel::bounded(1);
-        let sending = std::thread::spawn(move || (0..20_000).for_each(|n| sender.send_blocking(n).unwrap()));
+        let sending =
+            std::thread::spawn(move || (0..20_000).for_each(|n| sender.send_blocking(n).unwrap()));
         let mut receiving = pin!(async {
             for expected in 0..20_000 {
                 assert_eq!(receiver.recv().await, Ok(expected));

@@ -57,13 +57,21 @@ impl Compactor {
     /// Returns `None` if the setting is 0, which disables automatic compaction.
     pub(crate) fn new(mode: AutoCompaction) -> Option<Compactor> {
         let compact_at = match mode {
-            AutoCompaction::Periodic(Duration::ZERO) | AutoCompaction::Revisions(..=0) => return None,
+            AutoCompaction::Periodic(Duration::ZERO) | AutoCompaction::Revisions(..=0) => {
+                return None;
+            }
             AutoCompaction::Periodic(_) => Duration::ZERO,
             AutoCompaction::Revisions(_) => REVISION_MODE_INTERVAL,
         };
         // The first tick has nothing worth saving.
         let save_at = TICK_INTERVAL_MIN;
-        Some(Compactor { mode, samples: VecDeque::new(), uptime: Duration::ZERO, compact_at, save_at })
+        Some(Compactor {
+            mode,
+            samples: VecDeque::new(),
+            uptime: Duration::ZERO,
+            compact_at,
+            save_at,
+        })
     }
 
     /// Continues with the samples from before a restart.
@@ -133,7 +141,8 @@ impl Compactor {
 
     fn add_sample(&mut self, revision: Revision, period: Duration) {
         let spacing = period / SAMPLES_PER_PERIOD_MAX;
-        if self.samples.back().is_none_or(|last| revision > last.revision && last.age() >= spacing) {
+        if self.samples.back().is_none_or(|last| revision > last.revision && last.age() >= spacing)
+        {
             self.samples.push_back(Sample { revision, age_ms: 0 });
         }
     }
@@ -178,9 +187,15 @@ mod tests {
 
     #[test]
     fn compacts_once_per_period_and_at_least_hourly() {
-        assert_eq!(run(AutoCompaction::Periodic(10 * MINUTE), 1, 35), [(10, 1), (20, 11), (30, 21)]);
+        assert_eq!(
+            run(AutoCompaction::Periodic(10 * MINUTE), 1, 35),
+            [(10, 1), (20, 11), (30, 21)]
+        );
         assert_eq!(run(AutoCompaction::Periodic(HOUR), 1, 200), [(60, 1), (120, 61), (180, 121)]);
-        assert_eq!(run(AutoCompaction::Periodic(3 * HOUR), 1, 320), [(180, 1), (240, 61), (300, 121)]);
+        assert_eq!(
+            run(AutoCompaction::Periodic(3 * HOUR), 1, 320),
+            [(180, 1), (240, 61), (300, 121)]
+        );
     }
 
     #[test]
@@ -203,7 +218,10 @@ mod tests {
         let mut compactor = Compactor::new(AutoCompaction::Periodic(HOUR)).expect("a retention");
         assert_eq!(compactor.tick(Duration::ZERO, Revision(5), Revision(0)), None);
         for minute in 60..200 {
-            assert_eq!(compactor.tick(minute * MINUTE, Revision(5), Revision(0)), Some(Revision(5)));
+            assert_eq!(
+                compactor.tick(minute * MINUTE, Revision(5), Revision(0)),
+                Some(Revision(5))
+            );
             assert!(compactor.take_unsaved().is_none());
         }
     }

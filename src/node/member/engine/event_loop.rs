@@ -1,4 +1,5 @@
-//! The engine: the main thread's event loop around `Core`. It feeds events to the replica and executes its effects.
+//! The engine: the main thread's event loop around `Core`. It feeds events to the replica and
+//! executes its effects.
 //!
 //! ```text
 //!   API ------ queue ---+                      +--> to_wal    one batch, one wakeup
@@ -6,44 +7,56 @@
 //!   clock ----- tick ---+                      +--> responses
 //! ```
 //!
-//! One iteration of the loop is called a turn. A turn handles all events that have arrived since the previous turn, and
-//! dispatches the resulting jobs at its end. Many concurrent requests therefore share one WAL sync and one store step.
+//! One iteration of the loop is called a turn. A turn handles all events that have arrived since
+//! the previous turn, and dispatches the resulting jobs at its end. Many concurrent requests
+//! therefore share one WAL sync and one store step.
 //!
 //! The loop does not wait for the disk. Its future is polled first whenever the main thread wakes.
 //!
-//! `Engine` is also how the other tasks on the main thread reach `Core`: they submit requests, wait for a condition on
-//! its state, or ask about the peer connections. `start` and `stop` contain the startup and shutdown sequences.
+//! `Engine` is also how the other tasks on the main thread reach `Core`: they submit requests, wait
+//! for a condition on its state, or ask about the peer connections. `start` and `stop` contain the
+//! startup and shutdown sequences.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::mem;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
-use std::{future::poll_fn, mem, path::PathBuf, rc::Rc, sync::Arc};
 
 use async_io::Timer;
-use solder_base::collections::Gather;
+use solder_base::budget::Budget;
+use solder_base::signal::within;
 use solder_base::types::{Bytes, Command, MembershipChange, NodeId, Revision, scaled_timeout};
-use solder_base::{budget::Budget, signal::within};
 use solder_core::replica::{Event, PeerMessage};
 
 use super::client_urls;
 use super::clock::TickClock;
-use super::core::{Core, begin_first_election, trace::SharedTimeline};
+use super::core::trace::SharedTimeline;
+use super::core::{Core, begin_first_election};
 use super::handle::Applied;
 use super::logins::Logins;
 use super::opened::OpenedMember;
 use super::peer_rpc::PeerRpcs;
 use super::replica_options::TRANSFER_CHUNK_BYTES;
 use crate::member::board::data_dir::{DataDir, Identity};
-use crate::member::board::{open_error::OpenError, options::Options};
+use crate::member::board::open_error::OpenError;
+use crate::member::board::options::Options;
+use crate::member::threads::liveness::ProgressClocks;
 use crate::member::threads::oneshot::{Query, ResultSlot, Slot};
+use crate::member::threads::reports::ReportInbox;
 use crate::member::threads::store_thread::{self, StoreJob};
-use crate::member::threads::{Threads, liveness::ProgressClocks, reports::ReportInbox, token_feed};
+use crate::member::threads::{Threads, token_feed};
 use crate::peer::{PeerEvent, PeerMetrics, PeerReachability, Peers, TlsIdentity};
 
-/// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them any faster.
+/// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them
+/// any faster.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// The memory budget for large events. Watchers consume events in the same order, so a few events at a time suffice.
+/// The memory budget for large events. Watchers consume events in the same order, so a few events
+/// at a time suffice.
 const EVENTS_BYTES_MAX: usize = 8 << 20;
 
 /// A fatal error that stopped the member. The message describes the problem and the fix.
@@ -97,7 +110,8 @@ impl Proposer {
     }
 }
 
-/// The state of the event loop. It is shared by all `Member` handles and the future that runs the loop.
+/// The state of the event loop. It is shared by all `Member` handles and the future that runs the
+/// loop.
 pub(crate) struct Engine {
     pub(crate) options: Options,
     /// The identity at startup. See `saved_identity` for fields that can change later.
@@ -110,7 +124,8 @@ pub(crate) struct Engine {
     pub(crate) polled_trace: RefCell<Option<SharedTimeline>>,
     /// Wakes the engine when a request arrives.
     waker: RefCell<Waker>,
-    /// `Some` while `Member::block_on` times the thread's sleep. The engine then leaves its next deadline here.
+    /// `Some` while `Member::block_on` times the thread's sleep. The engine then leaves its next
+    /// deadline here.
     pub(super) park_until: Cell<Option<Instant>>,
     /// Tasks that wait for a change of the engine's state.
     state_waiters: RefCell<Vec<Waker>>,
@@ -122,7 +137,8 @@ pub(crate) struct Engine {
     pub(crate) measure_budget: Rc<Budget>,
     /// The memory budget for values that are being read. A value counts until its response is sent.
     pub(crate) response_budget: Rc<Budget>,
-    /// The memory budget for large events. An event counts until it has been sent to all its watchers.
+    /// The memory budget for large events. An event counts until it has been sent to all its
+    /// watchers.
     pub(crate) event_budget: Rc<Budget>,
     stage: Cell<Lifecycle>,
     threads: Threads,
@@ -133,14 +149,15 @@ pub(crate) struct Engine {
     /// The revision at which to hash the keys next. A newer request replaces an older one.
     pub(crate) checksum_revision: Rc<Slot<Revision>>,
     pub(crate) logins: RefCell<Logins>,
-    /// This board's keys and certificates, with which boards authenticate each other. They are created when the first
-    /// board is invited.
+    /// This board's keys and certificates, with which boards authenticate each other. They are
+    /// created when the first board is invited.
     pub(crate) board_tls: RefCell<Option<TlsIdentity>>,
     /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no such key.
     pub(crate) https_key: RefCell<String>,
     /// Held by the task that creates or renews the keys.
     pub(crate) key_lock: Arc<smol::lock::Mutex<()>>,
-    /// The thread that wrote renewed keys leaves them here, in case the task that requested them was dropped.
+    /// The thread that wrote renewed keys leaves them here, in case the task that requested them
+    /// was dropped.
     pub(crate) renewed_tls: Arc<std::sync::Mutex<Option<TlsIdentity>>>,
     pub(crate) liveness: ProgressClocks,
     /// Keeps the directory locked as long as any part of the member exists.
@@ -162,18 +179,22 @@ impl Engine {
         let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
         let mut effects = replica.start();
         effects.extend(begin_first_election(&mut replica, &options));
-        let mut core = Core::new(replica, &store, opened.member_table, opened.leases, &identity, &options);
+        let mut core =
+            Core::new(replica, &store, opened.member_table, opened.leases, &identity, &options);
         match token_feed::read(&store) {
             Ok(tokens) => {
                 core.update_tokens(tokens);
                 let urls = client_urls::configured_urls(&options, core.tokens.has_client_tokens());
                 core.init_client_urls(&urls);
             }
-            // The store thread will hit the same error on its first entry and terminate the process.
+            // The store thread will hit the same error on its first entry and terminate the
+            // process.
             Err(error) => log::error!("cannot read the access tokens: {error}"),
         }
-        core.member_table_changed().expect("the feature level was checked when the store was opened");
-        // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a new one.
+        core.member_table_changed()
+            .expect("the feature level was checked when the store was opened");
+        // There were no alarms before, so a stored CORRUPT alarm about this member takes effect
+        // like a new one.
         core.apply_corrupt_alarm(&[]);
         core.adopt_alarm();
         let store_options = store_thread::Options {
@@ -217,8 +238,12 @@ impl Engine {
         })
     }
 
-    /// Calls `f` with the peer connections. Fails if there are none, for example because the member is stopping.
-    pub(crate) fn with_peers<T>(&self, f: impl FnOnce(&Peers) -> Result<T, String>) -> Result<T, String> {
+    /// Calls `f` with the peer connections. Fails if there are none, for example because the member
+    /// is stopping.
+    pub(crate) fn with_peers<T>(
+        &self,
+        f: impl FnOnce(&Peers) -> Result<T, String>,
+    ) -> Result<T, String> {
         let peers = self.peers.borrow();
         f(peers.as_ref().ok_or("this member has no peers, or is stopping")?)
     }
@@ -241,9 +266,13 @@ impl Engine {
         read(&self.saved_identity.borrow())
     }
 
-    /// Changes the names in `member.toml`. If the write fails, the change lasts only until the next start. This blocks
-    /// on the disk, but the file is small and is rewritten only a few times in a member's life.
-    pub(crate) fn update_identity(&self, change: impl FnOnce(&mut Identity)) -> Result<(), OpenError> {
+    /// Changes the names in `member.toml`. If the write fails, the change lasts only until the next
+    /// start. This blocks on the disk, but the file is small and is rewritten only a few times in a
+    /// member's life.
+    pub(crate) fn update_identity(
+        &self,
+        change: impl FnOnce(&mut Identity),
+    ) -> Result<(), OpenError> {
         let mut identity = self.saved_identity.borrow_mut();
         change(&mut identity);
         self.dir.save_identity(identity.clone()).map(drop)
@@ -283,12 +312,14 @@ impl Engine {
         voters.into_iter().all(|id| id == self.identity.member || self.is_stably_connected(id))
     }
 
-    /// Returns whether the connection to `id` has been up for etcd's health interval. A newer connection may drop
-    /// again.
+    /// Returns whether the connection to `id` has been up for etcd's health interval. A newer
+    /// connection may drop again.
     pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {
         const STEADY: Duration = Duration::from_secs(5);
         let is_steady = |time: Duration| time >= scaled_timeout(STEADY);
-        self.peer_metrics().iter().any(|peer| peer.id == id && peer.active_for.is_some_and(is_steady))
+        self.peer_metrics()
+            .iter()
+            .any(|peer| peer.id == id && peer.active_for.is_some_and(is_steady))
     }
 
     /// Like `is_stably_connected`, but also counts a connection that was only just established.
@@ -298,7 +329,7 @@ impl Engine {
 
     /// The members that have an active connection with this member.
     pub(crate) fn reachable_peers(&self) -> Vec<NodeId> {
-        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).gather()
+        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
     }
 
     pub(crate) fn peer_metrics(&self) -> Vec<PeerMetrics> {
@@ -319,7 +350,8 @@ impl Engine {
         self.wait_in(&self.state_waiters, |core| condition(core).then_some(())).await;
     }
 
-    /// Like [Engine::wait_until], but waits for at most `limit`. Returns whether the condition was met.
+    /// Like [Engine::wait_until], but waits for at most `limit`. Returns whether the condition was
+    /// met.
     pub(crate) async fn wait_with_timeout(
         &self,
         limit: Duration,
@@ -333,8 +365,8 @@ impl Engine {
         self.wait_in(&self.state_waiters, |core| core.leader()).await
     }
 
-    /// Like [Engine::wait_until], but checks only after each tick. Use it for long-lived waits, which would otherwise
-    /// slow down every request.
+    /// Like [Engine::wait_until], but checks only after each tick. Use it for long-lived waits,
+    /// which would otherwise slow down every request.
     pub(crate) async fn wait_on_ticks(&self, mut condition: impl FnMut(&mut Core) -> bool) {
         self.find_on_ticks(|core| condition(core).then_some(())).await;
     }
@@ -359,8 +391,8 @@ impl Engine {
         .await
     }
 
-    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending changes to the
-    /// database. Each step has a timeout.
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending
+    /// changes to the database. Each step has a timeout.
     pub(crate) async fn stop(&self) {
         if self.is_stopping() {
             return self.wait_until(|_| self.stage.get() == Lifecycle::Stopped).await;
@@ -370,7 +402,8 @@ impl Engine {
         self.wait_with_timeout(self.request_timeout(), |core| core.is_idle()).await;
         // The flush may time out, so send the final jobs to the WAL first.
         self.threads.wal.send_all(&mut self.with_core(Core::final_wal_jobs));
-        // Wait only for entries applied so far, so that later writes by other members cannot delay shutdown.
+        // Wait only for entries applied so far, so that later writes by other members cannot delay
+        // shutdown.
         let applied = self.with_core(|core| core.storage.progress.applied);
         self.submit(EngineRequest::Store(StoreJob::FlushAll));
         let is_flushed = |core: &mut Core| core.storage.progress.flushed >= applied;
@@ -387,7 +420,8 @@ impl Engine {
         self.submit(EngineRequest::Store(StoreJob::Ping));
     }
 
-    /// Transfers leadership before shutdown, so that the other members need not wait for an election timeout.
+    /// Transfers leadership before shutdown, so that the other members need not wait for an
+    /// election timeout.
     async fn resign_leadership(&self) {
         if !self.with_core(|core| core.is_leader() && core.membership().voters.len() > 1) {
             return;
@@ -402,9 +436,13 @@ impl Engine {
         }
     }
 
-    /// Runs one turn: collects the input, lets `Core` handle it, dispatches the output, and wakes the waiting tasks. It
-    /// is ready only when the member has stopped or failed.
-    fn poll(&self, context: &mut Context<'_>, timers: &mut EngineTimers) -> Poll<Result<(), FatalError>> {
+    /// Runs one turn: collects the input, lets `Core` handle it, dispatches the output, and wakes
+    /// the waiting tasks. It is ready only when the member has stopped or failed.
+    fn poll(
+        &self,
+        context: &mut Context<'_>,
+        timers: &mut EngineTimers,
+    ) -> Poll<Result<(), FatalError>> {
         self.waker.borrow_mut().clone_from(context.waker());
         if self.stage.get() == Lifecycle::Stopped {
             return Poll::Ready(Ok(()));
@@ -417,17 +455,22 @@ impl Engine {
         self.inbox.take(&mut core.inbox.reports, context.waker());
         self.receive_from_peers(&mut core, context.waker());
         let requests = mem::take(&mut *self.queue.borrow_mut());
-        let has_input = ticked || !core.inbox.reports.is_empty() || !core.inbox.peer_events.is_empty();
-        let is_raft = |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
+        let has_input =
+            ticked || !core.inbox.reports.is_empty() || !core.inbox.peer_events.is_empty();
+        let is_raft =
+            |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
         timers.needs_tick &= !ticked;
-        timers.needs_tick |= !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
+        timers.needs_tick |=
+            !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
         core.set_can_send_key(self.has_ca_key());
         if let Err(failure) = core.turn(ticked, requests) {
             return Poll::Ready(Err(failure));
         }
         if ticked && core.is_rtt_sample_due() {
             let metrics = self.peer_metrics();
-            core.record_round_trips(metrics.iter().filter_map(|peer| Some((peer.id, peer.round_trip?))));
+            core.record_round_trips(
+                metrics.iter().filter_map(|peer| Some((peer.id, peer.round_trip?))),
+            );
         }
         if ticked && core.is_link_check_due() {
             core.record_connected(&self.reachable_peers());
@@ -462,7 +505,8 @@ impl Engine {
         Poll::Pending
     }
 
-    /// Moves peer events into the core's inbox, except those that `rpcs` consumes, which bypass the core.
+    /// Moves peer events into the core's inbox, except those that `rpcs` consumes, which bypass the
+    /// core.
     fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {
             peers.take_events(&mut core.inbox.peer_events, waker);
@@ -471,7 +515,8 @@ impl Engine {
         }
     }
 
-    /// Sends the queued messages, after giving the `peer` module the current Raft state and any new member table.
+    /// Sends the queued messages, after giving the `peer` module the current Raft state and any new
+    /// member table.
     fn send_to_peers(&self, core: &mut Core) {
         match &*self.peers.borrow() {
             Some(peers) => {
@@ -479,7 +524,9 @@ impl Engine {
                 peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
                 peers.set_last_candidacy(node.last_candidacy());
                 node.term_start().into_iter().for_each(|start| peers.set_term_start(start));
-                core.take_peer_table().into_iter().for_each(|peer_table| peers.set_members(peer_table));
+                core.take_peer_table()
+                    .into_iter()
+                    .for_each(|peer_table| peers.set_members(peer_table));
                 core.outbox.to_peers.drain(..).for_each(|message| peers.send(message));
             }
             // Raft tolerates lost messages.
@@ -500,9 +547,11 @@ fn wake(waiters: &RefCell<Vec<Waker>>) {
 /// The timers of the engine.
 struct EngineTimers {
     clock: TickClock,
-    /// The state may have changed since the last tick, so the periodic checks and `tick_waiters` must not be delayed.
+    /// The state may have changed since the last tick, so the periodic checks and `tick_waiters`
+    /// must not be delayed.
     needs_tick: bool,
-    /// The latest deadline that is independent of ticks: lease expiry or a watch progress notification.
+    /// The latest deadline that is independent of ticks: lease expiry or a watch progress
+    /// notification.
     deadline: Option<Instant>,
     timer: Timer,
     timer_at: Option<Instant>,
@@ -511,7 +560,8 @@ struct EngineTimers {
 impl EngineTimers {
     /// Returns when the next turn is due, after a turn that began at `now`.
     fn next_wake(&mut self, core: &Core, now: Instant) -> Instant {
-        let idle_ticks = if core.is_idle() && !self.needs_tick { core.replica.idle_ticks() } else { 0 };
+        let idle_ticks =
+            if core.is_idle() && !self.needs_tick { core.replica.idle_ticks() } else { 0 };
         let tick = self.clock.plan_sleep(idle_ticks, core.options.heartbeat);
         // A deadline that has outlasted its turn must not make the loop spin.
         let handled = mem::replace(&mut self.deadline, core.deadline()).filter(|at| *at <= now);
@@ -534,7 +584,12 @@ const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Runs the member until it stops or fails.
 pub(crate) async fn run(engine: Rc<Engine>) -> Result<(), FatalError> {
     let clock = TickClock::new(Instant::now() + engine.options.heartbeat);
-    let mut timers =
-        EngineTimers { clock, needs_tick: true, deadline: None, timer: Timer::never(), timer_at: None };
+    let mut timers = EngineTimers {
+        clock,
+        needs_tick: true,
+        deadline: None,
+        timer: Timer::never(),
+        timer_at: None,
+    };
     poll_fn(|context| engine.poll(context, &mut timers)).await
 }

@@ -1,9 +1,11 @@
 //! `Member`, the handle to a running member, and the response types that requests share.
 //!
-//! `Member` itself has the KV and watch calls and the member's identity. Every other call belongs to a borrowed handle
-//! for one area, such as `member.auth()`. The higher layers implement the methods of these handles.
+//! `Member` itself has the KV and watch calls and the member's identity. Every other call belongs
+//! to a borrowed handle for one area, such as `member.auth()`. The higher layers implement the
+//! methods of these handles.
 
-use std::{cell::Cell, rc::Rc};
+use std::cell::Cell;
+use std::rc::Rc;
 
 use solder_base::types::{ClusterId, NodeId, Outcome, Revision, Term};
 
@@ -14,8 +16,8 @@ use crate::member::threads::pins::HistoryPin;
 #[derive(Clone)]
 pub struct Member {
     pub(crate) engine: Rc<Engine>,
-    /// The auth revision at which the client's writes through this handle were authorized. `None` for the cluster's
-    /// internal handles.
+    /// The auth revision at which the client's writes through this handle were authorized. `None`
+    /// for the cluster's internal handles.
     pub(crate) auth_revision: Cell<Option<u64>>,
 }
 
@@ -64,8 +66,8 @@ pub struct Header {
     pub term: Term,
 }
 
-/// The result of an applied command. While it exists, it pins the history that `outcome` refers to. The pin expires
-/// after a minute without a read.
+/// The result of an applied command. While it exists, it pins the history that `outcome` refers to.
+/// The pin expires after a minute without a read.
 pub struct Applied {
     pub outcome: Outcome,
     /// Shared by all commands that were applied together.

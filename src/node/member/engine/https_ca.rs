@@ -1,4 +1,5 @@
-//! Decodes the rows that members use to agree on a new HTTPS CA. See `trust::https_ca` for the protocol.
+//! Decodes the rows that members use to agree on a new HTTPS CA. See `trust::https_ca` for the
+//! protocol.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, NodeId, from_hex};
@@ -12,10 +13,12 @@ pub(crate) const CA_ROW: &str = "~ca";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HttpsCaRow {
     pub(crate) cluster: String,
-    /// A random number that identifies a pending request for a new CA. Empty if there is no request.
+    /// A random number that identifies a pending request for a new CA. Empty if there is no
+    /// request.
     #[serde(default)]
     pub(crate) wanted: String,
-    /// The current CA certificate as hex-encoded DER. Empty if the members' CA also signs the HTTPS certificates.
+    /// The current CA certificate as hex-encoded DER. Empty if the members' CA also signs the HTTPS
+    /// certificates.
     #[serde(default)]
     pub(crate) certificate: String,
 }
@@ -39,16 +42,25 @@ impl HttpsCa {
         let agreed = rows.iter().filter_map(|row| {
             Some((row.name.strip_prefix(CA_ROW)?.strip_prefix('.')?.to_owned(), row.value.clone()))
         });
-        HttpsCa { certificate: certificate.unwrap_or_default().into(), agreed: agreed.collect(), row }
+        HttpsCa {
+            certificate: certificate.unwrap_or_default().into(),
+            agreed: agreed.collect(),
+            row,
+        }
     }
 
     pub(crate) fn has_agreed(&self, member: NodeId) -> bool {
         let member = member.to_string();
-        self.agreed.iter().any(|(id, wanted)| *id == member && wanted[..] == *self.row.wanted.as_bytes())
+        self.agreed
+            .iter()
+            .any(|(id, wanted)| *id == member && wanted[..] == *self.row.wanted.as_bytes())
     }
 }
 
 /// Like `from_hex`, but for any length.
 pub(super) fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    text.as_bytes().chunks(2).map(|pair| from_hex(str::from_utf8(pair).ok()?).map(|[byte]| byte)).collect()
+    text.as_bytes()
+        .chunks(2)
+        .map(|pair| from_hex(str::from_utf8(pair).ok()?).map(|[byte]| byte))
+        .collect()
 }

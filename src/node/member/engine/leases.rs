@@ -1,4 +1,5 @@
-//! Drives the lessor from the event loop: supplies the time, and promotes or demotes it when leadership changes.
+//! Drives the lessor from the event loop: supplies the time, and promotes or demotes it when
+//! leadership changes.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -10,21 +11,23 @@ use solder_core::store::{self, StoreError};
 /// The retry delay for a command that was rejected before it reached the Raft log.
 const SHORT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The retry delay for a command that was rejected when it was applied (CORRUPT alarm). It is long because each attempt
-/// costs a log entry.
+/// The retry delay for a command that was rejected when it was applied (CORRUPT alarm). It is long
+/// because each attempt costs a log entry.
 const LONG_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The lessor, its clock, and its promotion state.
 pub(crate) struct Leases {
     pub(crate) lessor: Lessor,
     epoch: Instant,
-    /// The term in which a linearizable read is pending. If the read succeeds, the lessor is promoted.
+    /// The term in which a linearizable read is pending. If the read succeeds, the lessor is
+    /// promoted.
     barrier_term: Option<Term>,
 }
 
 impl Leases {
     pub(crate) fn new(options: Options, store: &store::Store) -> Result<Leases, StoreError> {
-        let mut leases = Leases { lessor: Lessor::new(options), epoch: Instant::now(), barrier_term: None };
+        let mut leases =
+            Leases { lessor: Lessor::new(options), epoch: Instant::now(), barrier_term: None };
         leases.restore(store.leases()?);
         Ok(leases)
     }
@@ -53,8 +56,9 @@ impl Leases {
         changes.iter().for_each(|change| self.lessor.apply(change, now));
     }
 
-    /// Updates the leadership state. `term` is `Some` if this member is the Raft leader. Returns true if the caller
-    /// must start a linearizable read to find out when the leader is ready to serve.
+    /// Updates the leadership state. `term` is `Some` if this member is the Raft leader. Returns
+    /// true if the caller must start a linearizable read to find out when the leader is ready to
+    /// serve.
     pub(crate) fn set_leader_term(&mut self, term: Option<Term>) -> bool {
         if self.lessor.leader_term() == term {
             return false;
@@ -63,8 +67,8 @@ impl Leases {
         term.is_some() && mem::replace(&mut self.barrier_term, term) != term
     }
 
-    /// Handles the result of the read that `set_leader_term` asked for. `term` is `Some` if this member is still the
-    /// leader.
+    /// Handles the result of the read that `set_leader_term` asked for. `term` is `Some` if this
+    /// member is still the leader.
     pub(crate) fn on_barrier_done(&mut self, succeeded: bool, term: Option<Term>) {
         let barrier_term = self.barrier_term.take();
         if succeeded
@@ -79,7 +83,8 @@ impl Leases {
         self.lessor.take_due(self.now())
     }
 
-    /// Tells the lessor that one of its commands was rejected and will not take effect, and when to retry it.
+    /// Tells the lessor that one of its commands was rejected and will not take effect, and when to
+    /// retry it.
     pub(crate) fn on_rejected(&mut self, command: &Command, was_in_log: bool) {
         let retry_at = self.now() + if was_in_log { LONG_RETRY_DELAY } else { SHORT_RETRY_DELAY };
         self.lessor.on_rejected(command, retry_at);

@@ -1,15 +1,17 @@
-//! Login tokens, like etcd's "simple" tokens. Each member keeps its tokens in memory, so a login writes nothing.
+//! Login tokens, like etcd's "simple" tokens. Each member keeps its tokens in memory, so a login
+//! writes nothing.
 //!
 //! ```text
 //!   cfkdbNGWopcimRlf.8e9e05c52164694d
 //!   random           the issuing member; other members verify the token there, once
 //! ```
 //!
-//! A token expires when it has not been used at this member for its TTL, measured on the monotonic clock. As in etcd,
-//! each member tracks expiry independently and forgets its tokens when it stops. Clients then log in again.
+//! A token expires when it has not been used at this member for its TTL, measured on the monotonic
+//! clock. As in etcd, each member tracks expiry independently and forgets its tokens when it stops.
+//! Clients then log in again.
 //!
-//! On each use, `AuthState::is_login_valid` checks that the user's password is unchanged and that authentication is
-//! still enabled.
+//! On each use, `AuthState::is_login_valid` checks that the user's password is unchanged and that
+//! authentication is still enabled.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -18,7 +20,8 @@ use solder_base::types::NodeId;
 
 use crate::member::board::secret::random_secret;
 
-/// The maximum number of tokens, about 150 bytes each. At the limit, the token that expires next is evicted.
+/// The maximum number of tokens, about 150 bytes each. At the limit, the token that expires next is
+/// evicted.
 const SESSIONS_MAX: usize = 10_000;
 
 /// The user that a token identifies.
@@ -48,7 +51,8 @@ impl Logins {
             self.sessions.retain(|_, session| now < session.expires_at);
         }
         if self.sessions.len() >= SESSIONS_MAX
-            && let Some((next, _)) = self.sessions.iter().min_by_key(|(_, session)| session.expires_at)
+            && let Some((next, _)) =
+                self.sessions.iter().min_by_key(|(_, session)| session.expires_at)
         {
             let next = next.clone();
             self.sessions.remove(&next);

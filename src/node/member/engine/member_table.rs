@@ -1,35 +1,38 @@
-//! The member table: an in-memory copy of the store's rows for members, cluster settings and users. Combined with
-//! Raft's membership, it determines which peers to connect to.
+//! The member table: an in-memory copy of the store's rows for members, cluster settings and users.
+//! Combined with Raft's membership, it determines which peers to connect to.
 //!
-//! A *row* is an encoded record, keyed by member id. Two ids are special: `NodeId(0)` holds the cluster's settings, and
-//! `USERS_ROW` the users and roles. A member's `incarnation` is a random id of its data directory, and its `key` is the
-//! hash of its TLS key.
+//! A *row* is an encoded record, keyed by member id. Two ids are special: `NodeId(0)` holds the
+//! cluster's settings, and `USERS_ROW` the users and roles. A member's `incarnation` is a random id
+//! of its data directory, and its `key` is the hash of its TLS key.
 
-use std::{mem, rc::Rc};
+use std::collections::BTreeMap;
+use std::mem;
+use std::rc::Rc;
 
-use solder_base::collections::VecMap;
 use solder_base::types::{
-    AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload, USERS_ROW,
+    AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload,
+    USERS_ROW,
 };
 
 use super::handle::MemberInfo;
 use crate::peer::{ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
 
-/// The rows as applied on this board, plus what this board has learned about members from other sources.
+/// The rows as applied on this board, plus what this board has learned about members from other
+/// sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberTable {
-    rows: VecMap<NodeId, MemberRow>,
+    rows: BTreeMap<NodeId, MemberRow>,
     pub(crate) cluster: ClusterRow,
     pub(crate) users: Rc<AuthState>,
     /// Members whose addition has not been applied yet. Their votes may be needed to commit it.
-    pending: VecMap<NodeId, MemberRow>,
+    pending: BTreeMap<NodeId, MemberRow>,
     /// URLs at which discovery has found members.
-    hints: VecMap<NodeId, PeerUrl>,
-    /// The voters, as reported by one of them. Used by a board that has been admitted but has not yet heard from the
-    /// leader.
-    initial_voters: VecMap<NodeId, MemberRow>,
+    hints: BTreeMap<NodeId, PeerUrl>,
+    /// The voters, as reported by one of them. Used by a board that has been admitted but has not
+    /// yet heard from the leader.
+    initial_voters: BTreeMap<NodeId, MemberRow>,
     /// Names from `--initial-cluster`, for members that have not published their names yet.
-    configured_names: VecMap<NodeId, String>,
+    configured_names: BTreeMap<NodeId, String>,
 }
 
 impl MemberTable {
@@ -41,7 +44,9 @@ impl MemberTable {
                 NodeId(0) => table.cluster = ClusterRow::decode(row).unwrap_or_default(),
                 USERS_ROW => {
                     table.users = Rc::new(AuthState::decode(row).unwrap_or_else(|error| {
-                        log::error!("cannot read the users and roles, so all clients are rejected: {error}");
+                        log::error!(
+                            "cannot read the users and roles, so all clients are rejected: {error}"
+                        );
                         AuthState { is_enabled: true, ..AuthState::default() }
                     }))
                 }
@@ -73,10 +78,11 @@ impl MemberTable {
         }
     }
 
-    /// Records a URL at which a member was found. Returns false if the URL was already known or the member is unknown.
+    /// Records a URL at which a member was found. Returns false if the URL was already known or the
+    /// member is unknown.
     ///
-    /// This uses `latest_row` because, after a power cut, a member may exist only in log entries that no leader has
-    /// confirmed as committed yet.
+    /// This uses `latest_row` because, after a power cut, a member may exist only in log entries
+    /// that no leader has confirmed as committed yet.
     pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
         self.latest_row(id).is_some() && self.hints.insert(id, url.clone()) != Some(url)
     }
@@ -85,7 +91,7 @@ impl MemberTable {
     pub(crate) fn set_initial_members(&mut self, reported: MemberList, url: PeerUrl) -> bool {
         let voters = reported.members.into_iter().filter(|entry| !entry.is_learner);
         let rows = voters.filter_map(|entry| Some((entry.id, MemberRow::decode(&entry.row).ok()?)));
-        let mut rows: VecMap<NodeId, MemberRow> = rows.collect();
+        let mut rows: BTreeMap<NodeId, MemberRow> = rows.collect();
         if let Some(row) = rows.get_mut(&reported.member) {
             row.peer_urls.insert(0, url.to_string());
         }
@@ -118,7 +124,13 @@ impl MemberTable {
         let info = |id| {
             let MemberRow { name, peer_urls, client_urls, .. } =
                 self.latest_row(id).cloned().unwrap_or_default();
-            MemberInfo { id, name, peer_urls, client_urls, is_learner: membership.learners.contains(&id) }
+            MemberInfo {
+                id,
+                name,
+                peer_urls,
+                client_urls,
+                is_learner: membership.learners.contains(&id),
+            }
         };
         membership.members().map(info).collect()
     }
@@ -130,17 +142,22 @@ impl MemberTable {
 
     /// Each member's id in hexadecimal, and its name.
     pub(crate) fn names(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        let ids = self.rows.keys().chain(self.pending.keys().filter(|id| !self.rows.contains_key(id)));
+        let ids =
+            self.rows.keys().chain(self.pending.keys().filter(|id| !self.rows.contains_key(id)));
         ids.map(|id| (id.to_string(), self.name(*id).to_owned()))
     }
 
     /// The member's name, or an empty string if it is unknown.
     pub(crate) fn name(&self, id: NodeId) -> &str {
-        let reported = self.latest_row(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
+        let reported =
+            self.latest_row(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
         reported.or_else(|| self.configured_names.get(&id).map(String::as_str)).unwrap_or_default()
     }
 
-    pub(crate) fn set_configured_names(&mut self, names: impl IntoIterator<Item = (NodeId, String)>) {
+    pub(crate) fn set_configured_names(
+        &mut self,
+        names: impl IntoIterator<Item = (NodeId, String)>,
+    ) {
         self.configured_names.extend(names);
     }
 
@@ -155,14 +172,15 @@ impl MemberTable {
         others.any(|(_, row)| row.peer_urls.iter().any(|url| urls.contains(url)))
     }
 
-    /// The highest feature level that all members support. It is 0 if a member has never served, because that member's
-    /// version is unknown.
+    /// The highest feature level that all members support. It is 0 if a member has never served,
+    /// because that member's version is unknown.
     pub(crate) fn level(&self, membership: &Membership) -> u32 {
         let level = |id| self.rows.get(&id).map_or(0, |row| row.level);
         membership.members().map(level).min().unwrap_or(0)
     }
 
-    /// The member list to send to boards that request it. A row that this version cannot read is sent as an empty row.
+    /// The member list to send to boards that request it. A row that this version cannot read is
+    /// sent as an empty row.
     pub(crate) fn entries(&self, membership: &Membership) -> Vec<ListedMember> {
         let entry = |id| ListedMember {
             id,
@@ -174,12 +192,14 @@ impl MemberTable {
 
     /// The members that the `peer` module connects to. The leader has the most recent list.
     ///
-    /// A member that is being removed stays in the table until the removal is applied here. A leader that removes
-    /// itself needs the other members' final acknowledgements to learn that the removal is committed.
+    /// A member that is being removed stays in the table until the removal is applied here. A
+    /// leader that removes itself needs the other members' final acknowledgements to learn that the
+    /// removal is committed.
     ///
-    /// A newly admitted board has no membership yet, and uses `initial_voters` instead. `keep_alive` keeps a connection
-    /// open even when idle, which voters do among themselves. *Guests* are members of this cluster that the table does
-    /// not list yet. Only a leader rejects them, because only its list is sure to be current.
+    /// A newly admitted board has no membership yet, and uses `initial_voters` instead.
+    /// `keep_alive` keeps a connection open even when idle, which voters do among themselves.
+    /// *Guests* are members of this cluster that the table does not list yet. Only a leader rejects
+    /// them, because only its list is sure to be current.
     pub(super) fn peer_table(
         &self,
         membership: &Membership,
@@ -187,8 +207,8 @@ impl MemberTable {
         leader: Option<NodeId>,
     ) -> PeerTable {
         let is_voter = |id| membership.voters.contains(&id);
-        // A member that replaced one with a lost disk may have its predecessor's URL. This board's own URLs never lead
-        // to another member, so skip them.
+        // A member that replaced one with a lost disk may have its predecessor's URL. This board's
+        // own URLs never lead to another member, so skip them.
         let own_urls = self.peer_urls(me);
         let peer_urls = |id: NodeId| {
             let published = self.latest_row(id).map_or_else(Vec::new, urls);
@@ -199,9 +219,10 @@ impl MemberTable {
             id,
             incarnation: self.rows.get(&id).map_or(0, |row| row.incarnation),
             urls: peer_urls(id).collect(),
-            // A member without a leader may have a new address that the voters do not know. It therefore connects to
-            // the voters itself, once discovery has found them.
-            keep_alive: is_voter(id) && (is_voter(me) || (leader.is_none() && self.hints.contains_key(&id))),
+            // A member without a leader may have a new address that the voters do not know. It
+            // therefore connects to the voters itself, once discovery has found them.
+            keep_alive: is_voter(id)
+                && (is_voter(me) || (leader.is_none() && self.hints.contains_key(&id))),
             key: self.latest_row(id).map_or_else(Bytes::new, |row| row.key.clone()),
             is_voter: is_voter(id),
             keep_bulk_alive: false,
@@ -209,9 +230,12 @@ impl MemberTable {
         let is_leaving = |id: &NodeId| self.rows.contains_key(id);
         let leaving = membership.removed.iter().copied().filter(is_leaving);
         let members = membership.members().chain(leaving).filter(|id| *id != me).map(address);
-        let reported = self.initial_voters.iter().filter(|(id, _)| membership.is_unknown() && **id != me);
+        let reported =
+            self.initial_voters.iter().filter(|(id, _)| membership.is_unknown() && **id != me);
         PeerTable {
-            members: members.chain(reported.map(|(id, row)| initial_voter_address(*id, row))).collect(),
+            members: members
+                .chain(reported.map(|(id, row)| initial_voter_address(*id, row)))
+                .collect(),
             removed: membership.removed.iter().copied().filter(|id| !is_leaving(id)).collect(),
             member_list: self.entries(membership),
             accepts_guests: leader != Some(me),
@@ -220,10 +244,11 @@ impl MemberTable {
     }
 }
 
-/// A voter that a newly admitted board connects to, so that the leader notices the board and sends it the membership.
+/// A voter that a newly admitted board connects to, so that the leader notices the board and sends
+/// it the membership.
 ///
-/// `is_voter` is false because it would allow the peer to fetch the CA key. The bulk connection stays open because the
-/// voter may have to send its store, and may be unable to dial this board.
+/// `is_voter` is false because it would allow the peer to fetch the CA key. The bulk connection
+/// stays open because the voter may have to send its store, and may be unable to dial this board.
 fn initial_voter_address(id: NodeId, row: &MemberRow) -> MemberAddress {
     MemberAddress {
         id,
@@ -242,18 +267,24 @@ fn urls(row: &MemberRow) -> Vec<PeerUrl> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{EntryId, ProposalId};
+
+    use super::*;
 
     #[test]
     fn who_has_no_leader_calls_whom_it_found() {
         let rows = [1, 2, 3].map(|id| (NodeId(id), MemberRow::default().encode()));
         let members = Membership::from_voters([NodeId(1), NodeId(2)]);
-        let members = members.with_change(MembershipChange::AddLearner(NodeId(3))).expect("a new one");
+        let members =
+            members.with_change(MembershipChange::AddLearner(NodeId(3))).expect("a new one");
         let mut member_table = MemberTable::new(&rows);
         let kept = |member_table: &MemberTable, leader| {
-            let peer_table = member_table.peer_table(&members, NodeId(3), leader).members.into_iter();
-            peer_table.filter(|member| member.keep_alive).map(|member| member.id.0).collect::<Vec<_>>()
+            let peer_table =
+                member_table.peer_table(&members, NodeId(3), leader).members.into_iter();
+            peer_table
+                .filter(|member| member.keep_alive)
+                .map(|member| member.id.0)
+                .collect::<Vec<_>>()
         };
         assert_eq!(
             kept(&member_table, None),
@@ -261,9 +292,13 @@ mod tests {
             "an election is no reason for a hundred learners to call everybody"
         );
         assert!(
-            member_table.add_url_hint(NodeId(2), PeerUrl::parse("https://10.0.0.2:2380").expect("a URL"))
+            member_table
+                .add_url_hint(NodeId(2), PeerUrl::parse("https://10.0.0.2:2380").expect("a URL"))
         );
-        assert_eq!((kept(&member_table, None), kept(&member_table, Some(NodeId(1)))), (vec![2], vec![]));
+        assert_eq!(
+            (kept(&member_table, None), kept(&member_table, Some(NodeId(1)))),
+            (vec![2], vec![])
+        );
     }
 
     #[test]
@@ -281,18 +316,19 @@ mod tests {
         };
         let (mut member_table, me) = (MemberTable::default(), NodeId(7));
         assert!(
-            member_table
-                .set_initial_members(call(&[(1, false), (2, false), (3, true), (7, true)]), url("is"))
+            member_table.set_initial_members(
+                call(&[(1, false), (2, false), (3, true), (7, true)]),
+                url("is")
+            )
         );
         assert!(
             !member_table.set_initial_members(call(&[(1, false), (2, false)]), url("is")),
             "learners do not count"
         );
         let blank = member_table.peer_table(&Membership::default(), me, None);
-        let called = blank
-            .members
-            .iter()
-            .map(|member| (member.id.0, member.urls.clone(), member.keep_alive && member.keep_bulk_alive));
+        let called = blank.members.iter().map(|member| {
+            (member.id.0, member.urls.clone(), member.keep_alive && member.keep_bulk_alive)
+        });
         assert_eq!(
             called.collect::<Vec<_>>(),
             [(1, vec![url("was")], true), (2, vec![url("is"), url("was")], true)]
@@ -342,8 +378,9 @@ mod tests {
         };
         let three = Membership::from_voters([1, 2, 3].map(NodeId));
         let two = three.with_change(MembershipChange::Remove(NodeId(3))).expect("a member");
-        let known =
-            |peer_table: &PeerTable| peer_table.members.iter().map(|member| member.id.0).collect::<Vec<_>>();
+        let known = |peer_table: &PeerTable| {
+            peer_table.members.iter().map(|member| member.id.0).collect::<Vec<_>>()
+        };
         let mut member_table = MemberTable::new(&rows(&[1, 2, 3]));
         let peer_table = member_table.peer_table(&two, NodeId(1), None);
         assert_eq!((known(&peer_table), peer_table.removed.len()), (vec![2, 3], 0));

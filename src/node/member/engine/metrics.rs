@@ -1,4 +1,5 @@
-//! A member's counters and measurements, for metrics and status. The `api` module assigns the metric names.
+//! A member's counters and measurements, for metrics and status. The `api` module assigns the
+//! metric names.
 
 use solder_base::types::{Histogram, Revision};
 

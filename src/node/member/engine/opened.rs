@@ -1,11 +1,13 @@
-//! `OpenedMember`: the state that has been loaded from the data directory and is passed to the engine at startup.
+//! `OpenedMember`: the state that has been loaded from the data directory and is passed to the
+//! engine at startup.
 
 use std::sync::Arc;
 
 use solder_core::replica::Replica;
 use solder_core::store::{Backend, Store};
 
-use super::{leases::Leases, member_table::MemberTable};
+use super::leases::Leases;
+use super::member_table::MemberTable;
 use crate::member::board::data_dir::{DataDir, Identity};
 use crate::member::board::options::Options;
 use crate::member::threads::wal_thread::WalRunner;

@@ -1,11 +1,13 @@
-//! RPCs between members, outside Raft, such as a lease renewal that a follower forwards to the leader. `PeerRequest` is
-//! the request message, and `PeerResponse` is its response.
+//! RPCs between members, outside Raft, such as a lease renewal that a follower forwards to the
+//! leader. `PeerRequest` is the request message, and `PeerResponse` is its response.
 //!
-//! Incoming requests are queued here, and `requests::leader_requests` serves them. Each outgoing request has an id,
-//! which its response repeats, so that the response reaches the waiting task.
+//! Incoming requests are queued here, and `requests::leader_requests` serves them. Each outgoing
+//! request has an id, which its response repeats, so that the response reaches the waiting task.
 
 use std::collections::{HashMap, VecDeque};
-use std::{mem, rc::Rc, time::Duration};
+use std::mem;
+use std::rc::Rc;
+use std::time::Duration;
 
 use futures_lite::future::or;
 use solder_base::signal::{Signal, returning, within};
@@ -13,16 +15,18 @@ use solder_base::types::NodeId;
 use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse, UNSOLICITED};
 
 use super::event_loop::{Engine, EngineRequest};
-use crate::{member::threads::oneshot::Slot, peer::PeerEvent};
+use crate::member::threads::oneshot::Slot;
+use crate::peer::PeerEvent;
 
-/// The maximum number of incoming requests that are queued or in progress, about 1 KB each. Further requests are
-/// dropped, and their senders retry.
+/// The maximum number of incoming requests that are queued or in progress, about 1 KB each. Further
+/// requests are dropped, and their senders retry.
 const INCOMING_MAX: usize = 4096;
 
 /// How long to wait for a response before assuming that it was lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// Incoming requests that are waiting to be handled, and outgoing requests that are waiting for a response.
+/// Incoming requests that are waiting to be handled, and outgoing requests that are waiting for a
+/// response.
 #[derive(Default)]
 pub(crate) struct PeerRpcs {
     /// The sender, the request id and the request.
@@ -37,17 +41,21 @@ pub(crate) struct PeerRpcs {
 }
 
 impl PeerRpcs {
-    /// Consumes the event if it is a request or a response, and returns whether it did. Unsolicited replies, which have
-    /// the id `UNSOLICITED`, are left for `Core`.
+    /// Consumes the event if it is a request or a response, and returns whether it did. Unsolicited
+    /// replies, which have the id `UNSOLICITED`, are left for `Core`.
     pub(crate) fn try_consume(&mut self, event: &mut PeerEvent) -> bool {
         match event {
-            PeerEvent::Received(PeerMessage::Request { from, number: request_id, request, .. }) => {
+            PeerEvent::Received(PeerMessage::Request {
+                from, number: request_id, request, ..
+            }) => {
                 if self.incoming.len() + self.in_progress < INCOMING_MAX {
                     self.incoming.push_back((*from, *request_id, request.clone()));
                     self.arrived.notify();
                 }
             }
-            PeerEvent::Received(PeerMessage::Response { number, response, .. }) if *number != UNSOLICITED => {
+            PeerEvent::Received(PeerMessage::Response { number, response, .. })
+                if *number != UNSOLICITED =>
+            {
                 let response = mem::replace(response, PeerResponse::NotLeading);
                 if let Some(slot) = self.outgoing.remove(number) {
                     slot.put(response);
@@ -60,7 +68,8 @@ impl PeerRpcs {
 
     /// Registers the slot for a response, and returns the request id.
     fn register_request(&mut self, slot: Rc<Slot<PeerResponse>>) -> u64 {
-        // Start at a random number, because a response to a request from before a restart may still arrive.
+        // Start at a random number, because a response to a request from before a restart may still
+        // arrive.
         let request_id = *self.next_id.get_or_insert_with(|| fastrand::u64(UNSOLICITED + 1..));
         self.next_id = Some(request_id.wrapping_add(1));
         self.outgoing.insert(request_id, slot);
@@ -69,7 +78,8 @@ impl PeerRpcs {
 }
 
 impl Engine {
-    /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a `NotLeading` response.
+    /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a
+    /// `NotLeading` response.
     pub(crate) async fn call_peer(&self, to: NodeId, request: PeerRequest) -> Option<PeerResponse> {
         let slot = Slot::new();
         let request_id = self.rpcs.borrow_mut().register_request(slot.clone());

@@ -7,18 +7,20 @@ use solder_core::{raft, replica};
 
 use crate::member::board::options::Options;
 
-/// After this long without a write, the WAL gets a write that only records the commit index. The interval is long
-/// because each write wears the SD card.
+/// After this long without a write, the WAL gets a write that only records the commit index. The
+/// interval is long because each write wears the SD card.
 const COMMIT_MARK_DELAY: Duration = Duration::from_secs(60);
 
-/// How many copies of each entry a small board on Wi-Fi can send. Two voters then reach 144 learners in two hops.
+/// How many copies of each entry a small board on Wi-Fi can send. Two voters then reach 144
+/// learners in two hops.
 const RELAY_FANOUT: usize = 8;
 
-/// Sending this many entries individually to 100 boards takes 4000 messages per tick, which is more than Wi-Fi can
-/// carry.
+/// Sending this many entries individually to 100 boards takes 4000 messages per tick, which is more
+/// than Wi-Fi can carry.
 const RELAY_BUSY_ENTRIES: u64 = 20;
 
-/// The check also keeps the connection between leader and learner open. It would close after 30 s without a message.
+/// The check also keeps the connection between leader and learner open. It would close after 30 s
+/// without a message.
 const RELAY_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
@@ -50,5 +52,6 @@ pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options
     }
 }
 
-/// The chunk size for transferring the store to another member. Each side holds one chunk in memory.
+/// The chunk size for transferring the store to another member. Each side holds one chunk in
+/// memory.
 pub(crate) const TRANSFER_CHUNK_BYTES: u64 = 256 << 10;

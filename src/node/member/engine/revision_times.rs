@@ -1,18 +1,20 @@
 //! Records when revisions were created, as observed by this member.
 //!
-//! The store has no timestamps, because boards may have no real-time clock. These times are kept in memory and use the
-//! monotonic clock. Revisions from before startup have no time. Neither do revisions that this member received late,
-//! after a lost connection or a pause.
+//! The store has no timestamps, because boards may have no real-time clock. These times are kept in
+//! memory and use the monotonic clock. Revisions from before startup have no time. Neither do
+//! revisions that this member received late, after a lost connection or a pause.
 
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
-use std::{collections::VecDeque, ops::RangeInclusive};
 
 use solder_base::types::Revision;
 
 /// Revisions within this time share one entry. Times are shown to the minute.
 const PRECISION: Duration = Duration::from_secs(10);
 
-/// About 20 kB. Even with continuous writes, this covers more than the hour of history that boards keep.
+/// About 20 kB. Even with continuous writes, this covers more than the hour of history that boards
+/// keep.
 const SPANS_MAX: usize = 512;
 
 /// A follower that has had a leader for this long is assumed to have caught up.
@@ -46,7 +48,10 @@ impl RevisionTimes {
             Freshness::Follower => self.since.is_some_and(|since| now - since >= CATCH_UP_TIME),
             Freshness::Behind => return self.last = None,
         };
-        let Some((before, _)) = last.filter(|(before, _)| is_caught_up && *before < revision) else { return };
+        let Some((before, _)) = last.filter(|(before, _)| is_caught_up && *before < revision)
+        else {
+            return;
+        };
         match self.spans.back_mut() {
             Some((span, at)) if *span.end() == before && now - *at < PRECISION => {
                 *span = *span.start()..=revision;
@@ -67,15 +72,18 @@ impl RevisionTimes {
 
 #[cfg(test)]
 mod tests {
-    use super::{Freshness::*, *};
+    use super::Freshness::*;
+    use super::*;
 
-    /// Runs ticks of (second, revision, freshness), and returns the recorded second for each of the revisions 1 to 6.
+    /// Runs ticks of (second, revision, freshness), and returns the recorded second for each of the
+    /// revisions 1 to 6.
     fn seconds(ticks: &[(u64, i64, Freshness)]) -> [Option<u64>; 6] {
         let (start, mut times) = (Instant::now(), RevisionTimes::default());
         for (second, revision, freshness) in ticks {
             times.tick(start + Duration::from_secs(*second), Revision(*revision), *freshness);
         }
-        [1, 2, 3, 4, 5, 6].map(|revision| Some((times.time_of(Revision(revision))? - start).as_secs()))
+        [1, 2, 3, 4, 5, 6]
+            .map(|revision| Some((times.time_of(Revision(revision))? - start).as_secs()))
     }
 
     #[test]

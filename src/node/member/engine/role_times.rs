@@ -60,7 +60,11 @@ pub(crate) fn issue_stamp() -> u64 {
     if stamps.len() >= STAMPS_MAX {
         stamps.remove(0);
     }
-    stamps.push(RoleStamp { issued_s: now_s, published_s: now_s, at: BootInstant::after(Duration::ZERO) });
+    stamps.push(RoleStamp {
+        issued_s: now_s,
+        published_s: now_s,
+        at: BootInstant::after(Duration::ZERO),
+    });
 
     // If the channel is full, a wake-up is already pending.
     let _ = ISSUED.0.try_send(());

@@ -1,16 +1,17 @@
 //! Suggests Raft timeouts based on the round-trip and sync times that the leader measures.
 //!
-//! - The heartbeat interval should be at least one round trip (etcd's tuning guide). Otherwise responses always arrive
-//!   late.
-//! - An election (request, response, and a sync at both ends) must finish well before another member's election
-//!   timeout.
+//! - The heartbeat interval should be at least one round trip (etcd's tuning guide). Otherwise
+//!   responses always arrive late.
+//! - An election (request, response, and a sync at both ends) must finish well before another
+//!   member's election timeout.
 //!
-//! The advice uses the second worst measurement of the last few minutes, so that a single outlier has no effect.
+//! The advice uses the second worst measurement of the last few minutes, so that a single outlier
+//! has no effect.
 
 use std::time::{Duration, Instant};
 
-use solder_base::collections::CompactSort as _;
-use solder_client::rpc::{Condition, conditions::TIMEOUTS_TOO_SHORT};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::TIMEOUTS_TOO_SHORT;
 
 /// Measurements count for at least one window and at most two.
 const WINDOW: Duration = Duration::from_secs(150);
@@ -41,7 +42,7 @@ impl SampleWindow {
             return None;
         }
         let mut all = [self.longest, other.longest].concat();
-        all.compact_sort();
+        all.sort();
         Some(all[2])
     }
 }
@@ -80,7 +81,8 @@ impl TimeoutAdvisor {
         }
     }
 
-    /// If the current timeouts are too short, returns a condition with the measurements and suitable timeouts.
+    /// If the current timeouts are too short, returns a condition with the measurements and
+    /// suitable timeouts.
     pub(super) fn suggest(&self, heartbeat: Duration, election: Duration) -> Option<Condition> {
         let round_trip = self.round_trips[0].second_longest(self.round_trips[1])?;
         let sync = self.syncs[0].second_longest(self.syncs[1]).unwrap_or_default();
@@ -121,7 +123,8 @@ mod tests {
     }
 
     fn suits(suggestion: Option<String>, heartbeat_ms: u32, election_ms: u32) -> bool {
-        let timeouts = format!("set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}`");
+        let timeouts =
+            format!("set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}`");
         suggestion.is_some_and(|text| text.contains(&timeouts))
     }
 

@@ -1,17 +1,20 @@
-//! The in-memory copy of the access tokens. It determines a credential's rights, and wakes tasks when they change.
+//! The in-memory copy of the access tokens. It determines a credential's rights, and wakes tasks
+//! when they change.
 //!
-//! A *credential* is what a client presents: a token's name and its secret. The name tells the kind of token:
+//! A *credential* is what a client presents: a token's name and its secret. The name tells the kind
+//! of token:
 //!
 //! - `laptop`: a client's token, created by an operator.
 //! - `~MEMBER_ID`: a board's own token, with which its local commands reach the other boards.
 //! - `~browser.laptop`: a browser's secret, which has the rights of the token `laptop`.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::task::{Poll, Waker};
-use std::{cell::Cell, future::poll_fn, time::Duration};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use solder_base::collections::VecMap;
 use solder_base::types::{Bytes, ClusterId, LeaseId, NodeId, from_hex, hex};
 
 use super::core::Core;
@@ -38,8 +41,8 @@ pub(crate) struct TokenRecord {
     /// Hex-encoded, because keys are arbitrary bytes.
     #[serde(default)]
     prefix: String,
-    /// The cluster that issued the token. Tokens that were copied along with another cluster's data are ignored, so
-    /// that one secret never opens two clusters.
+    /// The cluster that issued the token. Tokens that were copied along with another cluster's data
+    /// are ignored, so that one secret never opens two clusters.
     cluster: String,
     /// The expiry time in Unix seconds. 0 means that the token never expires, or that no board has
     /// had a confirmed clock yet. `access::expiry` explains this limit and the next two.
@@ -51,7 +54,8 @@ pub(crate) struct TokenRecord {
     /// The expiry time by the uptime of the issuing board.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ends: Option<BootInstant>,
-    /// Only in a board's own token: the SHA-256 of the board's HTTPS key. Clients accept only boards with such a key.
+    /// Only in a board's own token: the SHA-256 of the board's HTTPS key. Clients accept only
+    /// boards with such a key.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     https_key: String,
 }
@@ -92,8 +96,8 @@ impl TokenRecord {
 
     /// The uptime by which the token has certainly ended.
     fn latest_deadline(&self) -> Option<Duration> {
-        let whole_ttl =
-            (self.ttl_s > 0).then(|| clock::uptime().saturating_add(Duration::from_secs(self.ttl_s)));
+        let whole_ttl = (self.ttl_s > 0)
+            .then(|| clock::uptime().saturating_add(Duration::from_secs(self.ttl_s)));
         self.exact_deadline().or(whole_ttl)
     }
 
@@ -107,11 +111,13 @@ impl TokenRecord {
     }
 }
 
-/// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a name.
+/// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a
+/// name.
 pub(crate) const BOARD_PREFIX: &str = "~";
 
-/// The name prefix of key renewal requests, followed by the id of the member that must renew its key. The requests are
-/// stored among the access tokens because every member sees changes there immediately. Version 0.1 skips these rows.
+/// The name prefix of key renewal requests, followed by the id of the member that must renew its
+/// key. The requests are stored among the access tokens because every member sees changes there
+/// immediately. Version 0.1 skips these rows.
 ///
 /// ```text
 ///   /_solder/access/~renew.8e9e05c52164694d      empty, or why that member has not renewed its key
@@ -143,9 +149,8 @@ impl CachedToken {
         let by_uptime = self.deadline.map(|deadline| deadline.saturating_sub(clock::uptime()));
         let by_date = match self.record.until_s {
             0 => None,
-            until_s => {
-                clock::earliest_now_s().map(|now_s| Duration::from_secs(until_s.saturating_sub(now_s)))
-            }
+            until_s => clock::earliest_now_s()
+                .map(|now_s| Duration::from_secs(until_s.saturating_sub(now_s))),
         };
         by_uptime.into_iter().chain(by_date).min()
     }
@@ -173,22 +178,22 @@ impl CachedToken {
 /// All access tokens by name, and the other rows that are stored under the same prefix.
 #[derive(Default)]
 pub(crate) struct TokenCache {
-    tokens: VecMap<String, CachedToken>,
+    tokens: BTreeMap<String, CachedToken>,
     /// See `RENEWAL_PREFIX`.
-    renewals: VecMap<String, Bytes>,
+    renewals: BTreeMap<String, Bytes>,
     /// See `ROLE_TIME_PREFIX`.
     role_times: BTreeMap<u64, u64>,
     /// The hashes of the tokens that this board has found expired, oldest first.
     expired: VecDeque<[u8; 32]>,
     https_ca: HttpsCa,
     /// Tasks that are waiting for a change, by waiter id.
-    waiters: VecMap<u64, Waker>,
+    waiters: BTreeMap<u64, Waker>,
     next_waiter_id: u64,
 }
 
 impl TokenCache {
-    /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this cluster and of the
-    /// cluster it was restored from.
+    /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this
+    /// cluster and of the cluster it was restored from.
     pub(crate) fn update(&mut self, stored: Vec<TokenRow>, cluster_ids: [ClusterId; 2]) {
         self.https_ca = HttpsCa::read(&stored, &cluster_ids.map(|cluster| cluster.to_string()));
         let (renewals, stored): (Vec<_>, Vec<_>) =
@@ -245,7 +250,8 @@ impl TokenCache {
         self.tokens.keys().any(|name| !name.starts_with(BOARD_PREFIX))
     }
 
-    /// Returns `Some` if `member` has been asked to renew its key. The value is empty, or says why it has not renewed.
+    /// Returns `Some` if `member` has been asked to renew its key. The value is empty, or says why
+    /// it has not renewed.
     pub(crate) fn renewal(&self, member: NodeId) -> Option<&Bytes> {
         self.renewals.get(&format!("{RENEWAL_PREFIX}{member}"))
     }
@@ -254,17 +260,20 @@ impl TokenCache {
         &self.https_ca
     }
 
-    /// The hash of the HTTPS key that `member` has published, or an empty string if it has published none.
+    /// The hash of the HTTPS key that `member` has published, or an empty string if it has
+    /// published none.
     pub(crate) fn https_key(&self, member: NodeId) -> &str {
-        self.tokens.get(&format!("{BOARD_PREFIX}{member}")).map_or("", |token| &token.record.https_key)
+        self.tokens
+            .get(&format!("{BOARD_PREFIX}{member}"))
+            .map_or("", |token| &token.record.https_key)
     }
 
-    pub(crate) fn tokens(&self) -> &VecMap<String, CachedToken> {
+    pub(crate) fn tokens(&self) -> &BTreeMap<String, CachedToken> {
         &self.tokens
     }
 
-    /// The rights of a client with this credential. The comparison need not be constant-time, because a client cannot
-    /// choose a secret that has a given hash.
+    /// The rights of a client with this credential. The comparison need not be constant-time,
+    /// because a client cannot choose a secret that has a given hash.
     fn rights(&self, credential: &Credential) -> Option<&Rights> {
         let token = self.tokens.get(&credential.name).filter(|token| !token.is_expired())?;
         (token.access.hash == credential.secret.hash()).then_some(&token.access.rights)
@@ -278,16 +287,21 @@ fn parse_role_time(row: &TokenRow) -> Option<(u64, u64)> {
 }
 
 impl Core {
-    /// The rights of this credential. A board's token is valid only while the board is a member. A browser's credential
-    /// is valid only while its underlying access token is.
+    /// The rights of this credential. A board's token is valid only while the board is a member. A
+    /// browser's credential is valid only while its underlying access token is.
     pub(crate) fn rights(&self, credential: &Credential) -> Option<&Rights> {
         if let Some(parent_name) = credential.name.strip_prefix(BROWSER_PREFIX) {
-            let parent = self.tokens.rights(credential).and_then(|_| self.tokens.tokens.get(parent_name));
-            return parent.filter(|parent| !parent.is_expired()).map(|parent| &parent.access.rights);
+            let parent =
+                self.tokens.rights(credential).and_then(|_| self.tokens.tokens.get(parent_name));
+            return parent
+                .filter(|parent| !parent.is_expired())
+                .map(|parent| &parent.access.rights);
         }
         let is_valid = match credential.name.strip_prefix(BOARD_PREFIX) {
             None => true,
-            Some(id) => u64::from_str_radix(id, 16).is_ok_and(|id| self.membership().contains(NodeId(id))),
+            Some(id) => {
+                u64::from_str_radix(id, 16).is_ok_and(|id| self.membership().contains(NodeId(id)))
+            }
         };
         self.tokens.rights(credential).filter(|_| is_valid)
     }
@@ -314,11 +328,13 @@ impl AuthHandle<'_> {
         self.wait_until(|core| core.tokens.has_client_tokens() == expected).await;
     }
 
-    /// Waits until `condition` holds. It is checked again only after `TokenCache::wake`. The task keeps one waiter id
-    /// for the whole wait, so repeated polls replace its waker instead of adding more.
+    /// Waits until `condition` holds. It is checked again only after `TokenCache::wake`. The task
+    /// keeps one waiter id for the whole wait, so repeated polls replace its waker instead of
+    /// adding more.
     pub(crate) async fn wait_until(self, condition: impl Fn(&Core) -> bool) {
         let waiter_id = Cell::new(None::<u64>);
-        let remove_waker = |id: u64| drop(self.engine.with_core(|core| core.tokens.waiters.remove(&id)));
+        let remove_waker =
+            |id: u64| drop(self.engine.with_core(|core| core.tokens.waiters.remove(&id)));
         let _guard = super::OnDrop(|| waiter_id.get().into_iter().for_each(remove_waker));
         poll_fn(|context| {
             self.engine.with_core(|core| {
@@ -360,8 +376,15 @@ mod tests {
         );
         assert_eq!(stored("a", &access, 7).value[..], *text.as_bytes());
         let mut cache = TokenCache::default();
-        cache.update(vec![stored("a", &access, 7), stored("b", &access, 8)], [ClusterId(7), ClusterId(0)]);
-        assert_eq!(cache.tokens().keys().collect::<Vec<_>>(), ["a"], "the other is of another cluster");
+        cache.update(
+            vec![stored("a", &access, 7), stored("b", &access, 8)],
+            [ClusterId(7), ClusterId(0)],
+        );
+        assert_eq!(
+            cache.tokens().keys().collect::<Vec<_>>(),
+            ["a"],
+            "the other is of another cluster"
+        );
         assert_eq!(cache.tokens()["a"].access, access);
     }
 
@@ -372,7 +395,10 @@ mod tests {
         let is_good = |value: TokenRecord| {
             let mut cache = TokenCache::default();
             let value = value.encode();
-            cache.update(vec![TokenRow { name: "a".into(), value, lease: LeaseId(1) }], [ClusterId(7); 2]);
+            cache.update(
+                vec![TokenRow { name: "a".into(), value, lease: LeaseId(1) }],
+                [ClusterId(7); 2],
+            );
             cache.rights(&Credential { name: "a".into(), secret }).is_some()
         };
         let value = TokenRecord::new(&access, ClusterId(7));
@@ -386,8 +412,11 @@ mod tests {
         let access = AccessToken { hash: secret.hash(), rights: Rights::default() };
         let mut cache = TokenCache::default();
         cache.update(vec![stored("laptop", &access, 7)], [ClusterId(7); 2]);
-        let rights = |name: &str, secret| cache.rights(&Credential { name: name.into(), secret }).is_some();
+        let rights =
+            |name: &str, secret| cache.rights(&Credential { name: name.into(), secret }).is_some();
         assert!(rights("laptop", secret));
-        assert!(!rights("laptop", Secret([6; 16])) && !rights("phone", secret) && !rights("", secret));
+        assert!(
+            !rights("laptop", Secret([6; 16])) && !rights("phone", secret) && !rights("", secret)
+        );
     }
 }

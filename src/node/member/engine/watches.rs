@@ -1,12 +1,17 @@
-//! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch messages.
+//! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch
+//! messages.
 
+use std::cell::OnceCell;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-use std::{cell::OnceCell, rc::Rc, time::Duration};
+use std::time::Duration;
 
 use solder_base::budget::BudgetPermit;
 use solder_base::types::{Bytes, KeyRev, Revision};
 use solder_core::store::RevRecord;
-use solder_core::watch::{Hub, HubEvent, HubMessage, HubPayload, Options, Scan, ScanSlice, StreamId};
+use solder_core::watch::{
+    Hub, HubEvent, HubMessage, HubPayload, Options, Scan, ScanSlice, StreamId,
+};
 
 use crate::member::threads::watch_feed::{EventBatch, RawEvent, ScanResult};
 
@@ -15,8 +20,8 @@ pub struct WatchEvent {
     pub record: RevRecord,
     /// The previous value, if a watcher of this event asked for it and there was one.
     pub prev: Option<RevRecord>,
-    /// A cache that lets the caller encode the event once for all watchers. Index 0 is without `prev_kv`, and index 1
-    /// is with it.
+    /// A cache that lets the caller encode the event once for all watchers. Index 0 is without
+    /// `prev_kv`, and index 1 is with it.
     pub encoded: [OnceCell<Box<[u8]>>; 2],
     /// The memory reserved for the large message that contains this event.
     share: OnceCell<Rc<BudgetPermit>>,
@@ -45,7 +50,8 @@ impl SharedEvent {
         self.share.get().cloned()
     }
 
-    /// Attaches a memory reservation to the event. It is released once the event has been sent to its last watcher.
+    /// Attaches a memory reservation to the event. It is released once the event has been sent to
+    /// its last watcher.
     pub(crate) fn attach_reservation(&self, share: &Rc<BudgetPermit>) {
         let _ = self.share.set(share.clone());
     }
@@ -87,7 +93,12 @@ impl Watches {
         Watches { hub: Hub::new(Options::default(), revision, compacted), wakers: Vec::new() }
     }
 
-    pub(crate) fn on_applied(&mut self, batch: EventBatch, revision: Revision, compacted: Revision) {
+    pub(crate) fn on_applied(
+        &mut self,
+        batch: EventBatch,
+        revision: Revision,
+        compacted: Revision,
+    ) {
         self.hub.publish(shared(batch.events), batch.complete_to, revision);
         if compacted > self.hub.compacted() {
             self.hub.compact(compacted);
@@ -95,12 +106,16 @@ impl Watches {
     }
 
     pub(crate) fn on_scanned(&mut self, scanned: ScanResult, now: Duration) {
-        // The engine may have slept during the scan. With a stale clock, the slice would expire before it is read.
+        // The engine may have slept during the scan. With a stale clock, the slice would expire
+        // before it is read.
         self.hub.advance(now);
-        self.hub.on_scan_result(scanned.map(|(events, next)| ScanSlice { events: shared(events), next }));
+        self.hub.on_scan_result(
+            scanned.map(|(events, next)| ScanSlice { events: shared(events), next }),
+        );
     }
 
-    /// Called at the end of a turn: wakes the streams that have a message, and returns the next scan for the store.
+    /// Called at the end of a turn: wakes the streams that have a message, and returns the next
+    /// scan for the store.
     pub(crate) fn turn(&mut self, now: Duration) -> Option<Scan> {
         self.hub.advance(now);
         for stream in self.hub.woken() {
@@ -140,5 +155,8 @@ impl Watches {
 }
 
 fn shared(events: Vec<RawEvent>) -> Vec<SharedEvent> {
-    events.into_iter().map(|event| SharedEvent::from(WatchEvent::new(event.record, event.prev))).collect()
+    events
+        .into_iter()
+        .map(|event| SharedEvent::from(WatchEvent::new(event.record, event.prev)))
+        .collect()
 }

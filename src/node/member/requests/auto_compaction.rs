@@ -19,7 +19,6 @@ use std::time::Instant;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
-use solder_base::signal::unblock;
 use solder_base::types::{Command, Error, Revision};
 use solder_core::replica::{PeerRequest, PeerResponse};
 
@@ -51,7 +50,7 @@ impl SampleFile {
 
     async fn read(&self) -> Vec<Sample> {
         let dir = self.dir.clone();
-        let saved = match unblock(move || file::read(&dir, FILE_NAME)).await {
+        let saved = match smol::unblock(move || file::read(&dir, FILE_NAME)).await {
             Ok(None) => return Vec::new(),
             Ok(Some(text)) => toml::from_str::<SavedSamples>(&text)
                 .map_err(|_| format!("{} is damaged", self.dir.join(FILE_NAME).display())),
@@ -71,7 +70,7 @@ impl SampleFile {
     async fn write(&self, samples: Vec<Sample>) {
         let SampleFile { dir, store } = self.clone();
         let saved = SavedSamples { store, samples };
-        if let Err(error) = unblock(move || file::write(&dir, FILE_NAME, &saved)).await {
+        if let Err(error) = smol::unblock(move || file::write(&dir, FILE_NAME, &saved)).await {
             log::warn!("{error}. A restart will delay automatic compaction");
         }
     }
@@ -130,5 +129,6 @@ async fn is_responsible(engine: &Engine) -> bool {
         return true;
     }
 
-    engine.call_peer(leader, PeerRequest::HasRetention).await == Some(PeerResponse::HasRetention(false))
+    engine.call_peer(leader, PeerRequest::HasRetention).await
+        == Some(PeerResponse::HasRetention(false))
 }

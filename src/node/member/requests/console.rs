@@ -1,5 +1,5 @@
-//! Lets a local client prove that it can write to this board's data directory, which only root and the service can.
-//! This proof allows resetting a lost root password.
+//! Lets a local client prove that it can write to this board's data directory, which only root and
+//! the service can. This proof allows resetting a lost root password.
 //!
 //! ```text
 //!   client   writes 32 random hex digits to DATA/console, and sends them with its request
@@ -11,7 +11,6 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
-use solder_base::signal::unblock;
 use solder_base::system::if_exists;
 use solder_base::types::hex;
 
@@ -26,21 +25,25 @@ const PROOF_BYTES: usize = 32;
 pub const SCHEME: &str = "Console";
 
 impl AuthHandle<'_> {
-    /// Returns whether `digits` match the file in the data directory. On a match, the file is deleted.
+    /// Returns whether `digits` match the file in the data directory. On a match, the file is
+    /// deleted.
     pub async fn verify_console_proof(self, digits: &[u8]) -> bool {
         let (path, digits) = (self.engine.options.data_dir.join(FILE), digits.to_vec());
-        unblock(move || {
+        smol::unblock(move || {
             let mut stored = Vec::new();
-            let read =
-                File::open(&path).and_then(|file| file.take(PROOF_BYTES as u64 + 1).read_to_end(&mut stored));
-            read.is_ok() && stored.len() == PROOF_BYTES && stored == digits && fs::remove_file(&path).is_ok()
+            let read = File::open(&path)
+                .and_then(|file| file.take(PROOF_BYTES as u64 + 1).read_to_end(&mut stored));
+            read.is_ok()
+                && stored.len() == PROOF_BYTES
+                && stored == digits
+                && fs::remove_file(&path).is_ok()
         })
         .await
     }
 }
 
-/// Writes new digits to a file that only the data directory's owner can read, and returns them. Fails if this user
-/// lacks permission.
+/// Writes new digits to a file that only the data directory's owner can read, and returns them.
+/// Fails if this user lacks permission.
 pub fn prove(data_dir: &Path) -> io::Result<String> {
     let owner = fs::metadata(data_dir)?;
     let path = data_dir.join(FILE);
@@ -49,7 +52,8 @@ pub fn prove(data_dir: &Path) -> io::Result<String> {
     let digits = hex(random_secret());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     file.write_all(digits.as_bytes())?;
-    // Use the descriptor, not the path. The service could swap in a symlink, and root would then chown its target.
+    // Use the descriptor, not the path. The service could swap in a symlink, and root would then
+    // chown its target.
     fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     Ok(digits)
 }

@@ -1,18 +1,21 @@
-//! Reports whether this member's data is up to date, and the conditions (problems) of this member and the whole
-//! cluster. Also provides metrics.
+//! Reports whether this member's data is up to date, and the conditions (problems) of this member
+//! and the whole cluster. Also provides metrics.
 //!
-//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve clients only on
-//! loopback. They are collected on request. An idle cluster sends nothing.
+//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve
+//! clients only on loopback. They are collected on request. An idle cluster sends nothing.
 
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::logging::with_member_names;
 use solder_base::signal::{join_all, within};
-use solder_base::{logging::with_member_names, types::NodeId};
-use solder_client::rpc::{Condition, conditions::Code};
+use solder_base::types::NodeId;
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::Code;
 use solder_core::replica::{PeerRequest, PeerResponse};
 
-use crate::member::engine::{handle::HealthHandle, metrics::MemberMetrics};
+use crate::member::engine::handle::HealthHandle;
+use crate::member::engine::metrics::MemberMetrics;
 use crate::member::threads::liveness::Liveness;
 use crate::peer::PeerMetrics;
 
@@ -40,7 +43,8 @@ impl HealthHandle<'_> {
 
     /// Adds a condition of this board, or replaces the one with the same code.
     pub fn report(self, condition: Condition) {
-        self.engine.with_core(|core| core.health.reported.insert(condition.code.clone(), condition));
+        self.engine
+            .with_core(|core| core.health.reported.insert(condition.code.clone(), condition));
     }
 
     /// Reports a condition, and logs it.
@@ -50,7 +54,8 @@ impl HealthHandle<'_> {
     }
 
     pub fn clear(self, code: Code) {
-        self.engine.with_core(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
+        self.engine
+            .with_core(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
     }
 
     /// The conditions that this member knows of locally.
@@ -61,10 +66,15 @@ impl HealthHandle<'_> {
             condition.fix = with_member_names(condition.fix);
             condition
         };
-        voters.into_iter().chain(self.engine.with_core(|core| core.conditions())).map(named).collect()
+        voters
+            .into_iter()
+            .chain(self.engine.with_core(|core| core.conditions()))
+            .map(named)
+            .collect()
     }
 
-    /// This member's conditions, followed by those of all members that the leader reaches, possibly with duplicates.
+    /// This member's conditions, followed by those of all members that the leader reaches, possibly
+    /// with duplicates.
     pub async fn cluster_conditions(self) -> Vec<Condition> {
         let others = match self.engine.with_core(|core| core.leader()) {
             Some(leader) if leader != self.member.id() => {
@@ -88,16 +98,21 @@ impl HealthHandle<'_> {
     /// Returns nothing unless this member leads.
     async fn collect_from_followers(self) -> Vec<Condition> {
         let online: Vec<NodeId> = self.engine.with_core(|core| {
-            core.membership().members().filter(|id| core.replica.node().is_responsive(*id)).collect()
+            core.membership()
+                .members()
+                .filter(|id| core.replica.node().is_responsive(*id))
+                .collect()
         });
         let include_followers = false;
-        let requests =
-            online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
+        let requests = online
+            .into_iter()
+            .map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
         join_all(requests).await.into_iter().flatten().flatten().collect()
     }
 
     async fn conditions_of(self, id: NodeId, include_followers: bool) -> Vec<Condition> {
-        match self.engine.call_peer(id, PeerRequest::Conditions { of_all: include_followers }).await {
+        match self.engine.call_peer(id, PeerRequest::Conditions { of_all: include_followers }).await
+        {
             Some(PeerResponse::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
             _ => Vec::new(),
         }
@@ -108,7 +123,8 @@ impl HealthHandle<'_> {
         self.engine.with_core(|core| core.replay_condition()).map(|condition| condition.details)
     }
 
-    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond that.
+    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond
+    /// that.
     pub fn allows_restricted_writes(self) -> bool {
         self.engine.with_core(|core| core.storage.quota.allows_restricted_writes())
     }
@@ -139,8 +155,8 @@ impl HealthHandle<'_> {
         self.engine.with_core(|core| core.leader().is_some())
     }
 
-    /// Waits until this member has not been current for three election timeouts, as etcd does for streams that require
-    /// a leader. It polls, because thousands of streams may wait.
+    /// Waits until this member has not been current for three election timeouts, as etcd does for
+    /// streams that require a leader. It polls, because thousands of streams may wait.
     pub async fn wait_leader_lost(self) {
         let mut missed = 0;
         while missed < LEADERLESS_ELECTIONS {

@@ -1,22 +1,25 @@
-//! Rewrites clients' commands so that they do not touch the cluster's own keys (see `types::private`).
+//! Rewrites clients' commands so that they do not touch the cluster's own keys (see
+//! `types::private`).
 //!
 //! ```text
 //!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0       the two results are merged
 //! ```
 //!
-//! A command is rewritten before it is proposed, so members of every version apply the same command. Ranges that a
-//! transaction reads are not rewritten. Hidden keys are filtered out when the results are read.
+//! A command is rewritten before it is proposed, so members of every version apply the same
+//! command. Ranges that a transaction reads are not rewritten. Hidden keys are filtered out when
+//! the results are read.
 //!
-//! The *hidden* (or *private*) keys are those under `/_solder/`, such as access tokens and invitations. `visible()`
-//! removes them from a range. The range stays whole, is trimmed at one end, or is split in two. If nothing is left, the
-//! command fails with `PrivateKeys`. Leases of hidden keys are hidden too.
+//! The *hidden* (or *private*) keys are those under `/_solder/`, such as access tokens and
+//! invitations. `visible()` removes them from a range. The range stays whole, is trimmed at one
+//! end, or is split in two. If nothing is left, the command fails with `PrivateKeys`. Leases of
+//! hidden keys are hidden too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{
-    Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error, KeyRange,
-    LeaseId, OpOutcome, Outcome, PRIVATE_PREFIX, RangeAt, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
-    VisibleRange, is_private,
+    Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error,
+    KeyRange, LeaseId, OpOutcome, Outcome, PRIVATE_PREFIX, RangeAt, RangeRequest, TxnOp,
+    TxnOutcome, TxnRequest, VisibleRange, is_private,
 };
 use solder_core::store::RangeCursor;
 
@@ -24,17 +27,17 @@ use super::range::RangeReader;
 use crate::member::engine::handle::{Applied, Member};
 use crate::member::threads::store_thread::StoreThread;
 
-/// The maximum number of attempts to propose a transaction. When a compared range is split in two, the rewritten
-/// comparison can depend on which part has keys. If that changes concurrently, the transaction is rewritten and
-/// retried.
+/// The maximum number of attempts to propose a transaction. When a compared range is split in two,
+/// the rewritten comparison can depend on which part has keys. If that changes concurrently, the
+/// transaction is rewritten and retried.
 const ATTEMPTS_MAX: usize = 20;
 
 /// Whether each range is empty.
 type EmptyRanges = BTreeMap<KeyRange, bool>;
 
 impl Member {
-    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Rejected`, because
-    /// a rejection is returned as an error. Errors include:
+    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never
+    /// `Rejected`, because a rejection is returned as an error. Errors include:
     ///
     /// - `Timeout`: it is unknown whether the command will take effect.
     /// - `StillForming`: the cluster has not formed yet.
@@ -51,11 +54,14 @@ impl Member {
                 match rewrite_op(&original, &EmptyRanges::new())? {
                     TxnOp::Txn(txn) => {
                         let applied = self.propose_as_client(&Command::Txn(*txn)).await?;
-                        let merge =
-                            |outcome| Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts));
+                        let merge = |outcome| {
+                            Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts))
+                        };
                         Ok(applied.map(merge))
                     }
-                    TxnOp::DeleteRange(delete) => self.propose_as_client(&Command::DeleteRange(delete)).await,
+                    TxnOp::DeleteRange(delete) => {
+                        self.propose_as_client(&Command::DeleteRange(delete)).await
+                    }
                     op => unreachable!("a delete became {op:?}"),
                 }
             }
@@ -66,10 +72,11 @@ impl Member {
 
     /// Proposes a rewritten transaction.
     ///
-    /// A comparison over a split range becomes one comparison per part. But an empty part is compared like a missing
-    /// key, which could fail a comparison that holds for all visible keys. So this reads which parts are empty, and
-    /// leaves such a part out. The result is wrapped in a *guard* transaction that checks that the same parts are still
-    /// empty. If the guard fails, nothing has changed, and the attempt is repeated.
+    /// A comparison over a split range becomes one comparison per part. But an empty part is
+    /// compared like a missing key, which could fail a comparison that holds for all visible keys.
+    /// So this reads which parts are empty, and leaves such a part out. The result is wrapped in a
+    /// *guard* transaction that checks that the same parts are still empty. If the guard fails,
+    /// nothing has changed, and the attempt is repeated.
     async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
         let mut ambiguous = Vec::new();
         find_ambiguous_ranges(txn, &mut ambiguous)?;
@@ -84,7 +91,10 @@ impl Member {
                 return Ok(applied.map(|outcome| merge_outcome(txn, outcome)));
             }
             let guard = TxnRequest {
-                compare: empty.iter().map(|(range, is_empty)| emptiness_guard(range, *is_empty)).collect(),
+                compare: empty
+                    .iter()
+                    .map(|(range, is_empty)| emptiness_guard(range, *is_empty))
+                    .collect(),
                 success: vec![TxnOp::Txn(Box::new(rewritten))],
                 failure: Vec::new(),
             };
@@ -97,8 +107,12 @@ impl Member {
     }
 
     async fn is_empty(&self, range: &KeyRange) -> Result<bool, Error> {
-        let request =
-            RangeRequest { range: range.clone(), limit: 1, keys_only: true, ..RangeRequest::default() };
+        let request = RangeRequest {
+            range: range.clone(),
+            limit: 1,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
         let mut reader = self.range_with_hidden(request).await?;
         Ok(reader.next().await?.rows.iter().next().is_none())
     }
@@ -110,7 +124,8 @@ impl Member {
         // Read from the local store.
         let serializable = true;
         let reader =
-            RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at))).await?;
+            RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at)))
+                .await?;
         let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
         let check = move |store_thread: &mut StoreThread| {
             let mut private = BTreeSet::new();
@@ -124,7 +139,8 @@ impl Member {
         self.engine.query(check).await
     }
 
-    /// Returns whether the lease belongs to hidden keys. Clients must see such a lease as nonexistent.
+    /// Returns whether the lease belongs to hidden keys. Clients must see such a lease as
+    /// nonexistent.
     pub(super) async fn is_hidden_lease(&self, id: LeaseId) -> Result<bool, Error> {
         self.engine.query(move |store_thread| Ok(store_thread.store().is_private_lease(id)?)).await
     }
@@ -155,8 +171,8 @@ fn referenced_leases(command: &Command) -> Vec<LeaseId> {
     found
 }
 
-/// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a comparison fails for a
-/// missing key, an empty part must be omitted, unless both parts are empty.
+/// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a
+/// comparison fails for a missing key, an empty part must be omitted, unless both parts are empty.
 fn find_ambiguous_ranges(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
     for compare in &txn.compare {
         if let VisibleRange::Split(low, high) = compare.range.visible()?
@@ -179,7 +195,8 @@ fn rewrite_txn(txn: &TxnRequest, empty: &EmptyRanges) -> Result<TxnRequest, Erro
         match original.range.visible()? {
             VisibleRange::All => compare.push(original.clone()),
             VisibleRange::Trimmed(part) => compare.push(with(part)),
-            // `Some(true)` marks an empty part. If both are empty, `high` stays and is compared as a missing key.
+            // `Some(true)` marks an empty part. If both are empty, `high` stays and is compared as
+            // a missing key.
             VisibleRange::Split(low, high) => match (empty.get(&low), empty.get(&high)) {
                 (Some(true), _) => compare.push(with(high)),
                 (_, Some(true)) => compare.push(with(low)),
@@ -198,7 +215,8 @@ fn rewrite_op(op: &TxnOp, empty: &EmptyRanges) -> Result<TxnOp, Error> {
         TxnOp::Range(request) => request.range.visible().map(|_| op.clone()),
         TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(rewrite_txn(txn, empty)?))),
         TxnOp::DeleteRange(delete) => {
-            let with = |range| TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv });
+            let with =
+                |range| TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv });
             Ok(match delete.range.visible()? {
                 VisibleRange::All => op.clone(),
                 VisibleRange::Trimmed(part) => with(part),
@@ -221,7 +239,9 @@ fn emptiness_guard(range: &KeyRange, is_empty: bool) -> Compare {
 fn unwrap_guard(outcome: Outcome) -> Outcome {
     let TxnOutcome { revision, mut parts, .. } = expect_txn(outcome);
     match parts.pop() {
-        Some(OpOutcome::Txn { succeeded, parts }) => Outcome::Txn(TxnOutcome { revision, succeeded, parts }),
+        Some(OpOutcome::Txn { succeeded, parts }) => {
+            Outcome::Txn(TxnOutcome { revision, succeeded, parts })
+        }
         part => unreachable!("a nested transaction led to {part:?}"),
     }
 }
@@ -233,7 +253,8 @@ pub(crate) fn expect_txn(outcome: Outcome) -> TxnOutcome {
     }
 }
 
-/// Reshapes the outcome to match the client's command, by merging the results of each delete that was split in two.
+/// Reshapes the outcome to match the client's command, by merging the results of each delete that
+/// was split in two.
 fn merge_outcome(txn: &TxnRequest, outcome: Outcome) -> Outcome {
     let TxnOutcome { revision, succeeded, parts } = expect_txn(outcome);
     Outcome::Txn(TxnOutcome { revision, succeeded, parts: merge_parts(txn, succeeded, parts) })
@@ -253,7 +274,8 @@ fn merge_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<OpOutcome>) -> Vec<
     ops.iter().zip(parts).map(merge).collect()
 }
 
-/// Merges two delete results. The previous values of both can be read at the revision before the first.
+/// Merges two delete results. The previous values of both can be read at the revision before the
+/// first.
 fn merge_deletes(delete: &DeleteRangeRequest, parts: Vec<OpOutcome>) -> DeleteOutcome {
     let parts = parts.into_iter().map(|part| match part {
         OpOutcome::Delete(part) => part,

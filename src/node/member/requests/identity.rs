@@ -2,7 +2,8 @@
 
 use solder_base::types::NodeId;
 
-use crate::member::engine::{core::Core, handle::Member};
+use crate::member::engine::core::Core;
+use crate::member::engine::handle::Member;
 
 impl Member {
     pub fn name(&self) -> String {
@@ -14,7 +15,11 @@ impl Member {
         let members = self.membership().local_members();
         let published = members.into_iter().find(|info| info.id == self.id()).unwrap_or_default();
         let settings = self.engine.options.client_urls.iter().cloned();
-        [self.name(), published.name].into_iter().chain(published.client_urls).chain(settings).collect()
+        [self.name(), published.name]
+            .into_iter()
+            .chain(published.client_urls)
+            .chain(settings)
+            .collect()
     }
 
     /// The id of this member.
@@ -27,8 +32,8 @@ impl Member {
         self.engine.with_core(|core| core.is_learner(core.id()))
     }
 
-    /// Returns whether this member is a learner that rejects client requests, as etcd's learners do. With autopilot,
-    /// learners serve clients like any other member.
+    /// Returns whether this member is a learner that rejects client requests, as etcd's learners
+    /// do. With autopilot, learners serve clients like any other member.
     pub fn rejects_clients(&self) -> bool {
         self.is_learner() && self.engine.with_core(|core| core.member_table.cluster.voters_max == 0)
     }

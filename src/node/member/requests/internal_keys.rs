@@ -1,8 +1,9 @@
-//! Helpers for changing Solder's internal keys, which are hidden from clients, in a single transaction.
+//! Helpers for changing Solder's internal keys, which are hidden from clients, in a single
+//! transaction.
 
 use solder_base::types::{
-    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-    PutRequest, TxnOp, TxnRequest,
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
+    LeaseId, PutRequest, TxnOp, TxnRequest,
 };
 
 use super::hidden_keys::expect_txn;
@@ -10,7 +11,11 @@ use crate::member::engine::handle::Member;
 
 impl Member {
     /// Applies `ops` if all comparisons hold, and returns whether they did.
-    pub(crate) async fn internal_txn(&self, compare: Vec<Compare>, ops: Vec<TxnOp>) -> Result<bool, Error> {
+    pub(crate) async fn internal_txn(
+        &self,
+        compare: Vec<Compare>,
+        ops: Vec<TxnOp>,
+    ) -> Result<bool, Error> {
         let txn = TxnRequest { compare, success: ops, failure: Vec::new() };
         Ok(expect_txn(self.engine.propose(&Command::Txn(txn)).await?.outcome).succeeded)
     }

@@ -1,6 +1,7 @@
 //! Computes the checksum of all keys, for comparison with other members (`engine::checksums`).
 
-use solder_core::{replica::DigestScope, store::RevisionHash};
+use solder_core::replica::DigestScope;
+use solder_core::store::RevisionHash;
 
 use crate::member::engine::handle::Member;
 

@@ -1,15 +1,18 @@
-//! The basic client requests: proposals, reads and compaction. Watches, leases and maintenance have their own
-//! modules.
+//! The basic client requests: proposals, reads and compaction. Watches, leases and maintenance have
+//! their own modules.
 //!
-//! *Hidden keys* are Solder's own keys under `/_solder/`. A cluster is *forming* until all its founding boards have
-//! joined. The *auth revision* changes whenever users or roles change.
+//! *Hidden keys* are Solder's own keys under `/_solder/`. A cluster is *forming* until all its
+//! founding boards have joined. The *auth revision* changes whenever users or roles change.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
 
+use solder_base::budget::BudgetPermit;
+use solder_base::signal::within;
 use solder_base::types::{
     AlarmKind, Bytes, Command, Error, OpOutcome, Outcome, RangeRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_base::{budget::BudgetPermit, signal::within};
 use solder_control::device::ReservePurpose;
 use solder_core::store::{self, RangeCursor, ReadError};
 
@@ -46,7 +49,10 @@ impl Engine {
     }
 
     /// Waits for `work`, for at most the request timeout.
-    pub(super) async fn with_request_timeout(&self, work: impl Future<Output = ()>) -> Result<(), Error> {
+    pub(super) async fn with_request_timeout(
+        &self,
+        work: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
         within(self.request_timeout(), work).await.ok_or(Error::Timeout)
     }
 
@@ -81,9 +87,13 @@ impl Engine {
         self.propose_at(command, None).await
     }
 
-    /// `auth_revision` is the auth revision at which the client was authorized. If the auth revision has changed by the
-    /// time the command is applied, the command is rejected.
-    async fn propose_at(&self, command: &Command, auth_revision: Option<u64>) -> Result<Applied, Error> {
+    /// `auth_revision` is the auth revision at which the client was authorized. If the auth
+    /// revision has changed by the time the command is applied, the command is rejected.
+    async fn propose_at(
+        &self,
+        command: &Command,
+        auth_revision: Option<u64>,
+    ) -> Result<Applied, Error> {
         self.check_serving()?;
         let data = self.encode(command, auth_revision);
         // etcd checks the quota before anything else.
@@ -94,7 +104,8 @@ impl Engine {
     }
 
     fn encode(&self, command: &Command, auth_revision: Option<u64>) -> Bytes {
-        let has_users = self.with_core(|core| core.member_table.cluster.level >= Command::AUTH_LEVEL);
+        let has_users =
+            self.with_core(|core| core.member_table.cluster.level >= Command::AUTH_LEVEL);
         match auth_revision.filter(|_| has_users) {
             Some(at) => command.encode_authorized(at),
             None => command.encode(),
@@ -131,7 +142,10 @@ impl Engine {
         }
 
         let result = self.propose_encoded(&command, data).await;
-        if let Err(Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound) = result {
+        if let Err(
+            Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound,
+        ) = result
+        {
             self.with_core(|core| core.storage.quota.reserve.refund(purpose, bytes));
         }
         Ok(result?.map(unnest))
@@ -142,10 +156,14 @@ impl Engine {
         if !self.with_core(|core| core.is_supported_by_all(command)) {
             return Err(Error::NotCapable);
         }
-        self.request(|slot| EngineRequest::Propose(data, Proposer::new(command_name(command), slot))).await
+        self.request(|slot| {
+            EngineRequest::Propose(data, Proposer::new(command_name(command), slot))
+        })
+        .await
     }
 
-    /// Waits briefly until all founding boards have joined. Fails with `StillForming` if some are still missing.
+    /// Waits briefly until all founding boards have joined. Fails with `StillForming` if some are
+    /// still missing.
     async fn wait_formed(&self) -> Result<(), Error> {
         // A board that has just joined may not know yet that the cluster is still forming.
         if self.with_core(|core| !core.has_cluster_state()) {
@@ -161,16 +179,22 @@ impl Engine {
         missing_boards.map_or(Ok(()), |(missing, size)| Err(Error::StillForming { missing, size }))
     }
 
-    /// Fails with `NoSpace` if the command is a transaction and a NOSPACE alarm is active, if the disk is full, or if
-    /// `bytes` would exceed the quota. Exceeding the quota also raises the alarm.
+    /// Fails with `NoSpace` if the command is a transaction and a NOSPACE alarm is active, if the
+    /// disk is full, or if `bytes` would exceed the quota. Exceeding the quota also raises the
+    /// alarm.
     fn check_quota(&self, command: &Command, bytes: u64) -> Result<(), Error> {
         self.with_core(|core| {
-            // The store rejects the other commands when it applies them (`TxnRequest::has_top_level_put`).
+            // The store rejects the other commands when it applies them
+            // (`TxnRequest::has_top_level_put`).
             if matches!(command, Command::Txn(_)) && core.has_alarm(AlarmKind::NoSpace) {
                 return Err(Error::NoSpace);
             }
             if core.storage.quota.allows(bytes) {
-                return if core.storage.quota.has_disk_space() { Ok(()) } else { Err(Error::NoSpace) };
+                return if core.storage.quota.has_disk_space() {
+                    Ok(())
+                } else {
+                    Err(Error::NoSpace)
+                };
             }
             core.raise_quota_alarm();
             Err(Error::NoSpace)
@@ -188,8 +212,8 @@ fn unnest(mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-/// How long a write waits for missing founding boards. It is short, so that the client receives an error with the
-/// number of missing boards before its own timeout.
+/// How long a write waits for missing founding boards. It is short, so that the client receives an
+/// error with the number of missing boards before its own timeout.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The commands that etcd checks against the quota: puts, transactions with a put, new leases.
@@ -224,12 +248,15 @@ impl Member {
         Member { engine, auth_revision: Cell::new(None) }
     }
 
-    /// Proposes a client's command. Changes to keys or leases wait until the cluster has formed, so that no
-    /// acknowledged write exists on only one founding board.
+    /// Proposes a client's command. Changes to keys or leases wait until the cluster has formed, so
+    /// that no acknowledged write exists on only one founding board.
     pub(super) async fn propose_as_client(&self, command: &Command) -> Result<Applied, Error> {
         if modifies_data(command) {
-            // Fail early, because a board with a full disk may never receive the entries that `wait_formed` waits for.
-            if needs_quota(command) && !self.engine.with_core(|core| core.storage.quota.has_disk_space()) {
+            // Fail early, because a board with a full disk may never receive the entries that
+            // `wait_formed` waits for.
+            if needs_quota(command)
+                && !self.engine.with_core(|core| core.storage.quota.has_disk_space())
+            {
                 return Err(Error::NoSpace);
             }
             self.engine.wait_formed().await?;
@@ -265,36 +292,46 @@ impl Member {
         }
     }
 
-    /// Waits until all entries that were known to be committed before this member started are applied. Reads wait for
-    /// this automatically.
+    /// Waits until all entries that were known to be committed before this member started are
+    /// applied. Reads wait for this automatically.
     pub async fn wait_replayed(&self) {
         self.engine.wait_replayed().await;
     }
 
-    /// Reads a range without hidden keys, linearizable or serializable. Its revision is pinned until the reader is
-    /// dropped.
-    pub async fn range(&self, request: RangeRequest, serializable: bool) -> Result<RangeReader, Error> {
+    /// Reads a range without hidden keys, linearizable or serializable. Its revision is pinned
+    /// until the reader is dropped.
+    pub async fn range(
+        &self,
+        request: RangeRequest,
+        serializable: bool,
+    ) -> Result<RangeReader, Error> {
         RangeReader::begin(&self.engine, request, serializable, RangeCursor::for_client).await
     }
 
-    /// Proposes as the cluster itself does, so that tests can write keys that are hidden from clients.
+    /// Proposes as the cluster itself does, so that tests can write keys that are hidden from
+    /// clients.
     #[cfg(feature = "testing")]
     pub async fn propose_internal(&self, command: Command) -> Result<Applied, Error> {
         self.engine.propose(&command).await
     }
 
     /// A linearizable read that includes keys that are hidden from clients.
-    pub(crate) async fn range_with_hidden(&self, request: RangeRequest) -> Result<RangeReader, Error> {
+    pub(crate) async fn range_with_hidden(
+        &self,
+        request: RangeRequest,
+    ) -> Result<RangeReader, Error> {
         let serializable = false;
         RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at))).await
     }
 
-    /// Compacts the history. If `physical` is set, waits until the history has been removed from the database.
+    /// Compacts the history. If `physical` is set, waits until the history has been removed from
+    /// the database.
     pub async fn compact(&self, revision: Revision, physical: bool) -> Result<(), Error> {
         self.propose(Command::Compact { revision }).await?;
         if physical {
             self.engine.submit(EngineRequest::Store(StoreJob::FlushAll));
-            let is_removed = move |thread: &mut StoreThread| Ok(thread.store().is_gc_done(revision));
+            let is_removed =
+                move |thread: &mut StoreThread| Ok(thread.store().is_gc_done(revision));
             while !self.engine.query(is_removed).await? {
                 async_io::Timer::after(REMOVAL_POLL_INTERVAL).await;
             }
@@ -302,8 +339,8 @@ impl Member {
         Ok(())
     }
 
-    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending changes to the
-    /// database. The member's future then completes.
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending
+    /// changes to the database. The member's future then completes.
     pub async fn stop(&self) {
         self.auth().checkpoint_token_leases().await;
         self.engine.stop().await;
@@ -314,7 +351,8 @@ impl Member {
         Member { engine: self.engine.clone(), auth_revision: Cell::new(Some(0)) }
     }
 
-    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows them at any revision.
+    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows
+    /// them at any revision.
     pub fn authorize(&self, auth_revision: Option<u64>) {
         self.auth_revision.set(auth_revision);
     }

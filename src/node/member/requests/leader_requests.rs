@@ -1,13 +1,14 @@
-//! Sends and handles requests that only the leader can serve, such as a lease's remaining TTL. It also handles the
-//! leader's request that a learner fetch the CA key before its promotion (`ca_key`).
+//! Sends and handles requests that only the leader can serve, such as a lease's remaining TTL. It
+//! also handles the leader's request that a learner fetch the CA key before its promotion
+//! (`ca_key`).
 //!
 //! ```text
 //!   follower -- request ---> leader: queues it, then handles it in its own task like a local client's request
 //!            <-- response --
 //! ```
 //!
-//! These requests are idempotent. If no response arrives, or the recipient is no longer the leader, the request is
-//! retried with the next leader.
+//! These requests are idempotent. If no response arrives, or the recipient is no longer the leader,
+//! the request is retried with the next leader.
 //!
 //! Writes do not use this path, because Raft accepts proposals from any member.
 
@@ -15,18 +16,19 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use smol::LocalExecutor;
-use solder_base::signal::{SpawnBoxed as _, within};
+use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
 use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse};
 
-use crate::member::engine::{event_loop::EngineRequest, handle::Member};
+use crate::member::engine::event_loop::EngineRequest;
+use crate::member::engine::handle::Member;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Member {
-    /// Sends a request to the leader, or handles it locally if this member is the leader. Fails with `Error::Timeout`
-    /// if no leader responds.
+    /// Sends a request to the leader, or handles it locally if this member is the leader. Fails
+    /// with `Error::Timeout` if no leader responds.
     pub(super) async fn call_leader(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader);
@@ -52,8 +54,12 @@ impl Member {
     async fn handle_request(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
         let (engine, leases) = (&self.engine, self.leases());
         match request {
-            PeerRequest::KeepAlive(id) => leases.keep_alive_as_leader(id).await.map(PeerResponse::KeptAlive),
-            PeerRequest::TimeLeft(id) => leases.time_left_as_leader(id).await.map(PeerResponse::TimeLeft),
+            PeerRequest::KeepAlive(id) => {
+                leases.keep_alive_as_leader(id).await.map(PeerResponse::KeptAlive)
+            }
+            PeerRequest::TimeLeft(id) => {
+                leases.time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
+            }
             PeerRequest::Leases => {
                 leases.confirm_leadership().await?;
                 Ok(PeerResponse::Leases(engine.with_core(|core| core.leases.lessor.ids())))
@@ -63,13 +69,16 @@ impl Member {
                 Ok(reasons.map_or(PeerResponse::NotLeading, PeerResponse::Roles))
             }
             PeerRequest::Positions => {
-                let positions = engine
-                    .with_core(|core| core.is_leader().then(|| core.replica.node().replication_statuses()));
+                let positions = engine.with_core(|core| {
+                    core.is_leader().then(|| core.replica.node().replication_statuses())
+                });
                 Ok(positions.map_or(PeerResponse::NotLeading, PeerResponse::Positions))
             }
             // A learner without the key requests it from the leader automatically.
             PeerRequest::CaKey => Ok(PeerResponse::CaKey(engine.has_ca_key())),
-            PeerRequest::Conditions { of_all } => Ok(self.health().reply_with_conditions(of_all).await),
+            PeerRequest::Conditions { of_all } => {
+                Ok(self.health().reply_with_conditions(of_all).await)
+            }
             PeerRequest::HasRetention => {
                 Ok(PeerResponse::HasRetention(engine.options.auto_compaction.is_some()))
             }
@@ -98,18 +107,20 @@ pub(crate) async fn serve_peer_requests<T>(member: Member) -> T {
                 continue;
             };
             member.engine.rpcs.borrow_mut().in_progress += 1;
-            executor.spawn_boxed(serve_request(member.clone(), from, request_id, request)).detach();
+            executor.spawn(serve_request(member.clone(), from, request_id, request)).detach();
         }
     };
     executor.run(accept_loop).await
 }
 
-/// Handles a request from member `to` and sends it the response. Any error becomes `NotLeading`, which makes
-/// `call_leader` retry. No response is sent after the request timeout.
+/// Handles a request from member `to` and sends it the response. Any error becomes `NotLeading`,
+/// which makes `call_leader` retry. No response is sent after the request timeout.
 async fn serve_request(member: Member, to: NodeId, request_id: u64, request: PeerRequest) {
     let started_at = Instant::now();
     let response = match request {
-        PeerRequest::CaKey => PeerResponse::CaKey(member.certificates().prepare_for_promotion(to).await),
+        PeerRequest::CaKey => {
+            PeerResponse::CaKey(member.certificates().prepare_for_promotion(to).await)
+        }
         request => member.handle_request(request).await.unwrap_or(PeerResponse::NotLeading),
     };
     member.engine.rpcs.borrow_mut().in_progress -= 1;

@@ -1,18 +1,21 @@
-//! Local reads and watches for the agents on this board. They use the board's own store, so they work without a leader.
+//! Local reads and watches for the agents on this board. They use the board's own store, so they
+//! work without a leader.
 
 use solder_base::types::{Error, KeyRange, RangeRequest, Revision};
 use solder_core::store::{RangeCursor, RevRecord};
 
-use super::{range::RangeReader, watches::WatchRequest};
+use super::range::RangeReader;
+use super::watches::WatchRequest;
 use crate::member::engine::handle::Member;
 use crate::member::engine::watches::{SharedEvent, WatchUpdate};
 
-/// The maximum size of one read. It is needed because any client can write under the prefixes that agents read.
+/// The maximum size of one read. It is needed because any client can write under the prefixes that
+/// agents read.
 const BYTES_MAX: u64 = 8 << 20;
 
 impl Member {
-    /// Reads a range from the local store, and returns it with the store's current revision. Fails with
-    /// `RequestTooLarge` if the result exceeds `BYTES_MAX`.
+    /// Reads a range from the local store, and returns it with the store's current revision. Fails
+    /// with `RequestTooLarge` if the result exceeds `BYTES_MAX`.
     pub async fn read_local(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
         self.read_matching(range, Revision(0), |_| true).await
     }
@@ -37,7 +40,8 @@ impl Member {
     /// Like `read_local`, for keys that are hidden from clients.
     pub(crate) async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
-        let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
+        let reader =
+            RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
         Ok(collect(reader, &range, |_| true).await?.0)
     }
 }
@@ -68,8 +72,8 @@ async fn collect(
     }
 }
 
-/// The events in a watch message. Returns `None` if the history was compacted while this board was offline. The caller
-/// must then read everything again.
+/// The events in a watch message. Returns `None` if the history was compacted while this board was
+/// offline. The caller must then read everything again.
 pub fn into_events(payload: WatchUpdate) -> Option<Vec<SharedEvent>> {
     match payload {
         WatchUpdate::Progress => Some(Vec::new()),

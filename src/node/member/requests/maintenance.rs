@@ -8,7 +8,9 @@ use solder_core::snapshot::{self, SnapshotCursor, SnapshotScope};
 
 use crate::member::engine::event_loop::{Engine, EngineRequest};
 use crate::member::engine::handle::MaintenanceHandle;
-use crate::member::threads::{oneshot::StoreReply, pins::HistoryPin, store_thread::StoreJob};
+use crate::member::threads::oneshot::StoreReply;
+use crate::member::threads::pins::HistoryPin;
+use crate::member::threads::store_thread::StoreJob;
 
 const CHUNK_BYTES: usize = 32 << 10;
 
@@ -26,8 +28,8 @@ pub struct Status {
 }
 
 impl MaintenanceHandle<'_> {
-    /// Releases unused disk space, and returns when that is done. Writes continue in the meantime. The error is a
-    /// message for the operator.
+    /// Releases unused disk space, and returns when that is done. Writes continue in the meantime.
+    /// The error is a message for the operator.
     pub async fn defragment(self) -> Result<(), String> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader.to_string());
@@ -37,15 +39,15 @@ impl MaintenanceHandle<'_> {
         reply.get().await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
-    /// Checks whether `proof` was made with this cluster's CA key (`CaBackup::proof`). Returns `None` if this member does
-    /// not have the key.
+    /// Checks whether `proof` was made with this cluster's CA key (`CaBackup::proof`). Returns
+    /// `None` if this member does not have the key.
     pub fn verify_ca_proof(self, proof: &[u8]) -> Option<bool> {
         let cluster = self.engine.identity.cluster;
         self.engine.board_tls.borrow().as_ref().and_then(|tls| tls.verify_ca_proof(cluster, proof))
     }
 
-    /// Starts a snapshot of the current store, to be read in chunks. Include keys that are hidden from clients only
-    /// after `verify_ca_proof` has returned true.
+    /// Starts a snapshot of the current store, to be read in chunks. Include keys that are hidden
+    /// from clients only after `verify_ca_proof` has returned true.
     pub async fn snapshot(self, content: SnapshotScope) -> Result<SnapshotReader, Error> {
         let begin = self.engine.query(move |store_thread| {
             let cursor = SnapshotCursor::begin(store_thread.store(), content)?;
@@ -68,8 +70,8 @@ impl MaintenanceHandle<'_> {
         Ok(self.engine.with_core(|core| core.active_alarms()))
     }
 
-    /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this member is the
-    /// leader.
+    /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this
+    /// member is the leader.
     pub async fn transfer_leadership(self, to: NodeId) -> Result<(), Error> {
         if !self.engine.with_core(|core| core.is_leader()) {
             return Err(Error::NotLeader);
@@ -81,7 +83,8 @@ impl MaintenanceHandle<'_> {
             return Ok(());
         }
         self.engine.request(|slot| EngineRequest::TransferLeader(Some(to), slot)).await?;
-        // The transfer ends after one election timeout. Another election may follow, which any member can win.
+        // The transfer ends after one election timeout. Another election may follow, which any
+        // member can win.
         let timeout = 2 * self.engine.with_core(|core| core.options.election);
         let elected = self.engine.wait_until(|core| core.leader() == Some(to));
         within(timeout, elected).await.ok_or(Error::TransferTimeout)
@@ -113,15 +116,16 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// An estimate of the bytes that are still to come; 0 only at the end, or after `next` has failed.
+    /// An estimate of the bytes that are still to come; 0 only at the end, or after `next` has
+    /// failed.
     pub fn remaining_bytes(&self) -> u64 {
         self.remaining.as_ref().map_or(0, |(cursor, _)| cursor.remaining_bytes())
     }
 
     /// Returns the next chunk of at most 32 KiB, or `None` once the snapshot is complete.
     ///
-    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. The reader is unusable after an
-    /// error, or after a call whose future was dropped.
+    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. The reader is
+    /// unusable after an error, or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
         loop {
             let (mut cursor, pin) = self.remaining.take().ok_or(Error::Timeout)?;

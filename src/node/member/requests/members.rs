@@ -2,19 +2,21 @@
 //!
 //! The checks and their order are etcd's (`mayAddMember`, `mayRemoveMember`, `mayPromote`).
 //!
-//! A voter has *started* (or *served*) once it has run and published its name in its *row*, its record in the member
-//! table. `read_barrier` waits until this member has applied all acknowledged writes, so the checks after it see the
-//! current membership. *Autopilot* is the leader's automatic choice of voters, and is off if `voters_max` is 0.
+//! A voter has *started* (or *served*) once it has run and published its name in its *row*, its
+//! record in the member table. `read_barrier` waits until this member has applied all acknowledged
+//! writes, so the checks after it see the current membership. *Autopilot* is the leader's automatic
+//! choice of voters, and is off if `voters_max` is 0.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use async_io::Timer;
 use futures_lite::future;
-use solder_base::collections::VecMap;
 use solder_base::logging::with_member_names;
 use solder_base::signal::{returning, within};
 use solder_base::types::{
-    Bytes, ClusterChange, ClusterRow, Command, Error, MemberRow, MembershipChange, NodeId, RoleChange,
+    Bytes, ClusterChange, ClusterRow, Command, Error, MemberRow, MembershipChange, NodeId,
+    RoleChange,
 };
 use solder_core::autopilot::Contact;
 use solder_core::replica::{PeerRequest, PeerResponse};
@@ -47,19 +49,25 @@ impl MembershipHandle<'_> {
         })
     }
 
-    /// Changes cluster-wide settings, and returns the new settings. Fields that are `None` stay unchanged.
+    /// Changes cluster-wide settings, and returns the new settings. Fields that are `None` stay
+    /// unchanged.
     ///
-    /// Fails with `BadTimeouts`, `OutOfRange` or `AlreadyFormed` before anything is proposed. Fails with `NotCapable`
-    /// if a member's version does not support the setting.
-    pub async fn change_cluster_settings(self, change: ClusterSettingsChange) -> Result<ClusterRow, Error> {
+    /// Fails with `BadTimeouts`, `OutOfRange` or `AlreadyFormed` before anything is proposed. Fails
+    /// with `NotCapable` if a member's version does not support the setting.
+    pub async fn change_cluster_settings(
+        self,
+        change: ClusterSettingsChange,
+    ) -> Result<ClusterRow, Error> {
         if change.heartbeat_ms.or(change.election_ms).is_some() {
-            // The leader of a new cluster proposes its own timeouts. Wait for that, or it could overwrite this change.
+            // The leader of a new cluster proposes its own timeouts. Wait for that, or it could
+            // overwrite this change.
             let has_timeouts = |core: &mut Core| core.member_table.cluster.timeouts_ms().is_some();
             self.engine.wait_with_timeout(self.engine.request_timeout(), has_timeouts).await;
         }
         let current = self.cluster_settings().await?;
         let timeouts_ms = change.timeouts_ms(&current);
-        timeouts_ms.map_or(Ok(()), |(heartbeat, election)| check_timeouts_ms(heartbeat, election))?;
+        timeouts_ms
+            .map_or(Ok(()), |(heartbeat, election)| check_timeouts_ms(heartbeat, election))?;
         let autopilot = change.autopilot(&current)?;
         if let Some(size) = change.size {
             self.member.joining().set_formation_size(size).await?;
@@ -69,14 +77,17 @@ impl MembershipHandle<'_> {
         }
         if let Some(timeouts_ms) = timeouts_ms {
             let timeouts_ms = Some(ClusterRow::stored_timeouts(timeouts_ms, false));
-            self.member.propose(Command::UpdateCluster(ClusterChange { timeouts_ms, level: None })).await?;
+            self.member
+                .propose(Command::UpdateCluster(ClusterChange { timeouts_ms, level: None }))
+                .await?;
         }
-        let (heartbeat_ms, election_ms) = timeouts_ms.unwrap_or((current.heartbeat_ms, current.election_ms));
+        let (heartbeat_ms, election_ms) =
+            timeouts_ms.unwrap_or((current.heartbeat_ms, current.election_ms));
         Ok(ClusterRow { heartbeat_ms, election_ms, ..self.local_settings() })
     }
 
-    /// Asks the leader why each member has its role. The result is sorted by id, and is empty if autopilot is off.
-    /// Without a leader, returns this board's local view.
+    /// Asks the leader why each member has its role. The result is sorted by id, and is empty if
+    /// autopilot is off. Without a leader, returns this board's local view.
     pub async fn roles(self) -> Result<Vec<MemberRole>, Error> {
         let contacts = self.contacts().await?;
         Ok(if self.has_autopilot() { contacts } else { Vec::new() })
@@ -93,7 +104,8 @@ impl MembershipHandle<'_> {
             return Ok(self.member.health().local_roles());
         }
         self.member.read_barrier().await?;
-        let PeerResponse::Roles(reasons) = self.member.call_leader(PeerRequest::Roles).await? else {
+        let PeerResponse::Roles(reasons) = self.member.call_leader(PeerRequest::Roles).await?
+        else {
             return Err(Error::NotReady);
         };
         let since_s = |id| self.engine.with_core(|core| core.role_since_s(id));
@@ -112,12 +124,14 @@ impl MembershipHandle<'_> {
         Ok(self.local_members())
     }
 
-    /// The members according to the local table. Until this member has published its row, its own name and URLs come
-    /// from its options.
+    /// The members according to the local table. Until this member has published its row, its own
+    /// name and URLs come from its options.
     pub(crate) fn local_members(self) -> Vec<MemberInfo> {
         let mut infos = self.engine.with_core(|core| core.member_table.infos(core.membership()));
         let options = &self.engine.options;
-        if let Some(me) = infos.iter_mut().find(|info| info.id == self.member.id() && info.name.is_empty()) {
+        if let Some(me) =
+            infos.iter_mut().find(|info| info.id == self.member.id() && info.name.is_empty())
+        {
             me.name.clone_from(&options.name);
             me.client_urls = self.engine.with_core(|core| core.options.client_urls.clone());
             if me.peer_urls.is_empty() {
@@ -141,9 +155,9 @@ impl MembershipHandle<'_> {
     ) -> Result<(MemberInfo, Vec<MemberInfo>), Error> {
         self.check_addition(is_learner)?;
         self.member.read_barrier().await?;
-        // A board that has just joined may only now have found out that it is a learner. It could forward the change,
-        // but it could not report the result if the leader is the only voter (see `propose_addition`). A learner's own
-        // log does not prove that an entry is committed.
+        // A board that has just joined may only now have found out that it is a learner. It could
+        // forward the change, but it could not report the result if the leader is the only voter
+        // (see `propose_addition`). A learner's own log does not prove that an entry is committed.
         if self.member.is_learner() {
             return Err(Error::IsLearner);
         }
@@ -160,10 +174,14 @@ impl MembershipHandle<'_> {
         }
         let id = self.new_id(&peer_urls);
         let row = MemberRow { peer_urls, since_s: self.role_timestamp(), ..MemberRow::default() };
-        let change =
-            if is_learner { MembershipChange::AddLearner(id) } else { MembershipChange::AddVoter(id) };
+        let change = if is_learner {
+            MembershipChange::AddLearner(id)
+        } else {
+            MembershipChange::AddVoter(id)
+        };
         self.propose_addition(id, change, row.encode()).await?;
-        let added = MemberInfo { id, peer_urls: row.peer_urls, is_learner, ..MemberInfo::default() };
+        let added =
+            MemberInfo { id, peer_urls: row.peer_urls, is_learner, ..MemberInfo::default() };
         Ok((added, self.local_members()))
     }
 
@@ -199,9 +217,15 @@ impl MembershipHandle<'_> {
         within(self.engine.request_timeout(), stored).await.ok_or(Error::NotReady)
     }
 
-    /// Adds a member. The addition of a second voter needs that voter's acknowledgement, but the voter can start only
-    /// after this request returns. So, as in etcd, the first voter responds as soon as its own log has the entry.
-    async fn propose_addition(self, id: NodeId, change: MembershipChange, info: Bytes) -> Result<(), Error> {
+    /// Adds a member. The addition of a second voter needs that voter's acknowledgement, but the
+    /// voter can start only after this request returns. So, as in etcd, the first voter responds as
+    /// soon as its own log has the entry.
+    async fn propose_addition(
+        self,
+        id: NodeId,
+        change: MembershipChange,
+        info: Bytes,
+    ) -> Result<(), Error> {
         self.wait_founder_settings().await?;
         let me = self.engine.identity.member;
         let is_second = matches!(change, MembershipChange::AddVoter(_))
@@ -217,7 +241,8 @@ impl MembershipHandle<'_> {
         future::or(added, returning(durable, Ok(()))).await
     }
 
-    /// Generates a random member id. etcd derives the id from the clock, but a board's clock may say 1970.
+    /// Generates a random member id. etcd derives the id from the clock, but a board's clock may
+    /// say 1970.
     pub(crate) fn new_id(self, peer_urls: &[String]) -> NodeId {
         let nonce = fastrand::u64(..).to_be_bytes();
         NodeId(derive_id(peer_urls.iter().map(String::as_bytes).chain([&nonce[..]])))
@@ -246,7 +271,11 @@ impl MembershipHandle<'_> {
         Ok(self.local_members())
     }
 
-    pub async fn update(self, id: NodeId, peer_urls: Vec<String>) -> Result<Vec<MemberInfo>, Error> {
+    pub async fn update(
+        self,
+        id: NodeId,
+        peer_urls: Vec<String>,
+    ) -> Result<Vec<MemberInfo>, Error> {
         self.check_exists(id).await?;
         if self.engine.with_core(|core| core.member_table.has_peer_url(&peer_urls, Some(id))) {
             return Err(Error::PeerUrlExists);
@@ -261,9 +290,11 @@ impl MembershipHandle<'_> {
         if is_known { Ok(()) } else { Err(Error::MemberNotFound) }
     }
 
-    /// With `--strict-reconfig-check`, as in etcd: no voter is added while too few voters have started.
+    /// With `--strict-reconfig-check`, as in etcd: no voter is added while too few voters have
+    /// started.
     ///
-    /// In addition, no member at all is added unless this member has a stable connection to every other voter.
+    /// In addition, no member at all is added unless this member has a stable connection to every
+    /// other voter.
     fn check_addition(self, is_learner: bool) -> Result<(), Error> {
         if !self.engine.options.strict_reconfig {
             return Ok(());
@@ -282,7 +313,10 @@ impl MembershipHandle<'_> {
     fn check_promotion(self, id: NodeId) -> Result<(), Error> {
         let is_learner = self.engine.with_core(|core| core.is_learner(id));
         let (started, voters) = self.count_started_voters(None);
-        if is_learner && self.engine.options.strict_reconfig && started + 1 < majority_of(voters + 1) {
+        if is_learner
+            && self.engine.options.strict_reconfig
+            && started + 1 < majority_of(voters + 1)
+        {
             Err(Error::NotEnoughStartedMembers)
         } else {
             Ok(())
@@ -291,8 +325,8 @@ impl MembershipHandle<'_> {
 
     /// The `--strict-reconfig-check` for a removal: the remaining voters must still have a quorum.
     ///
-    /// A majority of them must have started. If the member to remove is this one or is reachable, a majority of them
-    /// must also be stably connected.
+    /// A majority of them must have started. If the member to remove is this one or is reachable, a
+    /// majority of them must also be stably connected.
     fn check_removal(self, id: NodeId) -> Result<(), Error> {
         let engine = &self.engine;
         let is_voter = engine.with_core(|core| core.is_voter(id));
@@ -313,20 +347,27 @@ impl MembershipHandle<'_> {
         if online < majority_of(remaining_voters) { Err(Error::UnhealthyCluster) } else { Ok(()) }
     }
 
-    /// Returns the number of voters that have ever served, and the total number of voters. Both exclude `without`.
+    /// Returns the number of voters that have ever served, and the total number of voters. Both
+    /// exclude `without`.
     fn count_started_voters(self, without: Option<NodeId>) -> (usize, usize) {
         self.engine.with_core(|core| {
             let voters = core.membership().voters.iter();
             let voters: Vec<_> = voters.filter(|voter| Some(**voter) != without).collect();
-            let started =
-                voters.iter().filter(|id| core.member_table.row(***id).is_some_and(MemberRow::has_served));
+            let started = voters
+                .iter()
+                .filter(|id| core.member_table.row(***id).is_some_and(MemberRow::has_served));
             (started.count(), voters.len())
         })
     }
 
-    /// Proposes a membership change, and retries while Raft is busy. Raft accepts one change at a time, and none until
-    /// the leader has committed an entry in its term. Both conditions clear quickly.
-    pub(crate) async fn change_members(self, change: MembershipChange, info: Bytes) -> Result<(), Error> {
+    /// Proposes a membership change, and retries while Raft is busy. Raft accepts one change at a
+    /// time, and none until the leader has committed an entry in its term. Both conditions clear
+    /// quickly.
+    pub(crate) async fn change_members(
+        self,
+        change: MembershipChange,
+        info: Bytes,
+    ) -> Result<(), Error> {
         let deadline = Instant::now() + self.engine.request_timeout();
         loop {
             match self.try_change(change, info.clone()).await {
@@ -343,7 +384,10 @@ impl MembershipHandle<'_> {
             return Err(Error::NoLeader);
         }
         let proposer = |slot| Proposer::new("membership change", slot);
-        self.engine.request(|slot| EngineRequest::ChangeMembers(change, info, proposer(slot))).await.map(drop)
+        self.engine
+            .request(|slot| EngineRequest::ChangeMembers(change, info, proposer(slot)))
+            .await
+            .map(drop)
     }
 
     /// Is this the only member?
@@ -352,7 +396,7 @@ impl MembershipHandle<'_> {
     }
 
     /// The name of each member, by id. A name is empty if the member has not published it yet.
-    pub fn names_by_id(self) -> VecMap<NodeId, String> {
+    pub fn names_by_id(self) -> BTreeMap<NodeId, String> {
         self.engine.with_core(|core| names(core).map(|(id, name)| (id, name.to_owned())).collect())
     }
 }

@@ -1,4 +1,5 @@
-//! The requests that clients and other members can make to a running member, as methods on `Member` and its handles.
+//! The requests that clients and other members can make to a running member, as methods on `Member`
+//! and its handles.
 
 pub(super) mod auto_compaction;
 pub(super) mod console;

@@ -1,14 +1,14 @@
-//! Explains a missing leader or lost quorum to operators: which voters are unreachable, since when, at which addresses
-//! and why, how many are needed, and what still works.
+//! Explains a missing leader or lost quorum to operators: which voters are unreachable, since when,
+//! at which addresses and why, how many are needed, and what still works.
 //!
-//! The explanation uses only local state and returns immediately, because it is needed when no other board responds.
+//! The explanation uses only local state and returns immediately, because it is needed when no
+//! other board responds.
 //!
-//! A `Condition` is a problem with its fix, as shown by `solder status`. Storage is *rolled back* if it has lost writes
-//! that it had acknowledged.
+//! A `Condition` is a problem with its fix, as shown by `solder status`. Storage is *rolled back*
+//! if it has lost writes that it had acknowledged.
 
 use std::time::Duration;
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::NodeId;
 use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER, REACHABILITY_UNKNOWN, UNREACHABLE};
 use solder_client::rpc::{Condition, conditions};
@@ -19,7 +19,8 @@ use crate::member::engine::core::{Core, autopilot};
 use crate::member::engine::handle::HealthHandle;
 use crate::peer::{PeerReachability, PeerUrl};
 
-/// The advice mentions `solder recover` only after this time, because recovering too early splits the cluster in two.
+/// The advice mentions `solder recover` only after this time, because recovering too early splits
+/// the cluster in two.
 const RECOVER_ADVICE_AFTER: Duration = Duration::from_secs(autopilot::REPLACE_AFTER_S as u64);
 
 /// Which voters this board can and cannot reach.
@@ -29,7 +30,8 @@ struct VoterConnectivity {
     /// The names of the voters that are reached, this board included if it is one.
     reachable: Vec<String>,
     missing: Vec<MissingVoter>,
-    /// The number of voters that cannot vote because their storage was rolled back, and advice for the operator.
+    /// The number of voters that cannot vote because their storage was rolled back, and advice for
+    /// the operator.
     rolled_back: Option<(usize, String)>,
     /// An election would have ended long ago.
     is_overdue: bool,
@@ -43,7 +45,8 @@ struct MissingVoter {
 }
 
 impl HealthHandle<'_> {
-    /// Explains in one line why this board has no leader, and what to do. Returns `None` if it has a leader.
+    /// Explains in one line why this board has no leader, and what to do. Returns `None` if it has
+    /// a leader.
     pub(crate) fn explain_no_leader(self) -> Option<Condition> {
         if self.has_leader() {
             return None;
@@ -53,21 +56,22 @@ impl HealthHandle<'_> {
             // A learner keeps no connections to voters, so it tries to connect when a client asks.
             core.test_voters();
             // If a member was recovered into a new cluster, that is the more useful explanation.
-            core.departure_condition()
-                .or_else(|| (!core.voters().is_empty()).then(|| voter_connectivity(core, &links).condition()))
+            core.departure_condition().or_else(|| {
+                (!core.voters().is_empty()).then(|| voter_connectivity(core, &links).condition())
+            })
         })
     }
 
-    /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this board is out of
-    /// date.
+    /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this
+    /// board is out of date.
     pub fn explain_blocked(self) -> Option<Condition> {
         self.explain_no_leader()
             .or_else(|| self.engine.with_core(|core| core.formation_condition()))
             .or_else(|| self.explain_stale())
     }
 
-    /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota. Returns `None` if
-    /// there is enough space.
+    /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota.
+    /// Returns `None` if there is enough space.
     pub fn explain_no_space(self) -> Option<String> {
         self.engine.with_core(|core| core.explain_no_space())
     }
@@ -79,8 +83,8 @@ impl HealthHandle<'_> {
         conditions.into_iter().find(|condition| condition.makes_stale() && condition.member == me)
     }
 
-    /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it reaches all of them, or
-    /// if it is a learner, which needs no connections to them.
+    /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it
+    /// reaches all of them, or if it is a learner, which needs no connections to them.
     pub fn missing_voters(self) -> Option<Condition> {
         let links = self.engine.peer_links();
         let VoterConnectivity { is_voter, missing, .. } =
@@ -102,8 +106,9 @@ impl HealthHandle<'_> {
         })
     }
 
-    /// Describes the failed connection attempts to a member: the address, the error and the duration. Returns `None` if
-    /// the member is reachable, or if this board needs no connection to it.
+    /// Describes the failed connection attempts to a member: the address, the error and the
+    /// duration. Returns `None` if the member is reachable, or if this board needs no connection to
+    /// it.
     pub fn describe_unreachable(self, id: NodeId) -> Option<String> {
         let links = self.engine.peer_links();
         let link = links.iter().find(|link| link.id == id && link.disconnected_for.is_some())?;
@@ -121,17 +126,19 @@ impl HealthHandle<'_> {
             let (me, membership) = (core.id(), core.membership());
             let role = |id| {
                 let role = if membership.voters.contains(&id) { "voter" } else { "learner" };
-                // `disconnected_for` is `None` while connected. `tried_for` is `None` if this board is not trying to
-                // connect, in which case it cannot tell whether the member is reachable.
+                // `disconnected_for` is `None` while connected. `tried_for` is `None` if this board
+                // is not trying to connect, in which case it cannot tell whether the member is
+                // reachable.
                 let (contact, status) = match links.iter().find(|link| link.id == id) {
                     _ if id == me => (Contact::Reachable, "this board".to_owned()),
                     Some(link) if link.disconnected_for.is_some() && link.tried_for.is_none() => (
                         Contact::Pending,
                         format!("{REACHABILITY_UNKNOWN}: only a leader connects to this member"),
                     ),
-                    Some(link) if link.disconnected_for.is_some() => {
-                        (Contact::Unreachable, format!("{UNREACHABLE} ({})", core.describe_unreachable(link)))
-                    }
+                    Some(link) if link.disconnected_for.is_some() => (
+                        Contact::Unreachable,
+                        format!("{UNREACHABLE} ({})", core.describe_unreachable(link)),
+                    ),
                     Some(_) => (Contact::Reachable, "connected to this board".to_owned()),
                     None => (Contact::Unreachable, UNREACHABLE.to_owned()),
                 };
@@ -158,8 +165,8 @@ fn voter_connectivity(core: &Core, links: &[PeerReachability]) -> VoterConnectiv
             })
         }
     }
-    reachable.compact_sort();
-    missing.compact_sort_by(|one, other| one.name.cmp(&other.name));
+    reachable.sort();
+    missing.sort_by(|one, other| one.name.cmp(&other.name));
     let rolled_back = core.explain_rollback().map(|why| (core.rolled_back_voters().len(), why));
     let (is_voter, is_overdue) = (core.voters().contains(&me), core.is_election_overdue());
     VoterConnectivity { is_voter, reachable, missing, rolled_back, is_overdue }
@@ -204,22 +211,25 @@ impl Core {
 }
 
 impl VoterConnectivity {
-    /// Explains why there is no leader. If a quorum is reachable, the first of these that applies is reported:
+    /// Explains why there is no leader. If a quorum is reachable, the first of these that applies
+    /// is reported:
     ///
     /// 1. Too many of the reachable voters are rolled back and cannot vote.
     /// 2. An election is probably in progress.
     /// 3. The election is overdue although all voters are reachable.
-    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among those.
+    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among
+    ///    those.
     ///
-    /// Without a quorum, it lists the missing voters. It suggests recovery only once all of them have been unreachable
-    /// for `RECOVER_ADVICE_AFTER`.
+    /// Without a quorum, it lists the missing voters. It suggests recovery only once all of them
+    /// have been unreachable for `RECOVER_ADVICE_AFTER`.
     fn condition(&self) -> Condition {
         let (count, names, missing) =
             (self.reachable.len(), self.reachable.join(", "), format_missing(&self.missing));
         let voters = count + self.missing.len();
         let needed = voters / 2 + 1;
         if count >= needed {
-            let start = format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names}), ");
+            let start =
+                format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names}), ");
             return match &self.rolled_back {
                 Some((rolled_back, why)) if count.saturating_sub(*rolled_back) < needed => conditions::NO_LEADER.with(format!("{start}but {why}"), ""),
                 _ if !self.is_overdue => conditions::NO_LEADER
@@ -264,7 +274,11 @@ fn format_missing(missing: &[MissingVoter]) -> String {
 fn describe_unreachable(link: &PeerReachability) -> String {
     let mut parts = Vec::new();
     for (PeerUrl { host, port, .. }, why) in &link.attempts {
-        parts.push(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") });
+        parts.push(if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        });
         parts.extend(why.clone());
     }
     parts.push(format!("for {}", span(link.disconnected_for.unwrap_or_default())));
@@ -291,7 +305,13 @@ mod tests {
 
     fn as_voter(reachable: &[&str], missing: Vec<MissingVoter>) -> VoterConnectivity {
         let reachable = reachable.iter().map(|name| (*name).to_owned()).collect();
-        VoterConnectivity { is_voter: true, reachable, missing, rolled_back: None, is_overdue: false }
+        VoterConnectivity {
+            is_voter: true,
+            reachable,
+            missing,
+            rolled_back: None,
+            is_overdue: false,
+        }
     }
 
     #[test]
@@ -320,17 +340,18 @@ mod tests {
 
     #[test]
     fn a_learner_may_have_the_only_data() {
-        let voters = VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
+        let voters =
+            VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
         let text = voters.condition().to_string();
         assert!(text.contains("start this board once with --force-new-cluster"), "{text}");
     }
 
     #[test]
     fn a_learner_that_is_cut_off() {
-        let voters = VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 3)]) };
+        let voters =
+            VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 3)]) };
         let text = voters.condition().to_string();
-        let begin =
-            "no leader: this board is a learner. 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
+        let begin = "no leader: this board is a learner. 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
         assert!(text.starts_with(begin), "{text}");
     }
 

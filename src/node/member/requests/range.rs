@@ -2,12 +2,13 @@
 //!
 //! The initial query returns the first slice. If more slices follow, the reader pins the revision.
 //!
-//! A slice of more than a few KiB needs a share (a reservation) of the memory budget for responses. A slice with a
-//! large value is discarded and read again once the share is granted, so large values never sit in memory while they
-//! wait.
+//! A slice of more than a few KiB needs a share (a reservation) of the memory budget for responses.
+//! A slice with a large value is discarded and read again once the share is granted, so large
+//! values never sit in memory while they wait.
 //!
-//! A *pin* keeps compaction from removing the history that a reader still needs. An *outcome* is the result of an
-//! applied command. It refers to previous values by revision, and its `Applied` holds the pin for them.
+//! A *pin* keeps compaction from removing the history that a reader still needs. An *outcome* is
+//! the result of an applied command. It refers to previous values by revision, and its `Applied`
+//! holds the pin for them.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -21,9 +22,11 @@ use solder_core::store::{
 
 use crate::member::engine::event_loop::Engine;
 use crate::member::engine::handle::{MaintenanceHandle, Member};
-use crate::member::threads::{pins::HistoryPin, store_thread::StoreThread};
+use crate::member::threads::pins::HistoryPin;
+use crate::member::threads::store_thread::StoreThread;
 
-/// The size of a slice: small enough that applying never waits long for it, and that a thousand of them fit in memory.
+/// The size of a slice: small enough that applying never waits long for it, and that a thousand of
+/// them fit in memory.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// A slice up to this size needs no share, so typical responses never wait behind large ones.
@@ -51,7 +54,8 @@ pub struct RangeReader {
     first: Option<RangeSlice>,
     /// `None` after the last slice, after an error, or if a `next` future was dropped.
     remaining: Option<Box<PinnedRangeCursor>>,
-    /// Keeps the pin after the last of several slices, so that the range can be read again while the reader exists.
+    /// Keeps the pin after the last of several slices, so that the range can be read again while
+    /// the reader exists.
     _finished: Option<Box<PinnedRangeCursor>>,
     /// The memory share for the most recent slice, if that slice is large.
     share: Option<BudgetPermit>,
@@ -70,7 +74,8 @@ struct SliceRead<T> {
     data: Option<T>,
 }
 
-/// The first slice, as it comes from the store. It is boxed, because each nested future would copy it.
+/// The first slice, as it comes from the store. It is boxed, because each nested future would copy
+/// it.
 struct FirstSlice {
     range: RangeAt,
     revision: Revision,
@@ -79,8 +84,8 @@ struct FirstSlice {
 }
 
 impl RangeReader {
-    /// Reads the first slice. A `serializable` read uses the local store without asking Raft. `cursor` builds the
-    /// cursor, and so decides whether Solder's internal keys are included.
+    /// Reads the first slice. A `serializable` read uses the local store without asking Raft.
+    /// `cursor` builds the cursor, and so decides whether Solder's internal keys are included.
     pub(crate) async fn begin(
         engine: &Rc<Engine>,
         request: RangeRequest,
@@ -97,10 +102,14 @@ impl RangeReader {
             }
         };
         let first = begin(unreserved_limit(engine));
-        let initial =
-            if serializable { engine.query(first).await } else { engine.query_linearizable(first).await };
+        let initial = if serializable {
+            engine.query(first).await
+        } else {
+            engine.query_linearizable(first).await
+        };
         log_if_slow(engine, started_at, &request.range);
-        // A second read needs no barrier, because the first read has already waited for the store to catch up.
+        // A second read needs no barrier, because the first read has already waited for the store
+        // to catch up.
         RangeReader::new(engine, initial?, async || engine.query(begin(u64::MAX)).await).await
     }
 
@@ -114,9 +123,18 @@ impl RangeReader {
         if initial.data.is_none() {
             initial = reread().await?;
         }
-        let FirstSlice { range, revision, slice, remaining } = *initial.data.expect("any size was allowed");
+        let FirstSlice { range, revision, slice, remaining } =
+            *initial.data.expect("any size was allowed");
         let engine = engine.clone();
-        Ok(RangeReader { engine, range, revision, first: Some(slice), remaining, _finished: None, share })
+        Ok(RangeReader {
+            engine,
+            range,
+            revision,
+            first: Some(slice),
+            remaining,
+            _finished: None,
+            share,
+        })
     }
 
     /// The store's newest revision when the read began, for the response header.
@@ -130,17 +148,18 @@ impl RangeReader {
         &self.range
     }
 
-    /// Takes the most recent slice's memory share, for a response that still holds part of the slice after the reader
-    /// is dropped.
+    /// Takes the most recent slice's memory share, for a response that still holds part of the
+    /// slice after the reader is dropped.
     pub fn take_share(&mut self) -> Option<BudgetPermit> {
         self.share.take()
     }
 
-    /// Returns the next slice. The last slice has an `end`. Drop the previous slice and its share before calling this.
+    /// Returns the next slice. The last slice has an `end`. Drop the previous slice and its share
+    /// before calling this.
     ///
-    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. Fails with `TooManyRequests` if
-    /// other large responses hold the memory for too long. The reader is unusable after an error, after the last slice,
-    /// or after a call whose future was dropped.
+    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. Fails with
+    /// `TooManyRequests` if other large responses hold the memory for too long. The reader is
+    /// unusable after an error, after the last slice, or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<RangeSlice, Error> {
         if let Some(slice) = self.first.take() {
             return Ok(slice);
@@ -178,14 +197,17 @@ impl RangeReader {
     }
 }
 
-/// The largest slice that a read may return before it has a share. Returning the slice immediately saves a second read,
-/// but under load hundreds of slices would sit in memory while they wait for their shares.
+/// The largest slice that a read may return before it has a share. Returning the slice immediately
+/// saves a second read, but under load hundreds of slices would sit in memory while they wait for
+/// their shares.
 fn unreserved_limit(engine: &Engine) -> u64 {
-    let is_busy = engine.query_budget.used() >= EAGER_READS_MAX || engine.response_budget.has_waiters();
+    let is_busy =
+        engine.query_budget.used() >= EAGER_READS_MAX || engine.response_budget.has_waiters();
     if is_busy { UNRESERVED_BYTES } else { EAGER_BYTES_MAX }
 }
 
-/// Reserves memory for a response of this size. Returns `None` if the response is too small to count.
+/// Reserves memory for a response of this size. Returns `None` if the response is too small to
+/// count.
 async fn reserve_response(engine: &Engine, bytes: u64) -> Result<Option<BudgetPermit>, Error> {
     if bytes <= UNRESERVED_BYTES {
         return Ok(None);
@@ -223,7 +245,8 @@ fn read_first(
     Ok(SliceRead { bytes, data: Some(Box::new(FirstSlice { range, revision, slice, remaining })) })
 }
 
-/// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can be read again.
+/// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can
+/// be read again.
 fn read_next(
     store_thread: &mut StoreThread,
     mut remaining: Box<PinnedRangeCursor>,
@@ -240,8 +263,8 @@ fn read_next(
     Ok((SliceRead { bytes, data: Some(slice) }, remaining))
 }
 
-/// The revision to pin for a read at `at`. A read in the middle of a revision sees values that later changes in that
-/// revision replace, so the previous revision must stay readable.
+/// The revision to pin for a read at `at`. A read in the middle of a revision sees values that
+/// later changes in that revision replace, so the previous revision must stay readable.
 fn revision_to_pin(at: KeyRev) -> Revision {
     if at == KeyRev::end_of(at.main) { at.main } else { Revision(at.main.0 - 1) }
 }
@@ -263,14 +286,17 @@ impl Member {
     pub async fn range_at(&self, at: RangeAt) -> Result<RangeReader, Error> {
         let begin = |bytes_max: u64| {
             let at = at.clone();
-            move |thread: &mut StoreThread| read_first(thread, at, RangeCursor::for_client, bytes_max)
+            move |thread: &mut StoreThread| {
+                read_first(thread, at, RangeCursor::for_client, bytes_max)
+            }
         };
         let initial = self.engine.query(begin(unreserved_limit(&self.engine))).await?;
-        RangeReader::new(&self.engine, initial, async || self.engine.query(begin(u64::MAX)).await).await
+        RangeReader::new(&self.engine, initial, async || self.engine.query(begin(u64::MAX)).await)
+            .await
     }
 
-    /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned with its memory share.
-    /// Call it while the `Applied` exists.
+    /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned
+    /// with its memory share. Call it while the `Applied` exists.
     pub async fn record(&self, at: KeyRev) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
         let read = |bytes_max: u64| {
             self.engine.query(move |store_thread| {
@@ -290,8 +316,8 @@ impl Member {
 }
 
 impl MaintenanceHandle<'_> {
-    /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is pinned and read in
-    /// slices.
+    /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is
+    /// pinned and read in slices.
     pub async fn hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
         let begin = self.engine.query_linearizable(move |store_thread| {
             let cursor = store_thread.store().hash_at(revision)?;

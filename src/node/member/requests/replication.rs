@@ -9,7 +9,8 @@ use solder_core::replica::{PeerRequest, PeerResponse};
 use crate::member::engine::handle::MembershipHandle;
 
 impl MembershipHandle<'_> {
-    /// The member that sends entries to this member. `None` if this member is the leader or has no leader.
+    /// The member that sends entries to this member. `None` if this member is the leader or has no
+    /// leader.
     pub fn replication_source(self) -> Option<NodeId> {
         self.engine.with_core(|core| core.replica.node().source())
     }
@@ -19,11 +20,12 @@ impl MembershipHandle<'_> {
         self.with_ages(self.engine.with_core(|core| core.replica.node().replication_statuses()))
     }
 
-    /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader does not respond or
-    /// runs version 0.1.
+    /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader
+    /// does not respond or runs version 0.1.
     pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
-        let leader =
-            self.engine.with_core(|core| core.leader().filter(|id| core.replica.node().supports_relay(*id)));
+        let leader = self
+            .engine
+            .with_core(|core| core.leader().filter(|id| core.replica.node().supports_relay(*id)));
         let Some(leader) = leader else { return self.local_positions() };
         match self.engine.call_peer(leader, PeerRequest::Positions).await {
             Some(PeerResponse::Positions(positions)) => self.with_ages(positions),
@@ -33,8 +35,9 @@ impl MembershipHandle<'_> {
 
     fn with_ages(self, positions: Vec<ReplicationStatus>) -> Vec<(ReplicationStatus, Duration)> {
         let tick = self.engine.with_core(|core| core.options.heartbeat);
-        let age =
-            |status: &ReplicationStatus| tick.saturating_mul(status.age_ticks.try_into().unwrap_or(u32::MAX));
+        let age = |status: &ReplicationStatus| {
+            tick.saturating_mul(status.age_ticks.try_into().unwrap_or(u32::MAX))
+        };
         positions.into_iter().map(|status| (status, age(&status))).collect()
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use std::{env, fs};
 
 use async_io::Timer;
-use solder_base::signal::unblock;
 use solder_base::system::write_atomic;
 use solder_base::types::{Error, LeaseId};
 
@@ -25,7 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl Member {
     /// Background task that saves this board's timestamps and publishes their corrections.
     pub async fn correct_role_times(self) {
-        let path = env::var_os("RUNTIME_DIRECTORY").map(|dir| PathBuf::from(dir).join("role-times"));
+        let path =
+            env::var_os("RUNTIME_DIRECTORY").map(|dir| PathBuf::from(dir).join("role-times"));
         let text = path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
         let mut saved: Vec<RoleStamp> = serde_json::from_slice(&text).unwrap_or_default();
         stamps().splice(..0, saved.iter().cloned());
@@ -35,7 +35,7 @@ impl Member {
             let current = stamps().clone();
             if let Some(path) = path.clone().filter(|_| current != saved) {
                 let text = serde_json::to_string(&current).expect("timestamps serialize");
-                match unblock(move || write_atomic(&path, &text)).await {
+                match smol::unblock(move || write_atomic(&path, &text)).await {
                     Ok(()) => saved.clone_from(&current),
                     Err(error) => log::debug!("cannot save the times of role changes: {error}"),
                 }
@@ -73,14 +73,18 @@ async fn publish(member: &Member, issued_s: u64, corrected_s: u64) -> Result<(),
         if core.member_table.cluster.voters_max == 0 {
             return Vec::new();
         }
-        core.membership().members().filter_map(|id| Some(core.member_table.row(id)?.since_s)).collect()
+        core.membership()
+            .members()
+            .filter_map(|id| Some(core.member_table.row(id)?.since_s))
+            .collect()
     });
     if !in_use.contains(&issued_s) {
         return Ok(());
     }
 
     let key = |issued_s: &u64| format!("{ACCESS_PREFIX}{ROLE_TIME_PREFIX}{issued_s}");
-    let mut ops = vec![put(key(&issued_s), corrected_s.to_string().into_bytes().into(), LeaseId::NONE)];
+    let mut ops =
+        vec![put(key(&issued_s), corrected_s.to_string().into_bytes().into(), LeaseId::NONE)];
     member.engine.with_core(|core| {
         let unused = core.tokens.role_times().keys().filter(|issued_s| !in_use.contains(issued_s));
         ops.extend(unused.map(|issued_s| delete_key(&key(issued_s))));

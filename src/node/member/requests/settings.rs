@@ -47,8 +47,16 @@ impl ClusterSettingsChange {
         };
         let change = AutopilotChange {
             voters_max,
-            replace_after_s: with_default(replace_after_s, current.replace_after_s, REPLACE_AFTER_S),
-            learners_max: with_default(learners_max, current.learners_max, limits::LEARNERS_WITH_AUTOPILOT),
+            replace_after_s: with_default(
+                replace_after_s,
+                current.replace_after_s,
+                REPLACE_AFTER_S,
+            ),
+            learners_max: with_default(
+                learners_max,
+                current.learners_max,
+                limits::LEARNERS_WITH_AUTOPILOT,
+            ),
             forming: None,
         };
         Ok((change != AutopilotChange::default()).then_some(change))
@@ -76,7 +84,8 @@ mod tests {
         for (heartbeat, election) in [(1, 5), (100, 1000), (10_000, 50_000)] {
             assert_eq!(check_timeouts_ms(heartbeat, election), Ok(()));
         }
-        let text = |heartbeat, election| check_timeouts_ms(heartbeat, election).unwrap_err().to_string();
+        let text =
+            |heartbeat, election| check_timeouts_ms(heartbeat, election).unwrap_err().to_string();
         assert_eq!(text(0, 1000), "--heartbeat-interval must be >0 (set to 0ms)");
         assert_eq!(text(100, 0), "--election-timeout must be >0 (set to 0ms)");
         assert_eq!(
@@ -92,7 +101,8 @@ mod tests {
     #[test]
     fn enabling_autopilot_sets_defaults() {
         let current = ClusterRow::default();
-        let change = ClusterSettingsChange { voters_max: Some(5), ..ClusterSettingsChange::default() };
+        let change =
+            ClusterSettingsChange { voters_max: Some(5), ..ClusterSettingsChange::default() };
         let all = AutopilotChange {
             voters_max: Some(5),
             replace_after_s: Some(600),
@@ -104,9 +114,13 @@ mod tests {
         let voters = AutopilotChange { voters_max: Some(5), ..AutopilotChange::default() };
         assert_eq!(change.autopilot(&current), Ok(Some(voters)));
         let off = ClusterSettingsChange { voters_max: Some(0), ..change };
-        assert_eq!(off.autopilot(&current), Ok(Some(AutopilotChange { voters_max: Some(0), ..voters })));
+        assert_eq!(
+            off.autopilot(&current),
+            Ok(Some(AutopilotChange { voters_max: Some(0), ..voters }))
+        );
         assert_eq!(ClusterSettingsChange::default().autopilot(&current), Ok(None));
-        let text = |change: ClusterSettingsChange| change.autopilot(&current).unwrap_err().to_string();
+        let text =
+            |change: ClusterSettingsChange| change.autopilot(&current).unwrap_err().to_string();
         let default = ClusterSettingsChange::default();
         assert_eq!(
             text(ClusterSettingsChange { voters_max: Some(10), ..default }),

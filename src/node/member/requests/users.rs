@@ -1,5 +1,5 @@
-//! Users, roles and logins. Changes to users and roles go through the Raft log, so every member has a copy. A client
-//! authenticates as a user with a login token.
+//! Users, roles and logins. Changes to users and roles go through the Raft log, so every member has
+//! a copy. A client authenticates as a user with a login token.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use solder_core::replica::{PeerRequest, PeerResponse};
 use crate::member::engine::handle::AuthHandle;
 use crate::member::engine::logins::{Login, generate_token, issuer};
 
-/// How long to wait for the feature level that supports users. A newly started cluster needs a moment to set its level.
+/// How long to wait for the feature level that supports users. A newly started cluster needs a
+/// moment to set its level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl AuthHandle<'_> {
@@ -19,7 +20,8 @@ impl AuthHandle<'_> {
         self.engine.with_core(|core| core.member_table.users.clone())
     }
 
-    /// Like `users`, but linearizable: includes every change that was acknowledged before this call.
+    /// Like `users`, but linearizable: includes every change that was acknowledged before this
+    /// call.
     pub async fn users_linearizable(self) -> Result<Rc<AuthState>, Error> {
         self.member.read_barrier().await?;
         Ok(self.users())
@@ -27,25 +29,29 @@ impl AuthHandle<'_> {
 
     pub async fn change_users(self, change: AuthChange) -> Result<(), Error> {
         let command = Command::Auth(change);
-        self.engine.wait_with_timeout(LEVEL_TIMEOUT, |core| core.is_supported_by_all(&command)).await;
+        self.engine
+            .wait_with_timeout(LEVEL_TIMEOUT, |core| core.is_supported_by_all(&command))
+            .await;
         self.member.propose_as_client(&command).await.map(drop)
     }
 
-    /// Returns once the condition no longer holds for the users and roles that this board knows. Cancel-safe.
+    /// Returns once the condition no longer holds for the users and roles that this board knows.
+    /// Cancel-safe.
     pub async fn wait_while_users(self, condition: impl Fn(&AuthState) -> bool) {
         self.wait_until(|core| !condition(&core.member_table.users)).await;
     }
 
-    /// Issues a token for a user whose password has been verified. The token expires after `ttl` without use.
+    /// Issues a token for a user whose password has been verified. The token expires after `ttl`
+    /// without use.
     pub fn issue_login_token(self, login: Login, ttl: Duration) -> String {
         let token = generate_token(self.member.id());
         self.engine.logins.borrow_mut().add(token.clone(), login, ttl, Instant::now());
         token
     }
 
-    /// Looks up the login for a token. A token from another member is verified with that member once, and then cached
-    /// until it is unused for `ttl`. Returns `None` if the token is invalid or expired, or if its issuer is
-    /// unreachable.
+    /// Looks up the login for a token. A token from another member is verified with that member
+    /// once, and then cached until it is unused for `ttl`. Returns `None` if the token is invalid
+    /// or expired, or if its issuer is unreachable.
     pub async fn verify_login_token(self, token: &str, ttl: Duration) -> Option<Login> {
         if let Some(login) = self.local_login(token) {
             return Some(login);
@@ -61,7 +67,8 @@ impl AuthHandle<'_> {
         Some(login)
     }
 
-    /// Is this the key or the name of a member? Members whose keys are not known here are recognized by name.
+    /// Is this the key or the name of a member? Members whose keys are not known here are
+    /// recognized by name.
     pub fn is_member_identity(self, key: &[u8; 32], name: &str) -> bool {
         self.engine.with_core(|core| {
             let members = core.membership().members();

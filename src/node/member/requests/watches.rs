@@ -1,25 +1,28 @@
-//! `WatchStream`, through which a client's task creates watches and receives messages from the watch hub.
+//! `WatchStream`, through which a client's task creates watches and receives messages from the
+//! watch hub.
 //!
-//! The *hub* holds all watches of this member and queues their events. A *share* is a reservation in the memory budget
-//! for events. To respect that budget, a caller repeats `ready`, `reserve_next` and `take_with`. `next` and `take`
-//! reserve nothing.
+//! The *hub* holds all watches of this member and queues their events. A *share* is a reservation
+//! in the memory budget for events. To respect that budget, a caller repeats `ready`,
+//! `reserve_next` and `take_with`. `next` and `take` reserve nothing.
 
-use std::{future::poll_fn, rc::Rc, task::Poll};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
 
 use solder_base::budget::BudgetPermit;
 #[cfg(feature = "grpc")]
 use solder_base::types::KeyRev;
 use solder_base::types::{Error, Revision};
 use solder_core::watch::{HubEvent, HubPayload, StreamId};
+pub use solder_core::watch::{WatchId, WatchRequest};
 #[cfg(feature = "grpc")]
 use solder_core::{store::RevRecord, watch::KeyInterest};
 
+use crate::member::engine::event_loop::Engine;
+use crate::member::engine::handle::Member;
 use crate::member::engine::watches::{WatchMessage, Watches};
-use crate::member::engine::{event_loop::Engine, handle::Member};
 #[cfg(feature = "grpc")]
 use crate::member::threads::watch_feed::read_remaining;
-
-pub use solder_core::watch::{WatchId, WatchRequest};
 
 /// A message with fewer event bytes than this needs no share of the memory budget for events.
 const UNRESERVED_BYTES: u64 = 16 << 10;
@@ -39,9 +42,9 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier watch with that id
-    /// must have been taken. A `start` of 0 means the next revision. Fails with `PrivateKeys` if the whole range is
-    /// hidden from clients.
+    /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier
+    /// watch with that id must have been taken. A `start` of 0 means the next revision. Fails with
+    /// `PrivateKeys` if the whole range is hidden from clients.
     pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
         request.range.visible()?;
         if request.progress_notify.is_some() {
@@ -58,20 +61,20 @@ impl WatchStream {
         self.with_watches(|watches| watches.hub.cancel(self.stream, id))
     }
 
-    /// Requests a progress notification, which arrives once all watches on the stream have received all events. The
-    /// notification has the id `watch`, which must not be in use on this stream.
+    /// Requests a progress notification, which arrives once all watches on the stream have received
+    /// all events. The notification has the id `watch`, which must not be in use on this stream.
     pub fn request_progress(&mut self, watch: WatchId) {
         self.engine.with_core(|core| core.watches.hub.request_progress(self.stream, watch));
     }
 
-    /// Returns the current revision if all watches have received all events up to it. Returns `None` while messages are
-    /// waiting, so call it again after taking each message.
+    /// Returns the current revision if all watches have received all events up to it. Returns
+    /// `None` while messages are waiting, so call it again after taking each message.
     pub fn synced(&self) -> Option<Revision> {
         self.engine.with_core(|core| core.watches.hub.synced_revision(self.stream))
     }
 
-    /// Returns once there may be a message. Cancel-safe. History is read only for streams that are being polled here,
-    /// so a caller should drop the future while it does other work.
+    /// Returns once there may be a message. Cancel-safe. History is read only for streams that are
+    /// being polled here, so a caller should drop the future while it does other work.
     ///
     /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
     pub async fn ready(&mut self) -> Result<(), Error> {
@@ -88,9 +91,9 @@ impl WatchStream {
         self.with_watches(|watches| watches.hub.next_message(self.stream))
     }
 
-    /// Returns true if `share` covers the next message. Otherwise waits for a large enough share and returns false.
-    /// Call it after `ready`, and repeat until it returns true before calling `take_with`, because the next message can
-    /// change during the wait.
+    /// Returns true if `share` covers the next message. Otherwise waits for a large enough share
+    /// and returns false. Call it after `ready`, and repeat until it returns true before calling
+    /// `take_with`, because the next message can change during the wait.
     pub async fn reserve_next(&self, share: &mut Option<BudgetPermit>) -> bool {
         let (held, needed) = (share.as_ref().map_or(0, BudgetPermit::bytes), self.needed_bytes());
         if needed <= held {
@@ -102,14 +105,15 @@ impl WatchStream {
         false
     }
 
-    /// Returns whether the next message is large enough that it should wait while clients have a backlog to read.
+    /// Returns whether the next message is large enough that it should wait while clients have a
+    /// backlog to read.
     pub fn is_next_large(&self) -> bool {
         let events = self.engine.with_core(|core| core.watches.hub.peek(self.stream));
         events.iter().map(HubEvent::weight_bytes).sum::<u64>() > UNRESERVED_BYTES / 8
     }
 
-    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one slice is in
-    /// memory at a time.
+    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one
+    /// slice is in memory at a time.
     #[cfg(feature = "grpc")]
     pub async fn measure_remaining(
         &self,
@@ -123,14 +127,18 @@ impl WatchStream {
             let (_permit, watch) = (self.engine.measure_budget.acquire(1).await, watch.clone());
             let measure = self.engine.query(move |store_thread| {
                 let range = Some(watch.range.clone());
-                let interest = KeyInterest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
+                let interest =
+                    KeyInterest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
                 let (mut events, next) = read_remaining(store_thread.store(), &interest, from)?;
                 events.retain(|event| {
                     let record = &event.record;
                     let is_filtered = if record.tombstone { watch.no_delete } else { watch.no_put };
-                    record.rev.main == last.main && watch.range.contains(&record.key) && !is_filtered
+                    record.rev.main == last.main
+                        && watch.range.contains(&record.key)
+                        && !is_filtered
                 });
-                let sizes = events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64);
+                let sizes =
+                    events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64);
                 Ok((next, sizes.sum::<u64>()))
             });
             let (next, more) = measure.await?;
@@ -139,8 +147,8 @@ impl WatchStream {
         Ok(bytes)
     }
 
-    /// The memory to reserve for the next message. Excludes events that another watcher has already reserved memory
-    /// for.
+    /// The memory to reserve for the next message. Excludes events that another watcher has already
+    /// reserved memory for.
     fn needed_bytes(&self) -> usize {
         let bytes = self.engine.with_core(|core| {
             let hub = &mut core.watches.hub;
@@ -165,7 +173,8 @@ impl WatchStream {
         Some(message)
     }
 
-    /// The next message. Cancel-safe: nothing is lost if the future is dropped. Errors: as for `ready`.
+    /// The next message. Cancel-safe: nothing is lost if the future is dropped. Errors: as for
+    /// `ready`.
     pub async fn next(&mut self) -> Result<WatchMessage, Error> {
         loop {
             self.ready().await?;

@@ -1,4 +1,5 @@
-//! Determines the board's name at startup. `member.toml` stores the name, and whether it came from the host name.
+//! Determines the board's name at startup. `member.toml` stores the name, and whether it came from
+//! the host name.
 //!
 //! ```text
 //!   --name given                   that name, from the next start on
@@ -6,8 +7,8 @@
 //!   otherwise                      the name stays
 //! ```
 //!
-//! The name is part of every device key, so only the operator can rename a board that has devices. The keys are moved
-//! once there is a quorum. Until then, `former_name` records where they are.
+//! The name is part of every device key, so only the operator can rename a board that has devices.
+//! The keys are moved once there is a quorum. Until then, `former_name` records where they are.
 //!
 //! The cluster learns of a new name through `Publish`. Ids never change.
 
@@ -49,8 +50,8 @@ pub(super) fn resolve_name(
     })
 }
 
-/// The old name under which the board's device keys are stored after it is renamed to `name`. After two renames without
-/// a quorum in between, the keys are still under the first name.
+/// The old name under which the board's device keys are stored after it is renamed to `name`. After
+/// two renames without a quorum in between, the keys are still under the first name.
 fn former_name_after(options: &Options, identity: &Identity, name: &str) -> Option<String> {
     let before = identity.former_name.as_ref().unwrap_or(&identity.name);
     Some(before.clone()).filter(|before| options.has_devices && before != name)
@@ -58,7 +59,8 @@ fn former_name_after(options: &Options, identity: &Identity, name: &str) -> Opti
 
 /// The new host name, if the board keeps its old name because it has devices.
 fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'a String> {
-    let has_changed = |host: &&String| identity.host_name.as_ref().is_some_and(|before| before != *host);
+    let has_changed =
+        |host: &&String| identity.host_name.as_ref().is_some_and(|before| before != *host);
     options.host_name.as_ref().filter(has_changed).filter(|_| options.has_devices)
 }
 
@@ -66,7 +68,8 @@ fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'
 ///
 /// 1. A name that the operator chose always wins, and clears `host_name`.
 /// 2. A board that was named after its host follows a new host name, unless it has devices.
-/// 3. A board without a recorded host name keeps its name. If the name matches the host's, `host_name` is recorded.
+/// 3. A board without a recorded host name keeps its name. If the name matches the host's,
+///    `host_name` is recorded.
 fn new_name(
     options: &Options,
     identity: &Identity,
@@ -97,9 +100,10 @@ fn new_name(
 
 #[cfg(test)]
 mod tests {
+    use solder_base::types::{ClusterId, NodeId};
+
     use super::*;
     use crate::member::{Hardware, lock_data_dir};
-    use solder_base::types::{ClusterId, NodeId};
 
     #[test]
     fn names_follow_flags_and_hosts() {
@@ -133,14 +137,26 @@ mod tests {
         assert_eq!(of(&started(None, "pi"), &by_host), None);
         assert_eq!(of(&started(None, "shed"), &by_host), is("shed", "shed"));
         let joined = identity("pi-5081", Some("pi"));
-        assert_eq!(of(&started(None, "pi"), &joined), None, "the cluster made its name unlike the others'");
+        assert_eq!(
+            of(&started(None, "pi"), &joined),
+            None,
+            "the cluster made its name unlike the others'"
+        );
         assert_eq!(of(&started(None, "shed"), &joined), is("shed", "shed"));
-        assert_eq!(of(&started(None, "hall"), &by_host), is("hall-5081", "hall"), "another is called hall");
+        assert_eq!(
+            of(&started(None, "hall"), &by_host),
+            is("hall-5081", "hall"),
+            "another is called hall"
+        );
         assert_eq!(of(&started(Some("shed"), "pi"), &by_host), is("shed", ""));
         let chosen = identity("shed", None);
         assert_eq!(of(&started(Some("shed"), "pi"), &chosen), None);
         assert_eq!(of(&started(None, "attic"), &chosen), None, "it was chosen once");
-        assert_eq!(of(&started(None, "pi"), &identity("pi", None)), is("pi", "pi"), "an older version");
+        assert_eq!(
+            of(&started(None, "pi"), &identity("pi", None)),
+            is("pi", "pi"),
+            "an older version"
+        );
         assert_eq!(of(&started(None, "pi"), &identity("pi-5081", None)), is("pi-5081", "pi"));
         assert_eq!(of(&Options::new(""), &chosen), None);
     }
@@ -162,9 +178,11 @@ mod tests {
             };
             resolve_name(&options, &dir, identity, &MemberTable::default())
         };
-        let names =
-            |identity: &Identity| (identity.name.clone(), identity.former_name.clone().unwrap_or_default());
-        let is = |name: &str, former_name_after: &str| (name.to_owned(), former_name_after.to_owned());
+        let names = |identity: &Identity| {
+            (identity.name.clone(), identity.former_name.clone().unwrap_or_default())
+        };
+        let is =
+            |name: &str, former_name_after: &str| (name.to_owned(), former_name_after.to_owned());
         let kept = start(founded.clone(), None, "corridor", true);
         assert_eq!(kept, founded);
         assert_eq!(
@@ -178,7 +196,10 @@ mod tests {
         // The keys have not been moved yet.
         let twice = start(chosen, Some("attic"), "pi", true);
         assert_eq!(names(&twice), is("attic", "hall"));
-        assert_eq!(dir.ensure_identity(|| unreachable!("it was written")).expect("it is good"), twice);
+        assert_eq!(
+            dir.ensure_identity(|| unreachable!("it was written")).expect("it is good"),
+            twice
+        );
         assert_eq!(names(&start(twice, Some("hall"), "pi", true)), is("hall", ""));
     }
 }

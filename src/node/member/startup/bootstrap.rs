@@ -1,22 +1,23 @@
-//! Checks another board's member list to decide whether a board without data may found a cluster with it, or join its
-//! cluster. The rules and messages are etcd's, plus one more rule: a member that has served must not return under its
-//! old id without its data.
+//! Checks another board's member list to decide whether a board without data may found a cluster
+//! with it, or join its cluster. The rules and messages are etcd's, plus one more rule: a member
+//! that has served must not return under its old id without its data.
 //!
 //! The caller fetches the member lists from the other boards.
 //!
-//! A member *has served* once it has run and published its name and the id of its data directory in its *row*, its
-//! record in the member list. An empty list means that the responding board knows no members yet.
+//! A member *has served* once it has run and published its name and the id of its data directory in
+//! its *row*, its record in the member list. An empty list means that the responding board knows no
+//! members yet.
 
 use std::collections::BTreeSet;
 
-use solder_base::collections::Gather;
 use solder_base::types::{MemberRow, NodeId};
 
 use super::open::initial_identity;
 use crate::member::board::options::{Bootstrap, InitialCluster, Options};
 use crate::peer::{ListedMember, MemberList, PeerUrl};
 
-/// Checks that this board may start as a founding member, given another founding board's member list.
+/// Checks that this board may start as a founding member, given another founding board's member
+/// list.
 ///
 /// The error is one line that says what to do.
 pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), String> {
@@ -56,8 +57,8 @@ pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), String
     }
 }
 
-/// Finds this board's entry in an existing cluster's member list. `members` comes from `--initial-cluster`. Returns
-/// `None` if the responding member has no list yet.
+/// Finds this board's entry in an existing cluster's member list. `members` comes from
+/// `--initial-cluster`. Returns `None` if the responding member has no list yet.
 ///
 /// The error is one line that says what to do.
 pub fn find_own_member(
@@ -71,9 +72,12 @@ pub fn find_own_member(
     let rows = list.members.iter().map(|entry| Ok((entry.id, row(entry)?)));
     let rows = rows.collect::<Result<Vec<_>, String>>()?;
     let own_urls = normalize_urls(&options.peer_urls);
-    let invalid =
-        |problem: String| format!("error validating peerURLs of cluster {}: {problem}", list.cluster);
-    let Some((me, my_row)) = rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls) else {
+    let invalid = |problem: String| {
+        format!("error validating peerURLs of cluster {}: {problem}", list.cluster)
+    };
+    let Some((me, my_row)) =
+        rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls)
+    else {
         return Err(invalid(format!(
             "no member has this board's peer URLs. Run `solder member add {} --peer-urls={}` first",
             options.name,
@@ -91,8 +95,9 @@ pub fn find_own_member(
             members.len()
         )));
     }
-    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).gather();
-    let unmatched = rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)));
+    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).collect();
+    let unmatched =
+        rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)));
     if let Some((id, row)) = unmatched {
         return Err(invalid(format!(
             "unmatched member while checking PeerURLs: --initial-cluster names no member at {}, the URL of member {id}",
@@ -102,7 +107,8 @@ pub fn find_own_member(
     Ok(Some(Bootstrap::Join { cluster: list.cluster, member: *me }))
 }
 
-/// The error for a member that has lost its data. If it rejoined under its old id, it could vote twice in one term.
+/// The error for a member that has lost its data. If it rejoined under its old id, it could vote
+/// twice in one term.
 fn already_bootstrapped(id: NodeId, name: &str) -> String {
     // `solder join` (also in released versions) matches "has already been bootstrapped".
     format!(
@@ -124,14 +130,16 @@ fn row(entry: &ListedMember) -> Result<MemberRow, String> {
 
 /// Normalizes URLs, so that they can be compared regardless of order and spelling.
 pub(super) fn normalize_urls(urls: &[String]) -> BTreeSet<String> {
-    let normalize = |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
-    urls.iter().map(normalize).gather()
+    let normalize =
+        |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
+    urls.iter().map(normalize).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::ClusterId;
+
+    use super::*;
 
     fn members(names: &[&str]) -> InitialCluster {
         let url = |name: &&str| ((*name).to_owned(), vec![format!("http://{name}:2380")]);
@@ -172,9 +180,15 @@ mod tests {
         assert_eq!(of(&[]), Ok(()), "the peer has no member list yet");
         assert_eq!(of(&[(1, "A"), (id, "b")]), Ok(()), "the others were faster");
         let text = refusal(of(&[(1, "A"), (id, "B")]));
-        assert!(text.starts_with(&format!("member B ({id:x}) has already been bootstrapped")), "{text}");
+        assert!(
+            text.starts_with(&format!("member B ({id:x}) has already been bootstrapped")),
+            "{text}"
+        );
         let text = refusal(of(&[(1, "A")]));
-        assert!(text.starts_with(&format!("member b ({id:x}) was removed from the cluster")), "{text}");
+        assert!(
+            text.starts_with(&format!("member b ({id:x}) was removed from the cluster")),
+            "{text}"
+        );
         let text = refusal(check_founding(&options, &list(ClusterId(5), &[(1, "A")])));
         assert!(text.starts_with("cluster ID mismatch: member 1 belongs to cluster 5"), "{text}");
     }
@@ -184,14 +198,18 @@ mod tests {
         let cluster = ClusterId(5);
         let options = options("c", Bootstrap::Alone);
         let configured = members(&["a", "b", "c"]);
-        let of = |names: &[(u64, &str)]| find_own_member(&options, &configured, &list(cluster, names));
+        let of =
+            |names: &[(u64, &str)]| find_own_member(&options, &configured, &list(cluster, names));
         assert_eq!(of(&[]), Ok(None));
         let start = Bootstrap::Join { cluster, member: NodeId(3) };
         assert_eq!(of(&[(1, "A"), (2, "B"), (3, "c")]), Ok(Some(start)));
         let text = refusal(of(&[(1, "A"), (2, "B")]));
         assert!(text.contains("`solder member add c --peer-urls=http://c:2380` first"), "{text}");
         let text = refusal(of(&[(1, "A"), (3, "c")]));
-        assert!(text.contains("is unequal: the cluster has 2, but --initial-cluster lists 3"), "{text}");
+        assert!(
+            text.contains("is unequal: the cluster has 2, but --initial-cluster lists 3"),
+            "{text}"
+        );
         let text = refusal(of(&[(1, "A"), (2, "D"), (3, "c")]));
         assert!(
             text.contains("unmatched member while checking PeerURLs") && text.contains("member 2"),

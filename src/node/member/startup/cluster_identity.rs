@@ -22,7 +22,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{AuthState, Bytes, ClusterId, ClusterRow, Index, MemberRow, NodeId, USERS_ROW};
+use solder_base::types::{
+    AuthState, Bytes, ClusterId, ClusterRow, Index, MemberRow, NodeId, USERS_ROW,
+};
 use solder_core::snapshot::SnapshotExtract;
 
 use crate::member::board::ids::derive_id;
@@ -95,7 +97,8 @@ impl ClusterSummary {
         for (row_id, row) in rows {
             match *row_id {
                 NodeId(0) => {
-                    summary.restored_from = ClusterId(ClusterRow::decode(row).unwrap_or_default().follows);
+                    summary.restored_from =
+                        ClusterId(ClusterRow::decode(row).unwrap_or_default().follows);
                 }
                 IDENTITY_ROW => summary.row = IdentityRow::decode(row),
                 USERS_ROW => {
@@ -144,7 +147,8 @@ impl ClusterSummary {
     /// Compares this data with a backup. `has_same_ca` means that both are known to use one CA.
     pub fn relation_to(&self, backup: &ClusterSummary, has_same_ca: bool) -> BackupRelation {
         let lineage = self.lineage();
-        let known_up_to = backup.identity().iter().filter_map(|number| lineage.get(number).copied()).max();
+        let known_up_to =
+            backup.identity().iter().filter_map(|number| lineage.get(number).copied()).max();
         let has_common_origin = backup.lineage().keys().any(|number| lineage.contains_key(number));
 
         let has_all_changes = if has_common_origin {

@@ -1,19 +1,24 @@
 //! Defragments a data directory while its server is stopped.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
+use std::sync::Arc;
 
 use solder_core::store::{self, Defragmented, Lmdb, LmdbOptions, Store};
 
-use crate::member::board::{data_dir::lock_data_dir, open_error::OpenError};
+use crate::member::board::data_dir::lock_data_dir;
+use crate::member::board::open_error::OpenError;
 
-/// Defragments the database. WAL entries that are not in the database yet stay in the WAL, and are applied at the next
-/// start.
+/// Defragments the database. WAL entries that are not in the database yet stay in the WAL, and are
+/// applied at the next start.
 ///
-/// Fails without changing anything if a server has the directory open, if the store is missing, catching up or damaged,
-/// or if the disk has too little free space for a copy of the data.
+/// Fails without changing anything if a server has the directory open, if the store is missing,
+/// catching up or damaged, or if the disk has too little free space for a copy of the data.
 pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
     if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
-        return Err(OpenError::no_store(path, "no store found. Check that this is a data directory"));
+        return Err(OpenError::no_store(
+            path,
+            "no store found. Check that this is a data directory",
+        ));
     }
     let dir = lock_data_dir(path)?;
     // The next server allocates its reserve again.

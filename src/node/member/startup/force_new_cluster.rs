@@ -1,5 +1,5 @@
-//! `--force-new-cluster` and `solder recover`: turns this board's data into a new single-member cluster after quorum is
-//! permanently lost.
+//! `--force-new-cluster` and `solder recover`: turns this board's data into a new single-member
+//! cluster after quorum is permanently lost.
 //!
 //! ```text
 //!   member.toml: becomes = NEW     the point of no return: every later start continues
@@ -11,14 +11,16 @@
 //!   member.toml: cluster_id = NEW
 //! ```
 //!
-//! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any other cluster.
+//! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any
+//! other cluster.
 
-use std::{fs, sync::Arc};
+use std::fs;
+use std::sync::Arc;
 
 use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{
-    Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
-    Payload, ProposalId,
+    Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership,
+    NodeId, Payload, ProposalId,
 };
 use solder_control::device::{Action, DEVICES, DeviceName, KeyPart, Level};
 use solder_core::snapshot::{self, SnapshotError};
@@ -27,17 +29,18 @@ use solder_core::store::{ApplyStatus, Backend, Lmdb, RevRecord, Store};
 use super::inherited::carry_over_tokens;
 use super::open::{initial_identity, open_disk, open_wal};
 use crate::member::board::data_dir::{DataDir, Identity, io_error, lock_data_dir, random_id};
-use crate::member::board::{open_error::OpenError, options::Options};
+use crate::member::board::open_error::OpenError;
+use crate::member::board::options::Options;
 use crate::member::engine::member_table::MemberTable;
 use crate::peer::TlsIdentity;
 
-/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual suggests the same
-/// number.
+/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual
+/// suggests the same number.
 const RECOVERY_BUMP: i64 = 1_000_000_000;
 
-/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as in etcd, this also
-/// bumps and compacts the revision. Only the named access tokens stay valid. The directory must be a copy, because an
-/// interrupted call is not resumed.
+/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as
+/// in etcd, this also bumps and compacts the revision. Only the named access tokens stay valid. The
+/// directory must be a copy, because an interrupted call is not resumed.
 pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
     let dir = lock_data_dir(&options.data_dir)?;
     let identity = dir.ensure_identity(|| initial_identity(options))?;
@@ -45,17 +48,19 @@ pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
     convert(options, &dir, identity, Some(tokens)).map(drop)
 }
 
-/// Starts the conversion if the option is set and the cluster has other members, or finishes an interrupted conversion.
+/// Starts the conversion if the option is set and the cluster has other members, or finishes an
+/// interrupted conversion.
 ///
-/// Without a conversion, it only keeps `is_forced` in `member.toml` up to date: the flag records that a persistent
-/// setting (config file or environment) has had its effect, and is cleared once that setting is removed.
+/// Without a conversion, it only keeps `is_forced` in `member.toml` up to date: the flag records
+/// that a persistent setting (config file or environment) has had its effect, and is cleared once
+/// that setting is removed.
 pub(super) fn maybe_convert(
     options: &Options,
     dir: &DataDir,
     identity: Identity,
 ) -> Result<Identity, OpenError> {
-    // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict
-    // the other boards.
+    // A setting that was left in the config file or the environment acts only once. Otherwise each
+    // restart would evict the other boards.
     let already_applied = options.is_force_persistent && identity.is_forced;
     if identity.converting_to.is_some() {
         convert(options, dir, identity, None)
@@ -73,7 +78,8 @@ pub(super) fn maybe_convert(
     }
 }
 
-/// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep. Otherwise it is `None`.
+/// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep.
+/// Otherwise it is `None`.
 fn convert(
     options: &Options,
     dir: &DataDir,
@@ -97,7 +103,8 @@ fn convert(
         );
     }
     commands.extend(drop_device_commands(&store).map_err(failed)?);
-    // Raft is not running, so the commands are applied directly, as entries that follow the last applied one.
+    // Raft is not running, so the commands are applied directly, as entries that follow the last
+    // applied one.
     let EntryId { term, index } = store.applied();
     let entries = commands.iter().zip(index.0 + 1..).map(|(command, index)| Entry {
         id: EntryId { term, index: Index(index) },
@@ -121,26 +128,34 @@ fn convert(
     dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
 }
 
-/// Deletes device commands that no board has acknowledged, so that nothing switches on long after the request. "Off"
-/// commands are kept.
+/// Deletes device commands that no board has acknowledged, so that nothing switches on long after
+/// the request. "Off" commands are kept.
 ///
-/// A client writes a command to a device's `set` key, and the board acknowledges it by writing the `reason` key. So a
-/// command is pending if `reason` is older than `set`, or missing (`None` is less than any `Some`).
+/// A client writes a command to a device's `set` key, and the board acknowledges it by writing the
+/// `reason` key. So a command is pending if `reason` is older than `set`, or missing (`None` is
+/// less than any `Some`).
 fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
     let rows = snapshot::read_prefix(store, DEVICES.as_bytes())?;
-    let revision =
-        |key: &Bytes| rows.binary_search_by(|row| row.key.cmp(key)).ok().map(|index| rows[index].rev.main);
-    let is_pending = |row: &&RevRecord| {
-        let is_off = Action::parse(&String::from_utf8_lossy(&row.value)) == Ok(Action::Level(Level::OFF));
-        let device = DeviceName::from_key(&row.key).filter(|(_, part)| *part == KeyPart::Set && !is_off);
-        device.is_some_and(|(device, _)| Some(row.rev.main) > revision(&device.key(&KeyPart::Reason)))
+    let revision = |key: &Bytes| {
+        rows.binary_search_by(|row| row.key.cmp(key)).ok().map(|index| rows[index].rev.main)
     };
-    let delete =
-        |row: &RevRecord| DeleteRangeRequest { range: KeyRange::single(row.key.clone()), prev_kv: false };
+    let is_pending = |row: &&RevRecord| {
+        let is_off =
+            Action::parse(&String::from_utf8_lossy(&row.value)) == Ok(Action::Level(Level::OFF));
+        let device =
+            DeviceName::from_key(&row.key).filter(|(_, part)| *part == KeyPart::Set && !is_off);
+        device
+            .is_some_and(|(device, _)| Some(row.rev.main) > revision(&device.key(&KeyPart::Reason)))
+    };
+    let delete = |row: &RevRecord| DeleteRangeRequest {
+        range: KeyRange::single(row.key.clone()),
+        prev_kv: false,
+    };
     Ok(rows.iter().filter(is_pending).map(delete).map(Command::DeleteRange).collect())
 }
 
-/// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only member.
+/// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only
+/// member.
 fn begin_conversion(
     options: &Options,
     dir: &DataDir,
@@ -149,7 +164,9 @@ fn begin_conversion(
     let (_, store) = open_store(options, dir)?;
     let entries = read_wal(options, dir, &identity, &store)?;
     if is_alone(store.membership(), &entries, identity.member) {
-        log::info!("--force-new-cluster has nothing to do: this board is the only member of its cluster");
+        log::info!(
+            "--force-new-cluster has nothing to do: this board is the only member of its cluster"
+        );
         ensure_ca(dir, &store, identity.member)?;
         return Ok(None);
     }
@@ -162,17 +179,20 @@ fn begin_conversion(
         entries.len(),
         store.revision()
     );
-    dir.save_identity(Identity { converting_to: Some(ClusterId(random_id())), ..identity }).map(Some)
+    dir.save_identity(Identity { converting_to: Some(ClusterId(random_id())), ..identity })
+        .map(Some)
 }
 
-/// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must be able to join even
-/// if all voters with the key are lost. Returns whether the cluster uses keys.
+/// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must
+/// be able to join even if all voters with the key are lost. Returns whether the cluster uses keys.
 fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
     let member_table = MemberTable::new(&store.members()?);
     if member_table.row(me).is_none_or(|row| row.key.is_empty()) {
         return Ok(false);
     }
-    let Some(mut tls) = TlsIdentity::open(&dir.tls_dir()).map_err(OpenError)? else { return Ok(false) };
+    let Some(mut tls) = TlsIdentity::open(&dir.tls_dir()).map_err(OpenError)? else {
+        return Ok(false);
+    };
     if !tls.has_ca_key() {
         log::warn!(
             "--force-new-cluster: creating a new CA, because this board does not have the old cluster's CA \
@@ -183,7 +203,8 @@ fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError
     Ok(true)
 }
 
-/// Returns whether `me` is the only member, and none of the unapplied `entries` changes the membership.
+/// Returns whether `me` is the only member, and none of the unapplied `entries` changes the
+/// membership.
 fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
     let changes = |entry: &Entry| matches!(entry.payload, Payload::Membership { .. });
     members.members().eq([me]) && !entries.iter().any(changes)
@@ -221,7 +242,8 @@ fn read_wal(
     Ok(boot.restored.entries)
 }
 
-/// Applies the entries and flushes them to the database. A large entry pauses until a flush has freed memory.
+/// Applies the entries and flushes them to the database. A large entry pauses until a flush has
+/// freed memory.
 fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Result<(), OpenError> {
     for entry in entries {
         while let ApplyStatus::Paused = store.apply(&entry)? {
@@ -247,9 +269,15 @@ fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn create_wal(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> Result<(), OpenError> {
+fn create_wal(
+    options: &Options,
+    dir: &DataDir,
+    member: NodeId,
+    store: &Store,
+) -> Result<(), OpenError> {
     let (path, cluster) = (dir.wal(), store.cluster());
-    if_exists(fs::remove_dir_all(&path)).map_err(|error| io_error(&path, "cannot be removed", &error))?;
+    if_exists(fs::remove_dir_all(&path))
+        .map_err(|error| io_error(&path, "cannot be removed", &error))?;
     sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
     let wal = options.wal(cluster, member);
     let disk = open_disk(&path)?;

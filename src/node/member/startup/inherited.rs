@@ -1,16 +1,18 @@
-//! What a restored cluster inherits from its predecessor: access tokens, invitations, and the CA that makes them valid.
+//! What a restored cluster inherits from its predecessor: access tokens, invitations, and the CA
+//! that makes them valid.
 //!
 //! ```text
 //!   from the old data directory    the current tokens: a token revoked since the backup stays revoked
 //!   from a snapshot with its CA    the tokens at the time of the snapshot
 //! ```
 //!
-//! `--force-new-cluster` and `solder recover` use `carry_over_tokens` instead, which keeps access tokens but no
-//! invitations.
+//! `--force-new-cluster` and `solder recover` use `carry_over_tokens` instead, which keeps access
+//! tokens but no invitations.
 //!
-//! Tokens and invitations are keys under `/_solder/`. Each JSON value names the issuing cluster, and is valid only
-//! there or in a cluster restored from it. Inheriting a key therefore means rewriting that field. Token names that
-//! start with `~` are Solder's own: the boards' tokens, and the browser secrets that belong to an operator's token.
+//! Tokens and invitations are keys under `/_solder/`. Each JSON value names the issuing cluster,
+//! and is valid only there or in a cluster restored from it. Inheriting a key therefore means
+//! rewriting that field. Token names that start with `~` are Solder's own: the boards' tokens, and
+//! the browser secrets that belong to an operator's token.
 
 use std::path::Path;
 
@@ -45,22 +47,34 @@ pub struct Predecessor {
 
 impl InheritedTokens {
     pub fn from_snapshot(summary: &SnapshotExtract) -> InheritedTokens {
-        let rows = summary.keys.values().filter(|record| solder_base::types::is_private(&record.key));
         let rows =
-            rows.map(|row| InternalKey { key: row.key.clone(), value: row.value.clone(), lease: row.lease });
+            summary.keys.values().filter(|record| solder_base::types::is_private(&record.key));
+        let rows = rows.map(|row| InternalKey {
+            key: row.key.clone(),
+            value: row.value.clone(),
+            lease: row.lease,
+        });
         let cluster_ids = [summary.head.cluster, restored_from(&summary.members)];
-        InheritedTokens::issued_by(InternalKeys::new(rows.collect(), summary.leases.clone()), cluster_ids)
+        InheritedTokens::issued_by(
+            InternalKeys::new(rows.collect(), summary.leases.clone()),
+            cluster_ids,
+        )
     }
 
-    /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of other clusters were
-    /// copied along with their data and are invalid. The records of which boards used an invitation are dropped too,
-    /// because the boards must join again.
-    fn issued_by<const N: usize>(mut keys: InternalKeys, cluster_ids: [ClusterId; N]) -> InheritedTokens {
+    /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of
+    /// other clusters were copied along with their data and are invalid. The records of which
+    /// boards used an invitation are dropped too, because the boards must join again.
+    fn issued_by<const N: usize>(
+        mut keys: InternalKeys,
+        cluster_ids: [ClusterId; N],
+    ) -> InheritedTokens {
         let cluster_ids = cluster_ids.map(|cluster| cluster.to_string());
         keys.rows.retain(|row| {
-            let is_token =
-                [ACCESS_PREFIX, INVITATION_PREFIX].iter().any(|start| row.key.starts_with(start.as_bytes()));
-            is_token && issuing_cluster(&row.value).is_some_and(|cluster| cluster_ids.contains(&cluster))
+            let is_token = [ACCESS_PREFIX, INVITATION_PREFIX]
+                .iter()
+                .any(|start| row.key.starts_with(start.as_bytes()));
+            is_token
+                && issuing_cluster(&row.value).is_some_and(|cluster| cluster_ids.contains(&cluster))
         });
         InheritedTokens { keys }
     }
@@ -77,10 +91,12 @@ impl InheritedTokens {
         ids.map(str::to_owned).collect()
     }
 
-    /// Keeps only the named access tokens. All others are dropped, including those of the old cluster's boards.
+    /// Keeps only the named access tokens. All others are dropped, including those of the old
+    /// cluster's boards.
     pub fn retain_tokens(&mut self, names: &[String]) {
-        let is_kept =
-            |name: &str| names.iter().any(|kept| kept == name.strip_prefix(BROWSER_PREFIX).unwrap_or(name));
+        let is_kept = |name: &str| {
+            names.iter().any(|kept| kept == name.strip_prefix(BROWSER_PREFIX).unwrap_or(name))
+        };
         let rows = std::mem::take(&mut self.keys.rows);
         let rows = rows.into_iter().filter(|row| token_name(row).is_none_or(is_kept)).collect();
         self.keys = InternalKeys::new(rows, std::mem::take(&mut self.keys.leases));
@@ -89,7 +105,8 @@ impl InheritedTokens {
     /// Copies the named access tokens from `source`, unless a token already has that name.
     pub fn add_missing_tokens(&mut self, source: &InheritedTokens, names: &[String]) {
         let present = self.token_names();
-        let missing: Vec<String> = names.iter().filter(|name| !present.contains(name)).cloned().collect();
+        let missing: Vec<String> =
+            names.iter().filter(|name| !present.contains(name)).cloned().collect();
 
         let mut added = source.clone();
         added.keys.rows.retain(|row| token_name(row).is_some());
@@ -114,8 +131,9 @@ impl InheritedTokens {
     }
 }
 
-/// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that are not in `kept`
-/// are deleted, and so are all invitations. Applying the changes and calling this again loses nothing.
+/// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that
+/// are not in `kept` are deleted, and so are all invitations. Applying the changes and calling this
+/// again loses nothing.
 ///
 /// If `kept` is `None`, all tokens that operators have created are kept.
 pub(super) fn carry_over_tokens(
@@ -134,7 +152,10 @@ pub(super) fn carry_over_tokens(
     };
     let change = |InternalKey { key, lease, .. }| match kept_value(&key) {
         Some(value) => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),
-        None => Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
+        None => Command::DeleteRange(DeleteRangeRequest {
+            range: KeyRange::single(key),
+            prev_kv: false,
+        }),
     };
     let is_token_or_invitation =
         |row: &InternalKey| token_name(row).or(name_after_prefix(INVITATION_PREFIX, row)).is_some();
@@ -148,14 +169,17 @@ impl Predecessor {
 
         // The mark is set while the store holds only part of a copy from another member. The users
         // are still readable then, as they are if the WAL is damaged.
-        let is_complete =
-            store.receive_mark().is_none() && snapshot::replay(&mut store, &data_dir.join("wal")).is_ok();
-        let cluster = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
+        let is_complete = store.receive_mark().is_none()
+            && snapshot::replay(&mut store, &data_dir.join("wal")).is_ok();
+        let cluster =
+            ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
 
         let keys = InternalKeys::from_store(&store);
         let is_damaged = !is_complete || keys.is_err();
-        let inherited =
-            InheritedTokens::issued_by(keys.unwrap_or_default(), [cluster.id, cluster.restored_from]);
+        let inherited = InheritedTokens::issued_by(
+            keys.unwrap_or_default(),
+            [cluster.id, cluster.restored_from],
+        );
         Ok(Some(Predecessor { cluster, inherited, is_damaged }))
     }
 }
@@ -172,7 +196,8 @@ fn issuing_cluster(value: &[u8]) -> Option<String> {
     Some(serde_json::from_slice::<Value>(value).ok()?.get("cluster")?.as_str()?.to_owned())
 }
 
-/// The cluster that this one was restored from, or 0. It is stored in the row of `NodeId(0)`, the cluster's settings.
+/// The cluster that this one was restored from, or 0. It is stored in the row of `NodeId(0)`, the
+/// cluster's settings.
 fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
     let row = members.iter().find(|(id, _)| *id == NodeId(0));
     ClusterId(row.and_then(|(_, row)| ClusterRow::decode(row).ok()).map_or(0, |row| row.follows))
@@ -180,8 +205,9 @@ fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::LeaseId;
+
+    use super::*;
 
     fn row(key: &str, value: &str) -> InternalKey {
         InternalKey { key: key.into(), value: value.into(), lease: LeaseId::NONE }
@@ -199,14 +225,19 @@ mod tests {
             row("/_solder/join/x", r#"{"public":"06","cluster":"7"}"#),
             row("/_solder/joined/x/key", "1f"),
         ];
-        let mut inherited =
-            InheritedTokens::issued_by(InternalKeys::new(rows, Vec::new()), [ClusterId(7), ClusterId(0)]);
+        let mut inherited = InheritedTokens::issued_by(
+            InternalKeys::new(rows, Vec::new()),
+            [ClusterId(7), ClusterId(0)],
+        );
         assert_eq!(inherited.token_names(), ["phone", "laptop"]);
         inherited.retain_tokens(&["phone".to_owned()]);
         let keys = inherited.reassigned_to(ClusterId(9));
         let kept: Vec<String> =
             keys.rows.iter().map(|row| String::from_utf8_lossy(&row.key).into_owned()).collect();
-        assert_eq!(kept, ["/_solder/access/phone", "/_solder/access/~browser.phone", "/_solder/join/x"]);
+        assert_eq!(
+            kept,
+            ["/_solder/access/phone", "/_solder/access/~browser.phone", "/_solder/join/x"]
+        );
         assert_eq!(issuing_cluster(&keys.rows[0].value).as_deref(), Some("9"));
         assert_eq!(inherited.invitations(), ["x"]);
     }

@@ -1,5 +1,5 @@
-//! Starts a member from its data directory. Also contains the offline operations: restore, defragment, and
-//! force-new-cluster.
+//! Starts a member from its data directory. Also contains the offline operations: restore,
+//! defragment, and force-new-cluster.
 
 pub(super) mod board_name;
 pub(super) mod bootstrap;

@@ -7,32 +7,43 @@
 //!
 //! If power fails at any step, the next start resumes from the files on disk.
 //!
-//! On the first start, this file also derives the ids and the initial membership, depending on `Bootstrap`:
+//! On the first start, this file also derives the ids and the initial membership, depending on
+//! `Bootstrap`:
 //!
-//! - `Alone` and `Static` (`--initial-cluster`): the ids come from the founders' peer URLs and the cluster token.
-//! - `Discovery`: this board is the only founder, and the ids come from its key and the discovery token.
+//! - `Alone` and `Static` (`--initial-cluster`): the ids come from the founders' peer URLs and the
+//!   cluster token.
+//! - `Discovery`: this board is the only founder, and the ids come from its key and the discovery
+//!   token.
 //! - `Join`: the cluster has assigned the ids, and the membership arrives from the leader.
 //!
-//! A *row* is a record in the store's member table. The row of `NodeId(0)` holds the cluster's settings.
+//! A *row* is a record in the store's member table. The row of `NodeId(0)` holds the cluster's
+//! settings.
 
-use std::{path::Path, sync::Arc};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 
 use futures_lite::future;
-use solder_base::collections::{CompactSort as _, VecMap};
+use solder_base::logging;
+use solder_base::signal::PollOnWake;
 use solder_base::types::{Bytes, ClusterId, ClusterRow, Command, MemberRow, Membership, NodeId};
-use solder_base::{logging, signal::PollOnWake};
 use solder_core::lease;
 use solder_core::replica::{Replica, boot};
 use solder_core::store::{Backend, Lmdb, Store, StoreError};
 use solder_core::wal::{self, Disk, Record, Recovered, Wal, WalDirectory};
 
+use super::board_name;
+use super::bootstrap::normalize_urls;
 use super::cluster_identity::IdentityRow;
-use super::{board_name, bootstrap::normalize_urls, force_new_cluster::maybe_convert};
-use crate::member::board::data_dir::{DataDir, Identity, has_data, io_error, lock_data_dir, random_id};
+use super::force_new_cluster::maybe_convert;
+use crate::member::board::data_dir::{
+    DataDir, Identity, has_data, io_error, lock_data_dir, random_id,
+};
 use crate::member::board::ids::derive_id;
 use crate::member::board::open_error::{OpenError, check_level};
 use crate::member::board::options::{
-    AutoCompaction, AutopilotOptions, Bootstrap, DEFAULT_PEER_URL, Formation, InitialCluster, Options,
+    AutoCompaction, AutopilotOptions, Bootstrap, DEFAULT_PEER_URL, Formation, InitialCluster,
+    Options,
 };
 use crate::member::engine::client_urls;
 use crate::member::engine::event_loop::{self, Engine, FatalError};
@@ -44,7 +55,8 @@ use crate::member::engine::replica_options::replica_options;
 use crate::member::engine::role_times::issue_stamp;
 use crate::member::join::cluster::{address_changes, formation, tokens};
 use crate::member::requests::{auto_compaction, key_checksum, leader_requests};
-use crate::member::{threads::wal_thread::wal_runner, trust::ca_key};
+use crate::member::threads::wal_thread::wal_runner;
+use crate::member::trust::ca_key;
 use crate::peer::{Peers, TlsIdentity};
 
 /// Locks the data directory and loads the member's state. Blocks.
@@ -53,9 +65,9 @@ pub fn open(options: Options) -> Result<OpenedMember, OpenError> {
 }
 
 impl DataDir {
-    /// Runs `--force-new-cluster` if it is set, or finishes an interrupted run. `open` does this too, but the
-    /// conversion can replace this board's keys, and the caller may need the new keys before `open`. Blocks. The
-    /// directory must contain a member.
+    /// Runs `--force-new-cluster` if it is set, or finishes an interrupted run. `open` does this
+    /// too, but the conversion can replace this board's keys, and the caller may need the new keys
+    /// before `open`. Blocks. The directory must contain a member.
     pub fn force_new_cluster(&self, options: &Options) -> Result<(), OpenError> {
         let identity = self.ensure_identity(|| initial_identity(options))?;
         maybe_convert(options, self, identity).map(drop)
@@ -95,8 +107,9 @@ pub fn open_on<D: Disk + Send + 'static>(
     assemble(options, dir, identity, backend, disk)
 }
 
-/// Opens the store and the WAL, checks that they belong to `identity`, and builds the replica. It also records this
-/// process start in `member.toml`, so that peers can later tell if the disk was replaced by an older copy.
+/// Opens the store and the WAL, checks that they belong to `identity`, and builds the replica. It
+/// also records this process start in `member.toml`, so that peers can later tell if the disk was
+/// replaced by an older copy.
 fn assemble<D: Disk + Send + 'static>(
     mut options: Options,
     dir: DataDir,
@@ -134,15 +147,30 @@ fn assemble<D: Disk + Send + 'static>(
     let ttl_min_s = lease::ttl_min_s(options.election);
     let leases = Leases::new(lease::Options { ttl_min_s, ..options.lease }, &store)?;
     let board_tls = None;
-    Ok(OpenedMember { options, identity, replica, store, member_table, leases, backend, wal, board_tls, dir })
+    Ok(OpenedMember {
+        options,
+        identity,
+        replica,
+        store,
+        member_table,
+        leases,
+        backend,
+        wal,
+        board_tls,
+        dir,
+    })
 }
 
-/// The peer URLs were stored when the directory was made. As in etcd, later settings are ignored, with a warning.
+/// The peer URLs were stored when the directory was made. As in etcd, later settings are ignored,
+/// with a warning.
 fn apply_stored_identity(options: &mut Options, identity: &Identity, row: Option<&MemberRow>) {
     options.name.clone_from(&identity.name);
     let stored = row.map_or(&[][..], |row| &row.peer_urls);
     let is_configured = options.peer_urls != [DEFAULT_PEER_URL];
-    if is_configured && !stored.is_empty() && normalize_urls(stored) != normalize_urls(&options.peer_urls) {
+    if is_configured
+        && !stored.is_empty()
+        && normalize_urls(stored) != normalize_urls(&options.peer_urls)
+    {
         let (configured, id) = (options.peer_urls.join(","), identity.member);
         log::warn!(
             "--initial-advertise-peer-urls={configured} is ignored, because the cluster has {} for this \
@@ -152,8 +180,8 @@ fn apply_stored_identity(options: &mut Options, identity: &Identity, row: Option
     }
 }
 
-/// Opens the WAL and reconciles it with the store. Returns the WAL and the state that the replica starts from. If the
-/// log lacks the store's last entry, this writes a new log start first.
+/// Opens the WAL and reconciles it with the store. Returns the WAL and the state that the replica
+/// starts from. If the log lacks the store's last entry, this writes a new log start first.
 pub(super) fn open_wal<D: Disk>(
     options: &Options,
     identity: &Identity,
@@ -183,11 +211,11 @@ pub(super) fn open_wal<D: Disk>(
     Ok((wal, boot))
 }
 
-/// Initializes a new store. Boards that found a cluster together all start with the same members. A joining board
-/// starts with none.
+/// Initializes a new store. Boards that found a cluster together all start with the same members. A
+/// joining board starts with none.
 ///
-/// If an earlier first start was interrupted after `member.toml` was written, the settings may now describe a different
-/// member. In that case the store also starts with no members.
+/// If an earlier first start was interrupted after `member.toml` was written, the settings may now
+/// describe a different member. In that case the store also starts with no members.
 fn init_store(options: &Options, identity: &Identity, store: &mut Store) -> Result<(), StoreError> {
     let initial = initial_identity(options);
     if (initial.cluster, initial.member) != (identity.cluster, identity.member) {
@@ -213,7 +241,7 @@ pub(crate) fn initial_membership(options: &Options) -> (Membership, Vec<(NodeId,
 }
 
 fn sole_member(options: &Options) -> InitialCluster {
-    VecMap::from([(options.name.clone(), options.peer_urls.clone())])
+    BTreeMap::from([(options.name.clone(), options.peer_urls.clone())])
 }
 
 /// The identity that this board gets when it starts with an empty data directory.
@@ -231,7 +259,8 @@ pub(crate) fn initial_identity(options: &Options) -> Identity {
     Identity { host_name: options.host_name.clone(), ..identity }
 }
 
-/// Derives the ids from the founder's key, so that they are unique and do not change on a second attempt.
+/// Derives the ids from the founder's key, so that they are unique and do not change on a second
+/// attempt.
 fn discovery_identity(formation: &Formation, name: String) -> Identity {
     let id = |what: &[u8]| derive_id([what, &formation.key[..], formation.token.as_bytes()]);
     let (cluster, member) = (ClusterId(id(b"cluster")), NodeId(id(b"member")));
@@ -250,9 +279,12 @@ pub(super) fn new_identity(cluster: ClusterId, member: NodeId, name: String) -> 
     }
 }
 
-/// The initial membership and rows of a forming cluster: only the founder, plus the settings for the boards that will
-/// join.
-fn discovery_membership(options: &Options, formation: &Formation) -> (Membership, Vec<(NodeId, Bytes)>) {
+/// The initial membership and rows of a forming cluster: only the founder, plus the settings for
+/// the boards that will join.
+fn discovery_membership(
+    options: &Options,
+    formation: &Formation,
+) -> (Membership, Vec<(NodeId, Bytes)>) {
     let id = discovery_identity(formation, String::new()).member;
     let me = MemberRow {
         name: options.name.clone(),
@@ -261,15 +293,15 @@ fn discovery_membership(options: &Options, formation: &Formation) -> (Membership
         board: formation.hardware_id.clone(),
         ..MemberRow::default()
     };
-    // The token that the other boards must present is stored once this member leads. From then on they count as
-    // missing.
+    // The token that the other boards must present is stored once this member leads. From then on
+    // they count as missing.
     let cluster = ClusterRow { forming: ClusterRow::FORMING_NOT_READY, ..autopilot_row(options) };
     (Membership::from_voters([id]), vec![(NodeId(0), cluster.encode()), (id, me.encode())])
 }
 
-/// The initial membership and rows of a cluster that is restored with the CA of cluster `old_cluster`, so that boards
-/// can join with existing invite URLs. The only member publishes its key later. `old_cluster` is 0 if
-/// the CA is new.
+/// The initial membership and rows of a cluster that is restored with the CA of cluster
+/// `old_cluster`, so that boards can join with existing invite URLs. The only member publishes its
+/// key later. `old_cluster` is 0 if the CA is new.
 pub(super) fn restored_membership(
     options: &Options,
     id: NodeId,
@@ -290,7 +322,8 @@ fn autopilot_row(options: &Options) -> ClusterRow {
 
 fn static_identity(members: &InitialCluster, token: &str, name: String) -> Identity {
     let member = derive_member_id(members.get(&name).map_or(&[][..], Vec::as_slice), token);
-    let ids: Vec<[u8; 8]> = founders(members, token).iter().map(|(id, _)| id.0.to_be_bytes()).collect();
+    let ids: Vec<[u8; 8]> =
+        founders(members, token).iter().map(|(id, _)| id.0.to_be_bytes()).collect();
     let cluster = ClusterId(derive_id(ids.iter().map(|id| &id[..])));
     new_identity(cluster, member, name)
 }
@@ -300,23 +333,23 @@ fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
     let row = |urls: &Vec<String>| MemberRow { peer_urls: urls.clone(), ..MemberRow::default() };
     let mut founders: Vec<_> =
         members.values().map(|urls| (derive_member_id(urls, token), row(urls))).collect();
-    founders.compact_sort_by_key(|(id, _)| *id);
+    founders.sort_by_key(|(id, _)| *id);
     founders
 }
 
-/// The founding members' names from `--initial-cluster`. They are used until each member starts serving and publishes
-/// its own name.
+/// The founding members' names from `--initial-cluster`. They are used until each member starts
+/// serving and publishes its own name.
 fn configured_names(options: &Options) -> Vec<(NodeId, String)> {
     let Bootstrap::Static(members) = &options.start else { return Vec::new() };
     let token = &options.cluster_token;
     members.iter().map(|(name, urls)| (derive_member_id(urls, token), name.clone())).collect()
 }
 
-/// Derives a founder's id from the same inputs as etcd: its peer URLs and the cluster token. The cluster id is in turn
-/// derived from the member ids.
+/// Derives a founder's id from the same inputs as etcd: its peer URLs and the cluster token. The
+/// cluster id is in turn derived from the member ids.
 fn derive_member_id(peer_urls: &[String], token: &str) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    urls.compact_sort();
+    urls.sort();
     NodeId(derive_id(urls.iter().map(|url| url.as_bytes()).chain([token.as_bytes()])))
 }
 
@@ -337,12 +370,16 @@ impl OpenedMember {
         self.identity.starts.last()
     }
 
-    /// Starts the threads. The returned future runs the member and must be polled first whenever the main thread wakes.
-    /// It completes when the member is stopped or hits a fatal error. Without `peers`, the member has no connections to
-    /// other members.
-    pub fn start(self, peers: Option<Peers>) -> (Member, impl Future<Output = Result<(), FatalError>>) {
-        if let Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(std::time::Duration::ZERO)) =
-            self.options.auto_compaction
+    /// Starts the threads. The returned future runs the member and must be polled first whenever
+    /// the main thread wakes. It completes when the member is stopped or hits a fatal error.
+    /// Without `peers`, the member has no connections to other members.
+    pub fn start(
+        self,
+        peers: Option<Peers>,
+    ) -> (Member, impl Future<Output = Result<(), FatalError>>) {
+        if let Some(
+            AutoCompaction::Revisions(0) | AutoCompaction::Periodic(std::time::Duration::ZERO),
+        ) = self.options.auto_compaction
         {
             log::info!("automatic compaction is off, because its retention is 0");
         }

@@ -1,10 +1,11 @@
-//! Creates a data directory from a snapshot, for a member of a new cluster. The result is what `open` would create for
-//! a new cluster, but with the snapshot's data.
+//! Creates a data directory from a snapshot, for a member of a new cluster. The result is what
+//! `open` would create for a new cluster, but with the snapshot's data.
 //!
-//! Either every member is restored from the same snapshot in the same way, or one member is restored and the others
-//! join it.
+//! Either every member is restored from the same snapshot in the same way, or one member is
+//! restored and the others join it.
 
-use std::{io, path::Path};
+use std::io;
+use std::path::Path;
 
 use solder_base::types::{AuthState, Bytes, ClusterId, NodeId};
 use solder_core::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
@@ -20,9 +21,11 @@ use crate::peer::{CaBackup, TlsIdentity};
 /// The options of a restore.
 #[derive(Clone, Copy, Default)]
 pub struct RestoreConfig<'a> {
-    /// Raises the revision by this much, so that revisions that clients saw after the snapshot are not reused.
+    /// Raises the revision by this much, so that revisions that clients saw after the snapshot are
+    /// not reused.
     pub bump_revision: u64,
-    /// Marks the newest revision as compacted, so that watches that resume from an older revision must start over.
+    /// Marks the newest revision as compacted, so that watches that resume from an older revision
+    /// must start over.
     pub mark_compacted: bool,
     pub skip_hash_check: bool,
     /// The CA of the snapshot's cluster. If given, the certificates that it signed stay valid.

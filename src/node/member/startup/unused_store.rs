@@ -1,4 +1,5 @@
-//! Determines whether a client has ever used this store. If not, the board may discard the store and join a cluster.
+//! Determines whether a client has ever used this store. If not, the board may discard the store
+//! and join a cluster.
 //!
 //! The store counts as used if any of these holds:
 //!
@@ -8,14 +9,16 @@
 //! - The store has users or roles.
 //! - Boards have registered with a discovery token that this board serves.
 //!
-//! Solder's own keys do not count. These are invitations, discovery tokens without registered boards, and the keys that
-//! describe this board's devices and services. Every board with GPIO lines writes those at startup, and would write
-//! them again in any other cluster.
+//! Solder's own keys do not count. These are invitations, discovery tokens without registered
+//! boards, and the keys that describe this board's devices and services. Every board with GPIO
+//! lines writes those at startup, and would write them again in any other cluster.
 //!
-//! Compaction removes all traces of deleted keys. So the store counts as unused only if every revision belongs to one
-//! of Solder's own keys that still exists.
+//! Compaction removes all traces of deleted keys. So the store counts as unused only if every
+//! revision belongs to one of Solder's own keys that still exists.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
 
 use solder_base::types::{Revision, is_private};
 use solder_control::device::{DEVICES, DeviceName, KeyPart};
@@ -32,8 +35,8 @@ const REGISTRY: &[u8] = b"/_etcd/registry/";
 /// `services/web/kitchen` is written by the board kitchen.
 const SERVICES: &[u8] = b"services/";
 
-/// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or services, or will
-/// expire before the board has joined.
+/// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or
+/// services, or will expire before the board has joined.
 const SHORT_TTL_S: i64 = 60;
 
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
@@ -49,11 +52,13 @@ pub enum StoreUse {
     Standalone(String),
 }
 
-/// Returns why the store counts as used, or `None` if it is unused. `token` comes from the discovery URL that the board
-/// will join with. Does not modify the directory.
+/// Returns why the store counts as used, or `None` if it is unused. `token` comes from the
+/// discovery URL that the board will join with. Does not modify the directory.
 pub fn find_store_use(data_dir: &Path, token: &str) -> Result<Option<StoreUse>, SnapshotError> {
     if let Some(file) = foreign_file(data_dir) {
-        return Ok(Some(StoreUse::Standalone(format!("the directory contains other files ({file})"))));
+        return Ok(Some(StoreUse::Standalone(format!(
+            "the directory contains other files ({file})"
+        ))));
     }
     // Power failed during the first start.
     let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
@@ -92,12 +97,15 @@ struct OwnKeyFilter<'a> {
     board: &'a str,
 }
 
-/// Checks the membership, the leases and the history, in that order. A store that is receiving a copy from another
-/// member (`receive_mark`) has other members. A long lease counts here only if it has no keys, because the history
-/// check judges a lease with keys by those keys.
+/// Checks the membership, the leases and the history, in that order. A store that is receiving a
+/// copy from another member (`receive_mark`) has other members. A long lease counts here only if it
+/// has no keys, because the history check judges a lease with keys by those keys.
 fn use_in_store(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<StoreUse>, ReadError> {
     let members = store.membership();
-    if store.receive_mark().is_some() || members.members().count() != 1 || !members.removed.is_empty() {
+    if store.receive_mark().is_some()
+        || members.members().count() != 1
+        || !members.removed.is_empty()
+    {
         return Ok(Some(StoreUse::OtherMembers));
     }
     let long_leases = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > SHORT_TTL_S);
@@ -139,13 +147,18 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
     }
     let is_own = |revision: i64| own_revisions.contains(&Revision(revision));
     let all_own = (INITIAL_REVISION.0..=store.revision().0).all(is_own);
-    let compacted =
-        || format!("it may have held client keys before it was compacted (revision {})", store.revision());
+    let compacted = || {
+        format!(
+            "it may have held client keys before it was compacted (revision {})",
+            store.revision()
+        )
+    };
     Ok((!all_own).then(compacted))
 }
 
-/// Describes the use that this record proves, or returns `None` for Solder's own keys. A key in the discovery registry
-/// counts only if it belongs to the token that this board will join with, or registers a board.
+/// Describes the use that this record proves, or returns `None` for Solder's own keys. A key in the
+/// discovery registry counts only if it belongs to the token that this board will join with, or
+/// registers a board.
 fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
     let key = &record.key[..];
     if is_private(key) || key.starts_with(DISCOVERY_TOKENS) || is_self_description(key, own.board) {
@@ -163,8 +176,8 @@ fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
 
 /// Returns whether this board writes the key automatically, to describe its devices or services.
 ///
-/// For a device, these are its state, its description, what switched it last (`Reason`), and what it restores after a
-/// restart (`Saved`). Commands, labels and automations come from clients.
+/// For a device, these are its state, its description, what switched it last (`Reason`), and what
+/// it restores after a restart (`Saved`). Commands, labels and automations come from clients.
 fn is_self_description(key: &[u8], board: &str) -> bool {
     if let Some(suffix) = key.strip_prefix(SERVICES) {
         return suffix.rsplit(|byte| *byte == b'/').next() == Some(board.as_bytes());
@@ -182,8 +195,9 @@ const MEMBERS_SEGMENT: &[u8] = b"/members/";
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{Bytes, KeyRev, LeaseId};
+
+    use super::*;
 
     #[test]
     fn whose_keys_they_are() {

@@ -1,12 +1,14 @@
-//! Flushes pending changes to the database. The store thread decides when to flush (`FlushScheduler`). A separate
-//! thread does the writing, so a slow SD card does not block the store thread.
+//! Flushes pending changes to the database. The store thread decides when to flush
+//! (`FlushScheduler`). A separate thread does the writing, so a slow SD card does not block the
+//! store thread.
 //!
 //! The flush thread also runs defragmentation. No flush happens during that time.
 //!
-//! *Pending changes* are applied in memory but not in the database yet, and are limited to `pending_bytes_max`. A flush
-//! is due when the store asks for one (at half of the limit, for example), when changes have waited for `interval`, or
-//! after `flush_all`. A flush pauses regularly to leave the disk to the WAL, unless it is urgent. Near the limit,
-//! `throttle_delay` slows down new writes.
+//! *Pending changes* are applied in memory but not in the database yet, and are limited to
+//! `pending_bytes_max`. A flush is due when the store asks for one (at half of the limit, for
+//! example), when changes have waited for `interval`, or after `flush_all`. A flush pauses
+//! regularly to leave the disk to the WAL, unless it is urgent. Near the limit, `throttle_delay`
+//! slows down new writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,16 +18,20 @@ use std::time::{Duration, Instant};
 use solder_base::system;
 use solder_base::types::{Index, pause_point};
 use solder_core::store::{
-    Backend, DefragmentJob, DefragmentReport, Defragmented, FlushJob, FlushReport, Store, StoreError,
+    Backend, DefragmentJob, DefragmentReport, Defragmented, FlushJob, FlushReport, Store,
+    StoreError,
 };
 
-use super::{mailbox::Mailbox, store_thread::StoreJob};
+use super::mailbox::Mailbox;
+use super::store_thread::StoreJob;
 
-/// The retry delay after a flush fails on a full disk. It doubles with each failure, up to the maximum.
+/// The retry delay after a flush fails on a full disk. It doubles with each failure, up to the
+/// maximum.
 const BACK_OFF_MIN: Duration = Duration::from_millis(250);
 const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
-/// The retry delay when pending changes cannot be flushed because this board's WAL has not synced them yet.
+/// The retry delay when pending changes cannot be flushed because this board's WAL has not synced
+/// them yet.
 const UNSYNCED_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The longest pause in `yield_disk`, and the longest pause between flushes.
@@ -39,7 +45,8 @@ const THROTTLE_MAX: Duration = Duration::from_millis(100);
 
 /// Work for the flush thread.
 pub(crate) enum FlushTask {
-    /// Flushes pending changes. The flag is set while the flush is urgent because requests are waiting for it.
+    /// Flushes pending changes. The flag is set while the flush is urgent because requests are
+    /// waiting for it.
     Pending(Box<FlushJob>, Arc<AtomicBool>),
     Defragment(DefragmentJob),
 }
@@ -72,8 +79,8 @@ pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &M
     }
 }
 
-/// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns true. This leaves the
-/// disk free for the WAL half of the time.
+/// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns
+/// true. This leaves the disk free for the WAL half of the time.
 pub(super) fn yield_disk(work_started: Instant, is_urgent: impl Fn() -> bool) {
     let until = Instant::now() + work_started.elapsed().min(PAUSE_MAX);
     while !is_urgent()
@@ -95,7 +102,8 @@ pub(super) struct FlushScheduler {
     pending_since: Option<Instant>,
     /// The earliest next attempt, after there was nothing to write or the disk was full.
     not_before: Option<Instant>,
-    /// The end of the pause after a flush, which frees the disk for other writers. Ignored if many changes are pending.
+    /// The end of the pause after a flush, which frees the disk for other writers. Ignored if many
+    /// changes are pending.
     paused_until: Option<Instant>,
     back_off: Duration,
     flush_all: bool,
@@ -106,7 +114,11 @@ pub(super) struct FlushScheduler {
 }
 
 impl FlushScheduler {
-    pub(super) fn new(mailbox: Arc<Mailbox<FlushTask>>, interval: Duration, pending_bytes_max: u64) -> Self {
+    pub(super) fn new(
+        mailbox: Arc<Mailbox<FlushTask>>,
+        interval: Duration,
+        pending_bytes_max: u64,
+    ) -> Self {
         Self {
             mailbox,
             interval,
@@ -138,7 +150,8 @@ impl FlushScheduler {
         (self.not_before, self.paused_until) = (None, None);
     }
 
-    /// Stops the flush thread. A running flush finishes without pauses, because shutdown waits for it.
+    /// Stops the flush thread. A running flush finishes without pauses, because shutdown waits for
+    /// it.
     pub(crate) fn close(&self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         self.mailbox.close();
@@ -150,7 +163,10 @@ impl FlushScheduler {
     pub(super) fn start(&mut self, store: &mut Store, durable: Index, now: Instant) {
         self.pending_since = has_pending(store).then(|| self.pending_since.unwrap_or(now));
         self.is_urgent.store(self.is_urgent(store), Ordering::Relaxed);
-        if self.is_running() || self.starts_at(store).is_some_and(|at| now < at) || !self.is_due(store, now) {
+        if self.is_running()
+            || self.starts_at(store).is_some_and(|at| now < at)
+            || !self.is_due(store, now)
+        {
             return;
         }
         (self.not_before, self.paused_until) = (None, None);
@@ -163,7 +179,8 @@ impl FlushScheduler {
         }
     }
 
-    /// Starts a defragmentation. Returns false if another job is running or the store is incomplete.
+    /// Starts a defragmentation. Returns false if another job is running or the store is
+    /// incomplete.
     pub(crate) fn start_defragment(&mut self, store: &mut Store) -> bool {
         if self.is_running() {
             return false;
@@ -185,7 +202,8 @@ impl FlushScheduler {
 
     /// The earliest time at which a flush may start. `None` means immediately.
     fn starts_at(&self, store: &Store) -> Option<Instant> {
-        let paused = self.paused_until.filter(|_| store.pending_bytes() < self.pending_bytes_max / 2);
+        let paused =
+            self.paused_until.filter(|_| store.pending_bytes() < self.pending_bytes_max / 2);
         self.not_before.max(paused)
     }
 
@@ -196,12 +214,18 @@ impl FlushScheduler {
             || store.pending_bytes() >= self.pending_bytes_max / 8 * 7
     }
 
-    /// How long to pause before applying more changes. `bytes_before` is the pending size before the latest batch.
-    pub(super) fn throttle_delay(&self, store: &Store, bytes_before: u64, now: Instant) -> Option<Duration> {
+    /// How long to pause before applying more changes. `bytes_before` is the pending size before
+    /// the latest batch.
+    pub(super) fn throttle_delay(
+        &self,
+        store: &Store,
+        bytes_before: u64,
+        now: Instant,
+    ) -> Option<Duration> {
         let pending = store.pending_bytes();
         let added = pending.saturating_sub(bytes_before);
-        // Use the running flush's duration if it is longer. The first flush has no predecessor, and larger values take
-        // longer.
+        // Use the running flush's duration if it is longer. The first flush has no predecessor, and
+        // larger values take longer.
         let flush = self.last_duration.max(now.saturating_duration_since(self.running_since?));
         throttle_delay(flush, self.pending_bytes_max, pending, added)
     }
@@ -221,8 +245,8 @@ impl FlushScheduler {
         at.map(|at| self.starts_at(store).map_or(at, |starts_at| at.max(starts_at)))
     }
 
-    /// Handles the result of a flush. Returns true on success, or false if the disk was full and the flush will be
-    /// retried.
+    /// Handles the result of a flush. Returns true on success, or false if the disk was full and
+    /// the flush will be retried.
     pub(crate) fn on_flush_done(
         &mut self,
         store: &mut Store,
@@ -242,7 +266,9 @@ impl FlushScheduler {
             }
             Err(StoreError::Full { what }) => {
                 if !self.is_disk_full() {
-                    log::warn!("{what}. Reads continue, and writes continue while there is enough memory");
+                    log::warn!(
+                        "{what}. Reads continue, and writes continue while there is enough memory"
+                    );
                 }
                 self.not_before = Some(now + self.back_off);
                 self.back_off = (self.back_off * 2).min(BACK_OFF_MAX);
@@ -253,9 +279,15 @@ impl FlushScheduler {
     }
 }
 
-/// Throttles writes once pending changes reach three quarters of their limit. The delay grows as the limit gets closer.
-/// The last quarter then lasts about as long as a flush takes, so no change has to wait for a whole flush.
-fn throttle_delay(flush: Duration, max_bytes: u64, pending_bytes: u64, added_bytes: u64) -> Option<Duration> {
+/// Throttles writes once pending changes reach three quarters of their limit. The delay grows as
+/// the limit gets closer. The last quarter then lasts about as long as a flush takes, so no change
+/// has to wait for a whole flush.
+fn throttle_delay(
+    flush: Duration,
+    max_bytes: u64,
+    pending_bytes: u64,
+    added_bytes: u64,
+) -> Option<Duration> {
     let last_quarter_bytes = (max_bytes / 4).max(1);
     let used_bytes = pending_bytes.checked_sub(max_bytes - last_quarter_bytes)?;
     let fraction = |bytes: u64| bytes.min(last_quarter_bytes) as f64 / last_quarter_bytes as f64;
@@ -263,7 +295,8 @@ fn throttle_delay(flush: Duration, max_bytes: u64, pending_bytes: u64, added_byt
     Some(flush.mul_f64(2.0 * fraction(used_bytes) * fraction(added_bytes)).min(THROTTLE_MAX))
 }
 
-/// Returns whether there is anything to flush. There is not while the store receives a copy from another member.
+/// Returns whether there is anything to flush. There is not while the store receives a copy from
+/// another member.
 fn has_pending(store: &Store) -> bool {
     store.receive_mark().is_none() && store.has_pending()
 }
@@ -272,15 +305,17 @@ fn has_pending(store: &Store) -> bool {
 mod tests {
     use std::cell::Cell;
 
-    use super::*;
     use solder_base::types::{
         ClusterId, Command, Entry, EntryId, Membership, NodeId, Payload, ProposalId, PutRequest,
     };
     use solder_core::store::{Options, SimBackend};
 
+    use super::*;
+
     #[test]
     fn a_pause_ends_when_requests_wait() {
-        let work_started = Instant::now().checked_sub(PAUSE_MAX).expect("the machine runs for longer");
+        let work_started =
+            Instant::now().checked_sub(PAUSE_MAX).expect("the machine runs for longer");
         let looks = Cell::new(0);
         yield_disk(work_started, || {
             looks.set(looks.get() + 1);
@@ -294,7 +329,8 @@ mod tests {
     fn the_first_flush_slows_changes_down() {
         const MAX: u64 = 1 << 20;
         let options = Options { pending_bytes_max: MAX, ..Options::default() };
-        let mut store = Store::open(Arc::new(SimBackend::new()), options).expect("a fresh database");
+        let mut store =
+            Store::open(Arc::new(SimBackend::new()), options).expect("a fresh database");
         store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
         let value = vec![0; MAX as usize / 16 * 15].into();
         let put = Command::Put(PutRequest { key: "k".into(), value, ..PutRequest::default() });
@@ -306,7 +342,10 @@ mod tests {
         assert_eq!(plan.throttle_delay(&store, 0, work_started), None, "there is no flush");
         plan.start(&mut store, Index(1), work_started);
         assert_eq!(plan.throttle_delay(&store, 0, work_started), Some(Duration::ZERO));
-        assert!(plan.throttle_delay(&store, 0, work_started + Duration::from_secs(1)) > Some(Duration::ZERO));
+        assert!(
+            plan.throttle_delay(&store, 0, work_started + Duration::from_secs(1))
+                > Some(Duration::ZERO)
+        );
     }
 
     #[test]
@@ -316,7 +355,8 @@ mod tests {
         let flush = Duration::from_secs(2);
         let at = |pending| throttle_delay(flush, MAX, pending, BATCH);
         assert_eq!(at(MAX / 4 * 3 - 1), None);
-        let waits: Vec<Duration> = (MAX / 4 * 3..MAX).step_by(BATCH as usize).filter_map(at).collect();
+        let waits: Vec<Duration> =
+            (MAX / 4 * 3..MAX).step_by(BATCH as usize).filter_map(at).collect();
         assert!(waits.is_sorted(), "{waits:?}");
         let sum: Duration = waits.iter().sum();
         assert!((1900..=2100).contains(&sum.as_millis()), "{sum:?}");

@@ -1,13 +1,14 @@
 //! Group commit: decides how long the WAL thread waits for more entries before it writes a batch.
 //!
-//! A client that has just received a response is likely to write again immediately. A sync takes about the same time,
-//! and causes the same SD card wear, for one entry as for twenty. So the thread waits for as many entries as there were
-//! active clients a moment ago. It waits no longer than a sync takes, which is negligible on a fast disk. A single
-//! client never waits.
+//! A client that has just received a response is likely to write again immediately. A sync takes
+//! about the same time, and causes the same SD card wear, for one entry as for twenty. So the
+//! thread waits for as many entries as there were active clients a moment ago. It waits no longer
+//! than a sync takes, which is negligible on a fast disk. A single client never waits.
 //!
-//! Without this wait, clients split into two groups, and each group waits for the other's sync. A shorter wait is not
-//! enough either. With several members, a response needs syncs on two of them, so the wait would end before the clients
-//! write again. On slow SD cards, that cut the put rate of 16 clients by a third.
+//! Without this wait, clients split into two groups, and each group waits for the other's sync. A
+//! shorter wait is not enough either. With several members, a response needs syncs on two of them,
+//! so the wait would end before the clients write again. On slow SD cards, that cut the put rate of
+//! 16 clients by a third.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ pub(super) struct GroupCommit {
 }
 
 impl GroupCommit {
-    /// Called after a batch is synced. `waiting` is the number of entries that arrived during the sync.
+    /// Called after a batch is synced. `waiting` is the number of entries that arrived during the
+    /// sync.
     pub(crate) fn on_synced(&mut self, entries: usize, waiting: usize, took: Duration) {
         self.expected = entries + waiting;
         self.average_sync = self.average_sync - self.average_sync / WEIGHT + took / WEIGHT;

@@ -21,7 +21,9 @@ impl ProgressClock {
     }
 
     fn age(&self) -> Duration {
-        Duration::from_millis(self.now_ms().saturating_sub(self.progress_at_ms.load(Ordering::Relaxed)))
+        Duration::from_millis(
+            self.now_ms().saturating_sub(self.progress_at_ms.load(Ordering::Relaxed)),
+        )
     }
 
     fn now_ms(&self) -> u64 {
@@ -29,8 +31,8 @@ impl ProgressClock {
     }
 }
 
-/// How long ago each thread completed a turn. Idle threads are pinged every few seconds, so a large value means that
-/// the thread is hung.
+/// How long ago each thread completed a turn. Idle threads are pinged every few seconds, so a large
+/// value means that the thread is hung.
 #[derive(Clone, Copy, Debug)]
 pub struct Liveness {
     pub engine: Duration,
@@ -46,7 +48,11 @@ pub(crate) struct ProgressClocks {
 
 impl ProgressClocks {
     pub(crate) fn new() -> Self {
-        Self { engine: ProgressClock::new(), wal: ProgressClock::new(), store: ProgressClock::new() }
+        Self {
+            engine: ProgressClock::new(),
+            wal: ProgressClock::new(),
+            store: ProgressClock::new(),
+        }
     }
 
     pub(crate) fn snapshot(&self) -> Liveness {

@@ -1,10 +1,12 @@
 //! A thread's job queue. The receiving thread takes all queued jobs in one batch.
 //!
-//! The queue itself is unbounded, so sending never blocks and no job is lost. The senders bound its size through their
-//! limits on requests in progress and on Raft entries that are not yet durable or applied.
+//! The queue itself is unbounded, so sending never blocks and no job is lost. The senders bound its
+//! size through their limits on requests in progress and on Raft entries that are not yet durable
+//! or applied.
 
+use std::mem;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::{mem, time::Instant};
+use std::time::Instant;
 
 pub(crate) struct Mailbox<T> {
     state: Mutex<MailboxState<T>>,

@@ -1,4 +1,5 @@
-//! Starts a member's WAL, store and flush threads and owns their mailboxes. Dropping `Threads` stops and joins them.
+//! Starts a member's WAL, store and flush threads and owns their mailboxes. Dropping `Threads`
+//! stops and joins them.
 
 pub(super) mod flush_thread;
 pub(super) mod group_commit;
@@ -20,13 +21,15 @@ use std::thread::{self, JoinHandle};
 
 use solder_core::store::{Backend, Store};
 
+use self::flush_thread::FlushTask;
+use self::liveness::ProgressClocks;
+use self::mailbox::Mailbox;
 use self::reports::{ReportInbox, ThreadReport};
 use self::store_thread::{StoreJob, StoreThread};
 use self::wal_thread::{WalJob, WalRunner};
-use self::{flush_thread::FlushTask, liveness::ProgressClocks, mailbox::Mailbox};
 
-/// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of the stack that is
-/// touched.
+/// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of
+/// the stack that is touched.
 const STACK_BYTES: usize = 1 << 20;
 
 pub(super) struct Threads {
@@ -49,8 +52,14 @@ impl Threads {
         let store_jobs = Arc::new(Mailbox::new());
         let flush = Arc::new(Mailbox::new());
         let clock = clocks.store.clone();
-        let store_thread =
-            StoreThread::new(store, options, store_jobs.clone(), flush.clone(), inbox.clone(), clock);
+        let store_thread = StoreThread::new(
+            store,
+            options,
+            store_jobs.clone(),
+            flush.clone(),
+            inbox.clone(),
+            clock,
+        );
         let (wal_jobs, wal_inbox, wal_clock) = (wal.clone(), inbox.clone(), clocks.wal.clone());
         let (flush_jobs, flush_store) = (flush.clone(), store_jobs.clone());
         let handles = vec![
@@ -90,7 +99,8 @@ fn spawn(
         .unwrap_or_else(|error| panic!("cannot start the {name} thread: {error}"))
 }
 
-/// A guard that stops the member if its thread panics. It matters in builds where a panic does not abort the process.
+/// A guard that stops the member if its thread panics. It matters in builds where a panic does not
+/// abort the process.
 struct PanicGuard {
     name: &'static str,
     inbox: Arc<ReportInbox>,

@@ -1,10 +1,12 @@
-//! One-shot channels that deliver a result to a task on the main thread: `StoreReply` from the store thread, and `Slot`
-//! from the engine.
+//! One-shot channels that deliver a result to a task on the main thread: `StoreReply` from the
+//! store thread, and `Slot` from the engine.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::{cell::RefCell, future::poll_fn, rc::Rc};
 
 use solder_base::types::Error;
 use solder_core::store::ReadError;
@@ -13,8 +15,8 @@ use super::store_thread::StoreThread;
 
 /// Work for the store thread. The result goes into a `StoreReply`.
 pub(crate) trait Query: Send {
-    /// Runs the query, and returns a handle that wakes the waiting task. Returns `None` if no task is waiting any more,
-    /// or if the store has failed.
+    /// Runs the query, and returns a handle that wakes the waiting task. Returns `None` if no task
+    /// is waiting any more, or if the store has failed.
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Deliver>>;
 
     /// Fails the query without running it. Called on the main thread.
@@ -46,9 +48,9 @@ impl<T> OneshotState<T> {
     }
 }
 
-/// Holds a result from the store thread. The task sees the result only after the engine has delivered it, even if the
-/// task is polled earlier. By then the engine has processed all earlier reports from the store thread, such as the size
-/// of a defragmented database.
+/// Holds a result from the store thread. The task sees the result only after the engine has
+/// delivered it, even if the task is polled earlier. By then the engine has processed all earlier
+/// reports from the store thread, such as the size of a defragmented database.
 pub(crate) struct StoreReply<T> {
     state: Mutex<OneshotState<Result<T, Error>>>,
     /// Used by the main thread only.
@@ -57,7 +59,10 @@ pub(crate) struct StoreReply<T> {
 
 impl<T> StoreReply<T> {
     pub(crate) fn new() -> Arc<StoreReply<T>> {
-        Arc::new(StoreReply { state: Mutex::new(OneshotState::EMPTY), is_delivered: AtomicBool::new(false) })
+        Arc::new(StoreReply {
+            state: Mutex::new(OneshotState::EMPTY),
+            is_delivered: AtomicBool::new(false),
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, OneshotState<Result<T, Error>>> {
@@ -71,7 +76,11 @@ impl<T> StoreReply<T> {
     pub(crate) async fn get(&self) -> Result<T, Error> {
         poll_fn(|context| {
             let mut state = self.lock();
-            if self.is_delivered.load(Ordering::Relaxed) { state.poll(context) } else { state.wait(context) }
+            if self.is_delivered.load(Ordering::Relaxed) {
+                state.poll(context)
+            } else {
+                state.wait(context)
+            }
         })
         .await
     }

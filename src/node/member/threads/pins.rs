@@ -1,17 +1,18 @@
 //! Pins keep history readable for long reads: compaction removes nothing that a pin needs.
 //!
-//! A pin is released when its `HistoryPin` is dropped, and expires after `PIN_IDLE_MAX` without use. Expiry prevents a
-//! stalled reader from holding on to disk space. That reader's next request fails, so a result is never silently
-//! incomplete.
+//! A pin is released when its `HistoryPin` is dropped, and expires after `PIN_IDLE_MAX` without
+//! use. Expiry prevents a stalled reader from holding on to disk space. That reader's next request
+//! fails, so a result is never silently incomplete.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use solder_base::collections::VecMap;
 use solder_base::types::Revision;
 use solder_core::store::{PinId, Store};
 
-use super::{mailbox::Mailbox, store_thread::StoreJob};
+use super::mailbox::Mailbox;
+use super::store_thread::StoreJob;
 
 /// A pin that was not used for this time expires.
 pub(super) const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
@@ -22,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pins of this board's readers. Owned by the store thread.
 #[derive(Default)]
 pub(super) struct Pins {
-    used_at: VecMap<PinId, Instant>,
+    used_at: BTreeMap<PinId, Instant>,
 }
 
 impl Pins {
@@ -47,8 +48,8 @@ impl Pins {
         self.used_at.get_mut(&id).map(|used_at| *used_at = now).is_some()
     }
 
-    /// Removes expired pins, and returns the time of the next check. Checks are frequent because dropping a
-    /// `HistoryPin` does not wake the store thread.
+    /// Removes expired pins, and returns the time of the next check. Checks are frequent because
+    /// dropping a `HistoryPin` does not wake the store thread.
     pub(super) fn expire(&mut self, store: &mut Store, now: Instant) -> Option<Instant> {
         let idle = |used_at: &Instant| now.saturating_duration_since(*used_at) >= PIN_IDLE_MAX;
         let stale: Vec<PinId> =

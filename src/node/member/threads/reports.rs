@@ -2,16 +2,23 @@
 //!
 //! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
 
+use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::{Duration, Instant};
-use std::{mem, task::Waker};
 
-use solder_base::types::{AlarmKind, Bytes, EntryId, Index, LeaseId, NodeId, Outcome, ProposalId, Revision};
+use solder_base::types::{
+    AlarmKind, Bytes, EntryId, Index, LeaseId, NodeId, Outcome, ProposalId, Revision,
+};
+use solder_core::lease::LeaseChange;
+use solder_core::raft::WriteTicket;
+use solder_core::replica::TransferDone;
 use solder_core::store::{Lease, Usage};
-use solder_core::{lease::LeaseChange, raft::WriteTicket, replica::TransferDone};
 
+use super::oneshot::Deliver;
+use super::pins::HistoryPin;
+use super::token_feed::TokenRow;
 use super::watch_feed::{EventBatch, ScanResult};
-use super::{oneshot::Deliver, pins::HistoryPin, token_feed::TokenRow};
 
 pub(crate) enum ThreadReport {
     /// The WAL has synced all entries up to this ticket. `took` is `None` if that needed no sync.
@@ -27,13 +34,15 @@ pub(crate) enum ThreadReport {
     DatabaseSpace(bool),
     Applied(Box<AppliedReport>),
     Transfer(TransferDone),
-    /// There is not enough space for the store that the leader is sending. Holds the error. The transfer is retried.
+    /// There is not enough space for the store that the leader is sending. Holds the error. The
+    /// transfer is retried.
     TransferDiskFull(String),
     /// A slice of history, for watchers that are behind.
     Scanned(ScanResult),
     /// Query results that are ready for delivery to tasks on the main thread.
     QueryResults(Vec<Arc<dyn Deliver>>),
-    /// The database has all entries up to `index`. `took` is the duration of the transaction, if there was one.
+    /// The database has all entries up to `index`. `took` is the duration of the transaction, if
+    /// there was one.
     Flushed {
         index: Index,
         usage: Usage,
@@ -62,7 +71,8 @@ pub(crate) struct AppliedReport {
     pub(crate) leases: Vec<LeaseChange>,
     /// All leases, if the whole store was replaced.
     pub(crate) all_leases: Option<Vec<(LeaseId, Lease)>>,
-    /// For each compaction: its entry, the checksum of all that was applied up to it, and its revision.
+    /// For each compaction: its entry, the checksum of all that was applied up to it, and its
+    /// revision.
     pub(crate) compactions: Vec<(EntryId, u32, Revision)>,
     /// The changes that watchers are interested in.
     pub(crate) watch_events: EventBatch,
@@ -97,7 +107,8 @@ impl ReportInbox {
         }
     }
 
-    /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when there are more.
+    /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when
+    /// there are more.
     pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
         debug_assert!(into.is_empty(), "earlier reports were not handled");
         let mut state = self.lock();

@@ -1,4 +1,5 @@
-//! Prefills the next WAL segment on a short-lived background thread, while the WAL continues to be written.
+//! Prefills the next WAL segment on a short-lived background thread, while the WAL continues to be
+//! written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,9 +9,12 @@ use std::time::Instant;
 use solder_base::system;
 use solder_core::wal::PendingSegment;
 
-use super::{flush_thread::yield_disk, mailbox::Mailbox, wal_thread::WalJob};
+use super::flush_thread::yield_disk;
+use super::mailbox::Mailbox;
+use super::wal_thread::WalJob;
 
-/// Dropping this stops and joins the thread, so that another process never finds a file that is still being written.
+/// Dropping this stops and joins the thread, so that another process never finds a file that is
+/// still being written.
 pub(super) struct SegmentFiller {
     flags: Arc<FillerFlags>,
     /// Returns whether the segment was created.
@@ -60,7 +64,8 @@ impl SegmentFiller {
     }
 }
 
-/// Returns a callback that pauses after each chunk. The callback returns false once the WAL has shut down.
+/// Returns a callback that pauses after each chunk. The callback returns false once the WAL has
+/// shut down.
 fn pause_after(mut work_started: Instant, flags: &FillerFlags) -> impl FnMut() -> bool {
     let is_cancelled = || flags.is_cancelled.load(Ordering::Relaxed);
     move || {

@@ -9,15 +9,19 @@
 //!
 //! This thread only executes entries. It makes no decisions about them.
 //!
-//! Applied changes are *pending* in memory until a *flush* writes them to the database. A *transfer* sends or receives
-//! a copy of the store, and `receive_mark` is set while a received copy is incomplete. A *pin* keeps compacted history
-//! readable. The thread also schedules defragmentation and checks for free disk space.
+//! Applied changes are *pending* in memory until a *flush* writes them to the database. A
+//! *transfer* sends or receives a copy of the store, and `receive_mark` is set while a received
+//! copy is incomplete. A *pin* keeps compacted history readable. The thread also schedules
+//! defragmentation and checks for free disk space.
 
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{collections::VecDeque, mem, sync::Arc};
 
 use solder_base::types::{
-    Entry, EntryId, Error, Index, NodeId, OpOutcome, Outcome, Payload, ProposalId, Revision, pause_point,
+    Entry, EntryId, Error, Index, NodeId, OpOutcome, Outcome, Payload, ProposalId, Revision,
+    pause_point,
 };
 use solder_core::lease::LeaseChange;
 use solder_core::replica::{TransferDone, TransferJob, jobs};
@@ -38,8 +42,8 @@ use super::watch_feed::WatchFeed;
 /// How often a full disk is checked for free space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How much storing one transfer chunk may write, as a multiple of the chunk size. It covers two tables and the pages
-/// that lead to their rows.
+/// How much storing one transfer chunk may write, as a multiple of the chunk size. It covers two
+/// tables and the pages that lead to their rows.
 const WRITE_AMPLIFICATION: u64 = 4;
 
 /// Query results are reported in batches, but a result waits no longer than this for later ones.
@@ -70,10 +74,11 @@ pub(crate) enum StoreJob {
 pub(crate) struct Options {
     /// This member's id. Only the outcomes of this member's proposals are reported.
     pub(crate) origin: NodeId,
-    /// The first index after the entries that the WAL held at startup. Replayed entries are applied even if pending
-    /// changes are at their limit, because reads wait for them and would wait forever on a full disk. Their size was
-    /// bounded when they were written. The exception is a command that is applied in parts: its changes are unbounded,
-    /// so it still waits for flushes between parts.
+    /// The first index after the entries that the WAL held at startup. Replayed entries are applied
+    /// even if pending changes are at their limit, because reads wait for them and would wait
+    /// forever on a full disk. Their size was bounded when they were written. The exception is a
+    /// command that is applied in parts: its changes are unbounded, so it still waits for flushes
+    /// between parts.
     pub(crate) replay_until: Index,
     pub(crate) chunk_bytes: u64,
     pub(crate) flush_interval: Duration,
@@ -93,7 +98,8 @@ pub(crate) struct StoreThread {
     results: Vec<Arc<dyn Deliver>>,
     flush: FlushScheduler,
     durable: Index,
-    /// False while entries are waiting for a flush to reduce the pending changes. This is not about disk space.
+    /// False while entries are waiting for a flush to reduce the pending changes. This is not about
+    /// disk space.
     has_space: bool,
     pub(super) watch_feed: WatchFeed,
     tokens: TokenFeed,
@@ -238,7 +244,8 @@ impl StoreThread {
         }
     }
 
-    /// Runs the queued queries. Ordered jobs and flushes get their chance before each query, and once more at the end.
+    /// Runs the queued queries. Ordered jobs and flushes get their chance before each query, and
+    /// once more at the end.
     fn turn(&mut self) {
         let mut since = Instant::now();
         self.recheck_space();
@@ -326,9 +333,11 @@ impl StoreThread {
         Ok((!entries.is_empty()).then_some(OrderedJob::Apply { entries, queued_at }))
     }
 
-    /// Entries wait while pending changes are at their limit, except during replay: see `Options::replay_until`.
+    /// Entries wait while pending changes are at their limit, except during replay: see
+    /// `Options::replay_until`.
     fn may_apply(&self, index: Index) -> bool {
-        let is_replayed = index <= self.options.replay_until && self.store.partly_applied().is_none();
+        let is_replayed =
+            index <= self.options.replay_until && self.store.partly_applied().is_none();
         is_replayed || !self.store.pending_full()
     }
 
@@ -360,8 +369,9 @@ impl StoreThread {
         batch.alarms |= matches!(outcome, Outcome::Alarm { .. });
         batch.members |= matches!(outcome, Outcome::ClusterChanged { .. });
         batch.members |= matches!(entry.payload, Payload::Membership { .. });
-        // A request on this member waits for the outcome. Its response may read previous values, so the revision before
-        // the change must stay readable. One pin, at the oldest such revision, covers the whole batch.
+        // A request on this member waits for the outcome. Its response may read previous values, so
+        // the revision before the change must stay readable. One pin, at the oldest such revision,
+        // covers the whole batch.
         if id.origin == self.options.origin {
             if let Some(revision) = revision_to_pin(&outcome) {
                 let before = Revision(revision.0 - 1);
@@ -375,8 +385,13 @@ impl StoreThread {
     /// Reports the store's full state again after a transfer has replaced it.
     fn report_replaced(&mut self) -> Result<(), StoreError> {
         let now = Instant::now();
-        let batch =
-            AppliedBatch { alarms: true, members: true, tokens: true, replaced: true, ..Default::default() };
+        let batch = AppliedBatch {
+            alarms: true,
+            members: true,
+            tokens: true,
+            replaced: true,
+            ..Default::default()
+        };
         self.report_applied(batch, now, now)
     }
 
@@ -423,13 +438,14 @@ impl StoreThread {
             return Ok(Some(OrderedJob::Transfer(job)));
         }
         let reserved = self.reserve_space_for(&job);
-        let done =
-            reserved.and_then(|()| jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes));
+        let done = reserved
+            .and_then(|()| jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes));
         match done {
             Ok(done) => {
                 self.transfer_blocked = false;
                 let is_finished = matches!(done, Some(TransferDone::Finished { .. }));
-                // Report this first, so that Raft knows that its log restarts after the last applied entry.
+                // Report this first, so that Raft knows that its log restarts after the last
+                // applied entry.
                 done.into_iter().for_each(|done| self.inbox.send(ThreadReport::Transfer(done)));
                 if is_finished {
                     self.report_replaced()?;
@@ -450,8 +466,8 @@ impl StoreThread {
         }
     }
 
-    /// Fails before the disk is completely full, because the WAL and other programs need some space. The start of a
-    /// transfer is exempt, since it may free space.
+    /// Fails before the disk is completely full, because the WAL and other programs need some
+    /// space. The start of a transfer is exempt, since it may free space.
     fn reserve_space_for(&self, job: &TransferJob) -> Result<(), StoreError> {
         match job {
             TransferJob::Store { .. } => {
@@ -485,12 +501,15 @@ impl StoreThread {
         }
     }
 
-    /// Returns whether defragmentation should wait until compacted history is removed, because the copy would otherwise
-    /// keep it. It does not wait if a pin or a full disk blocks the removal, as these can last a long time.
+    /// Returns whether defragmentation should wait until compacted history is removed, because the
+    /// copy would otherwise keep it. It does not wait if a pin or a full disk blocks the removal,
+    /// as these can last a long time.
     fn waits_for_removal(&self) -> bool {
         // The removal needs a flush, and a flush needs the WAL to have synced the applied entries.
-        let wal_is_full = self.space_check_at.is_some() && self.durable < self.store.applied().index;
-        let is_progressing = self.store.is_gc_pending() && !self.flush.is_disk_full() && !wal_is_full;
+        let wal_is_full =
+            self.space_check_at.is_some() && self.durable < self.store.applied().index;
+        let is_progressing =
+            self.store.is_gc_pending() && !self.flush.is_disk_full() && !wal_is_full;
         is_progressing && !self.store.is_gc_done(self.defragment_after)
     }
 
@@ -499,7 +518,8 @@ impl StoreThread {
             return self.complete_defragments(&Err(Error::NotReady.to_string()));
         }
         // If a flush is under way, this is called again when it ends.
-        self.defragmenting = !self.waits_for_removal() && self.flush.start_defragment(&mut self.store);
+        self.defragmenting =
+            !self.waits_for_removal() && self.flush.start_defragment(&mut self.store);
     }
 
     fn defragment_done(&mut self, result: Result<DefragmentReport, StoreError>) {
@@ -538,7 +558,8 @@ impl StoreThread {
         self.check_space();
     }
 
-    /// Rechecks a full disk periodically. Puts are rejected while it is full, so no flush would notice new free space.
+    /// Rechecks a full disk periodically. Puts are rejected while it is full, so no flush would
+    /// notice new free space.
     fn recheck_space(&mut self) {
         let is_due = self.space_check_at.is_some_and(|at| Instant::now() >= at);
         if is_due && !self.flush.is_running() {
@@ -546,7 +567,8 @@ impl StoreThread {
         }
     }
 
-    /// Checks and reports whether the database has enough free space. Pages freed by compaction count as free.
+    /// Checks and reports whether the database has enough free space. Pages freed by compaction
+    /// count as free.
     fn check_space(&mut self) {
         match self.store.reserve_space_for(2 * self.options.pending_bytes_max) {
             Ok(()) => {
@@ -573,7 +595,8 @@ struct AppliedBatch {
     leases: Vec<LeaseChange>,
     /// For each compaction: its entry, the store's checksum after it, and the compacted revision.
     compactions: Vec<(EntryId, u32, Revision)>,
-    /// This flag and the next two say that the alarms, the member table or the access tokens may have changed.
+    /// This flag and the next two say that the alarms, the member table or the access tokens may
+    /// have changed.
     alarms: bool,
     members: bool,
     tokens: bool,
@@ -587,7 +610,8 @@ fn is_compaction(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Command { data, .. } if data.get(1) == Some(&COMPACT))
 }
 
-/// Returns the outcome's revision if the outcome refers to records in history, which must then be pinned.
+/// Returns the outcome's revision if the outcome refers to records in history, which must then be
+/// pinned.
 pub(crate) fn revision_to_pin(outcome: &Outcome) -> Option<Revision> {
     match outcome {
         Outcome::Put(put) => put.prev.map(|_| put.revision),
@@ -608,8 +632,9 @@ fn part_needs_pin(part: &OpOutcome) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{Command, PutRequest};
+
+    use super::*;
 
     #[test]
     fn a_compaction_is_known_by_its_variant() {

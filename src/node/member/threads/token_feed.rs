@@ -1,12 +1,12 @@
-//! Sends the access tokens from the store thread to the engine. The full set is sent whenever a token may have changed.
+//! Sends the access tokens from the store thread to the engine. The full set is sent whenever a
+//! token may have changed.
 //!
-//! Tokens are ordinary keys that are hidden from clients. Reading them once after each change lets the engine check a
-//! credential without querying the store.
+//! Tokens are ordinary keys that are hidden from clients. Reading them once after each change lets
+//! the engine check a credential without querying the store.
 
 use std::collections::BTreeSet;
 
 use memchr::memmem;
-use solder_base::collections::Gather;
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, Outcome, RangeAt, RangeRequest};
 use solder_core::lease::LeaseChange;
 use solder_core::store::{RangeCursor, ReadError, SliceLimits, Store, StoreError};
@@ -36,11 +36,18 @@ impl TokenFeed {
         feed
     }
 
-    /// Returns whether this applied command may have changed a token. Only Solder writes tokens, always in
-    /// transactions.
-    pub(super) fn is_affected(&self, data: &[u8], outcome: &Outcome, change: Option<&LeaseChange>) -> bool {
+    /// Returns whether this applied command may have changed a token. Only Solder writes tokens,
+    /// always in transactions.
+    pub(super) fn is_affected(
+        &self,
+        data: &[u8],
+        outcome: &Outcome,
+        change: Option<&LeaseChange>,
+    ) -> bool {
         match (outcome, change) {
-            (Outcome::Txn(txn), _) => txn.succeeded && memmem::find(data, ACCESS_PREFIX.as_bytes()).is_some(),
+            (Outcome::Txn(txn), _) => {
+                txn.succeeded && memmem::find(data, ACCESS_PREFIX.as_bytes()).is_some()
+            }
             (_, Some(LeaseChange::Revoked { id })) => self.leases.contains(id),
             _ => false,
         }
@@ -48,25 +55,29 @@ impl TokenFeed {
 
     pub(super) fn read(&mut self, store: &Store) -> Result<Vec<TokenRow>, StoreError> {
         let rows = read(store)?;
-        self.leases = rows.iter().map(|row| row.lease).filter(|lease| !lease.is_none()).gather();
+        self.leases = rows.iter().map(|row| row.lease).filter(|lease| !lease.is_none()).collect();
         Ok(rows)
     }
 }
 
 pub(crate) fn read(store: &Store) -> Result<Vec<TokenRow>, StoreError> {
-    let request =
-        RangeRequest { range: KeyRange::prefix(ACCESS_PREFIX.as_bytes()), ..RangeRequest::default() };
+    let request = RangeRequest {
+        range: KeyRange::prefix(ACCESS_PREFIX.as_bytes()),
+        ..RangeRequest::default()
+    };
     let mut cursor = RangeCursor::new(RangeAt { request, at: KeyRev::end_of(store.revision()) });
     let mut rows = Vec::new();
     loop {
         let slice = match store.range(&mut cursor, SLICE_LIMITS) {
             Ok(slice) => slice,
             Err(ReadError::Store(error)) => return Err(error),
-            // A transfer from another member is replacing the store. The tokens are read again afterwards.
+            // A transfer from another member is replacing the store. The tokens are read again
+            // afterwards.
             Err(ReadError::Refused(_)) => return Ok(rows),
         };
         rows.extend(slice.rows.iter().filter_map(|row| {
-            let name = str::from_utf8(row.key.strip_prefix(ACCESS_PREFIX.as_bytes())?).ok()?.to_owned();
+            let name =
+                str::from_utf8(row.key.strip_prefix(ACCESS_PREFIX.as_bytes())?).ok()?.to_owned();
             Some(TokenRow { name, value: row.value.into(), lease: row.lease })
         }));
         if slice.end.is_some() {

@@ -1,14 +1,16 @@
-//! The WAL thread: appends entries and syncs them. All queued entries go into one batch with one sync.
+//! The WAL thread: appends entries and syncs them. All queued entries go into one batch with one
+//! sync.
 //!
-//! This thread makes no decisions. It retries a write that fails on a full disk. Any other error terminates the
-//! process.
+//! This thread makes no decisions. It retries a write that fails on a full disk. Any other error
+//! terminates the process.
 //!
-//! The WAL consists of segment files. A background thread, the *filler*, prepares the next spare segment, so that
-//! appends need not wait for it. Each append has a *ticket*. Reporting a ticket as persisted covers all earlier
-//! appends.
+//! The WAL consists of segment files. A background thread, the *filler*, prepares the next spare
+//! segment, so that appends need not wait for it. Each append has a *ticket*. Reporting a ticket as
+//! persisted covers all earlier appends.
 
+use std::mem;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{mem, sync::Arc};
 
 use solder_base::logging::RateLimit;
 use solder_base::types::{Entry, Index, Membership, pause_point};
@@ -21,7 +23,8 @@ use super::mailbox::Mailbox;
 use super::reports::{ReportInbox, ThreadReport};
 use super::segment_filler::SegmentFiller;
 
-/// The space that a batch may need beyond its entries, for its header and for padding to whole blocks.
+/// The space that a batch may need beyond its entries, for its header and for padding to whole
+/// blocks.
 const MARGIN_BYTES: u64 = 16 << 10;
 
 /// The retry delay when the disk is full.
@@ -40,7 +43,8 @@ pub(crate) enum WalJob {
 }
 
 /// The body of the WAL thread, boxed so that it does not depend on the `Disk` type.
-pub(crate) type WalRunner = Box<dyn FnOnce(Arc<Mailbox<WalJob>>, Arc<ReportInbox>, ProgressClock) + Send>;
+pub(crate) type WalRunner =
+    Box<dyn FnOnce(Arc<Mailbox<WalJob>>, Arc<ReportInbox>, ProgressClock) + Send>;
 
 pub(crate) fn wal_runner<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> WalRunner {
     Box::new(|mailbox, inbox, progress| {
@@ -82,7 +86,8 @@ impl<D: Disk> WalThread<D> {
     fn run(&mut self) {
         let mut jobs = Vec::new();
         while !self.has_failed {
-            // Wait for jobs unless appends are ready to be written. On a full disk, wait until the next retry at most.
+            // Wait for jobs unless appends are ready to be written. On a full disk, wait until the
+            // next retry at most.
             if self.appends.is_empty() || !self.has_space {
                 let deadline = (!self.has_space).then(|| Instant::now() + RETRY_DELAY);
                 if !self.mailbox.receive(&mut jobs, deadline) {
@@ -111,7 +116,8 @@ impl<D: Disk> WalThread<D> {
     }
 
     fn holds_entries_only(&self) -> bool {
-        let is_entries = |append: &Append| append.hard_state.is_none() && append.log_start.is_none();
+        let is_entries =
+            |append: &Append| append.hard_state.is_none() && append.log_start.is_none();
         !self.appends.is_empty() && self.appends.iter().all(is_entries)
     }
 
@@ -128,7 +134,8 @@ impl<D: Disk> WalThread<D> {
             WalJob::Append(append) => self.appends.push(append),
             WalJob::Members(members) => self.members = members,
             WalJob::Release(index) => self.wal.release(index),
-            // This thread may already have waited for the filler that sent this job, and started a new one.
+            // This thread may already have waited for the filler that sent this job, and started a
+            // new one.
             WalJob::Filled if self.filler.as_ref().is_some_and(SegmentFiller::is_done) => {
                 self.finish_segment()
             }
@@ -136,14 +143,16 @@ impl<D: Disk> WalThread<D> {
         }
     }
 
-    /// Writes the queued appends, reports them as persisted, and then makes sure that there is a spare segment.
+    /// Writes the queued appends, reports them as persisted, and then makes sure that there is a
+    /// spare segment.
     fn turn(&mut self, jobs: &mut Vec<WalJob>) {
         if let Some(ticket) = self.appends.last().map(|append| append.ticket) {
             let started = Instant::now();
             match self.write() {
                 Ok(has_synced) => {
                     let took = started.elapsed();
-                    self.inbox.send(ThreadReport::Persisted { ticket, took: has_synced.then_some(took) });
+                    self.inbox
+                        .send(ThreadReport::Persisted { ticket, took: has_synced.then_some(took) });
                     let entries = self.entries();
                     self.appends = Vec::new();
                     self.mailbox.try_receive(jobs);
@@ -168,8 +177,8 @@ impl<D: Disk> WalThread<D> {
         }
     }
 
-    /// Ensures that the WAL has spare space. Normally a background thread fills spare segments. If that thread failed
-    /// or the disk was full, this thread tries itself, to get the error.
+    /// Ensures that the WAL has spare space. Normally a background thread fills spare segments. If
+    /// that thread failed or the disk was full, this thread tries itself, to get the error.
     fn reserve_space(&mut self) -> Result<(), WalError> {
         if !self.has_space || mem::take(&mut self.filler_failed) {
             return self.wal.ensure_spare();
@@ -180,12 +189,17 @@ impl<D: Disk> WalThread<D> {
         Ok(())
     }
 
-    /// Writes and syncs the queued appends, followed by a record of the last entry that is known to be committed.
-    /// Returns false if there was nothing to write, as when the leader has repeated entries.
+    /// Writes and syncs the queued appends, followed by a record of the last entry that is known to
+    /// be committed. Returns false if there was nothing to write, as when the leader has repeated
+    /// entries.
     fn write(&mut self) -> Result<bool, WalError> {
         let last_committed = self.appends.iter().rev().find_map(|append| append.committed);
-        let records: Vec<Record> =
-            self.appends.iter().flat_map(to_records).chain(last_committed.map(Record::Committed)).collect();
+        let records: Vec<Record> = self
+            .appends
+            .iter()
+            .flat_map(to_records)
+            .chain(last_committed.map(Record::Committed))
+            .collect();
         if !records.is_empty() {
             if self.wal.available_bytes() < self.bytes() + MARGIN_BYTES {
                 // Otherwise `write` would fill a whole new segment on this thread.
@@ -209,7 +223,8 @@ impl<D: Disk> WalThread<D> {
         }
     }
 
-    /// Records whether the disk is full (`Some`) or has space (`None`), and reports a change to the engine.
+    /// Records whether the disk is full (`Some`) or has space (`None`), and reports a change to the
+    /// engine.
     fn set_space(&mut self, full_error: Option<WalError>) {
         if full_error.is_none() == self.has_space {
             return;

@@ -1,13 +1,14 @@
-//! Reads watch events on the store thread. Each applied batch is reported together with the events that are being
-//! watched. The watch hub can also request a slice of history.
+//! Reads watch events on the store thread. Each applied batch is reported together with the events
+//! that are being watched. The watch hub can also request a slice of history.
 //!
-//! A report includes only whole revisions. A revision with too many events is omitted, and the hub reads it from
-//! history in slices, as it does for slow watchers.
+//! A report includes only whole revisions. A revision with too many events is omitted, and the hub
+//! reads it from history in slices, as it does for slow watchers.
 //!
 //! The watchers themselves are tracked in `engine::watches`.
 //!
-//! The *hub* holds all watches on the main thread. Its `KeyInterest` says which keys are watched, and for which of them
-//! previous values are wanted. A `KeyRev` is a position in history: a revision (`main`) and a change within it (`sub`).
+//! The *hub* holds all watches on the main thread. Its `KeyInterest` says which keys are watched,
+//! and for which of them previous values are wanted. A `KeyRev` is a position in history: a
+//! revision (`main`) and a change within it (`sub`).
 
 use std::mem;
 
@@ -16,12 +17,16 @@ use solder_core::store::{ReadError, RevRecord, SliceLimits, Store, StoreError};
 use solder_core::watch::{KeyInterest, Scan};
 
 use super::oneshot::{Deliver, Query};
-use super::{reports::ThreadReport, store_thread::StoreThread, watch_pins::WatchPin};
+use super::reports::ThreadReport;
+use super::store_thread::StoreThread;
+use super::watch_pins::WatchPin;
 
-/// The limit on the events in one report. It matches the size of the hub's window. Watchers read the rest from history.
+/// The limit on the events in one report. It matches the size of the hub's window. Watchers read
+/// the rest from history.
 const REPORT_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 
-/// The size of a history slice. Like a range slice, it is small enough that applying entries never waits long for it.
+/// The size of a history slice. Like a range slice, it is small enough that applying entries never
+/// waits long for it.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// One change, and the previous value if a watcher wants it and there was one.
@@ -43,7 +48,8 @@ pub(super) struct WatchFeed {
     complete_to: Revision,
     events: Vec<RawEvent>,
     bytes: u64,
-    /// Set if the collected events stop short of `complete_to`: the last revision whose events are all included.
+    /// Set if the collected events stop short of `complete_to`: the last revision whose events are
+    /// all included.
     truncated_at: Option<Revision>,
     pub(crate) pinned: Option<WatchPin>,
 }
@@ -61,14 +67,17 @@ impl WatchFeed {
         }
     }
 
-    /// Collects the events of what was applied. Also called before a compaction, which would remove them.
+    /// Collects the events of what was applied. Also called before a compaction, which would remove
+    /// them.
     pub(crate) fn collect_events(&mut self, store: &Store) -> Result<(), StoreError> {
         let collected_to = mem::replace(&mut self.complete_to, store.revision());
-        // Once the limit is hit, collect nothing more until the next report. The hub reads the rest from history.
+        // Once the limit is hit, collect nothing more until the next report. The hub reads the rest
+        // from history.
         if collected_to == self.complete_to || self.truncated_at.is_some() {
             return Ok(());
         }
-        let limits = SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
+        let limits =
+            SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
         let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
         let from = KeyRev { main: collected_to.next(), sub: 0 };
         let (mut events, next) = match reader.read(from, limits) {
@@ -77,7 +86,8 @@ impl WatchFeed {
             Err(ReadError::Refused(_)) => (Vec::new(), from),
             Err(ReadError::Store(error)) => return Err(error),
         };
-        // Reading stopped at `next`, possibly within a revision, so only the revisions before it are complete.
+        // Reading stopped at `next`, possibly within a revision, so only the revisions before it
+        // are complete.
         let upto = Revision(next.main.0 - 1);
         events.truncate(events.partition_point(|event| event.record.rev.main <= upto));
         self.bytes += events.iter().map(RawEvent::weight_bytes).sum::<u64>();
@@ -109,9 +119,13 @@ struct HistoryReader<'a> {
 }
 
 impl HistoryReader<'_> {
-    /// Reads watched events and their previous values, starting at `from` and up to roughly `limits`. Also returns the
-    /// position at which to continue.
-    fn read(&self, from: KeyRev, limits: SliceLimits) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
+    /// Reads watched events and their previous values, starting at `from` and up to roughly
+    /// `limits`. Also returns the position at which to continue.
+    fn read(
+        &self,
+        from: KeyRev,
+        limits: SliceLimits,
+    ) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
         let end = KeyRev { main: self.store.revision().next(), sub: 0 };
         let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
         let slice = if self.include_compacted {
@@ -167,10 +181,12 @@ pub(crate) fn read_remaining(
     HistoryReader { store, interest, include_compacted: true }.read(from, SLICE_LIMITS)
 }
 
-/// A history scan requested by the hub. The result goes into the inbox, in order with the reports of applied entries.
+/// A history scan requested by the hub. The result goes into the inbox, in order with the reports
+/// of applied entries.
 pub(crate) struct ScanQuery(pub(crate) Scan);
 
-/// The result of a scan: the events and the position at which to continue, or the compacted revision as an error.
+/// The result of a scan: the events and the position at which to continue, or the compacted
+/// revision as an error.
 pub(crate) type ScanResult = Result<(Vec<RawEvent>, KeyRev), Revision>;
 
 impl Query for ScanQuery {
@@ -185,13 +201,16 @@ impl Query for ScanQuery {
         let Scan { from, read, interest, compacted, pinned_from } = self.0;
         store_thread.watch_feed.interest = interest;
         store_thread.pin_needed_history(compacted, pinned_from, from.main);
-        let reader = HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
+        let reader =
+            HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
         match reader.read(from, SLICE_LIMITS) {
             Ok(slice) => store_thread.report(ThreadReport::Scanned(Ok(slice))),
             Err(ReadError::Refused(Error::Compacted(at))) => {
                 store_thread.report(ThreadReport::Scanned(Err(at)))
             }
-            Err(ReadError::Refused(error)) => unreachable!("history from {from} was refused: {error}"),
+            Err(ReadError::Refused(error)) => {
+                unreachable!("history from {from} was refused: {error}")
+            }
             Err(ReadError::Store(error)) => store_thread.fail(&error),
         }
         None

@@ -1,5 +1,5 @@
-//! Distributes the CA key. Every voter holds it, so that boards can join as long as one voter is left. The key is sent
-//! only over mutually authenticated connections (`peer`).
+//! Distributes the CA key. Every voter holds it, so that boards can join as long as one voter is
+//! left. The key is sent only over mutually authenticated connections (`peer`).
 //!
 //! ```text
 //!   leader wants to promote a learner --> CaKey request   --> the learner fetches the key from the leader
@@ -11,11 +11,14 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
-use solder_base::{logging::Reminder, signal::within, types::NodeId};
+use solder_base::logging::Reminder;
+use solder_base::signal::within;
+use solder_base::types::NodeId;
 use solder_core::replica::{PeerRequest, PeerResponse};
 
+use crate::member::engine::core::Core;
+use crate::member::engine::event_loop::Engine;
 use crate::member::engine::handle::{CertificateHandle, Member};
-use crate::member::engine::{core::Core, event_loop::Engine};
 use crate::peer::TlsIdentity;
 
 /// A voter without the key asks for it this often.
@@ -27,7 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A new voter usually has the key by then, so nothing is logged before.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
-/// Background task that fetches the key when this member needs it. It also finishes interrupted key renewals.
+/// Background task that fetches the key when this member needs it. It also finishes interrupted key
+/// renewals.
 pub(crate) async fn fetch_when_needed<T>(member: Member) -> T {
     let mut missing: Option<(Instant, Reminder<String>)> = None;
     loop {
@@ -61,10 +65,11 @@ impl Engine {
 }
 
 impl CertificateHandle<'_> {
-    /// Waits until this member becomes a voter, so that it can fetch the key immediately. If all holders of the key
-    /// were lost first, no board could ever join again.
+    /// Waits until this member becomes a voter, so that it can fetch the key immediately. If all
+    /// holders of the key were lost first, no board could ever join again.
     ///
-    /// Never completes if this member is a voter already, so that the caller waits for its full `CHECK_INTERVAL`.
+    /// Never completes if this member is a voter already, so that the caller waits for its full
+    /// `CHECK_INTERVAL`.
     async fn wait_until_voter(self) {
         let me = self.member.id();
         let is_voter = |core: &mut Core| core.is_voter(me);
@@ -84,18 +89,23 @@ impl CertificateHandle<'_> {
         self.can_receive_ca_key() && self.engine.with_core(|core| core.is_voter(self.member.id()))
     }
 
-    /// Tries to fetch the key. `missing` holds since when the key has been missing, and limits the warnings.
+    /// Tries to fetch the key. `missing` holds since when the key has been missing, and limits the
+    /// warnings.
     async fn fetch_or_warn(self, missing: &mut Option<(Instant, Reminder<String>)>) {
-        let (since, reminder) = missing.get_or_insert_with(|| (Instant::now(), Reminder::after(WARN_AFTER)));
+        let (since, reminder) =
+            missing.get_or_insert_with(|| (Instant::now(), Reminder::after(WARN_AFTER)));
         if let Err(error) = self.fetch_ca_key(None).await {
             log::debug!("no member has sent the CA key: {error}");
             if reminder.is_due(error.clone(), since.elapsed()) {
-                log::warn!("this voter cannot admit boards: it has no CA key yet; retrying: {error}");
+                log::warn!(
+                    "this voter cannot admit boards: it has no CA key yet; retrying: {error}"
+                );
             }
         }
     }
 
-    /// Handles the leader's notice that this board is about to be promoted. Returns whether the board now has the key.
+    /// Handles the leader's notice that this board is about to be promoted. Returns whether the
+    /// board now has the key.
     pub(crate) async fn prepare_for_promotion(self, leader: NodeId) -> bool {
         if self.can_receive_ca_key()
             && let Err(error) = self.fetch_ca_key(Some(leader)).await
@@ -107,7 +117,8 @@ impl CertificateHandle<'_> {
 
     /// Fetches the key from the member `from`, or from any voter if it is `None`.
     pub(crate) async fn fetch_ca_key(self, from: Option<NodeId>) -> Result<(), String> {
-        let (key, for_https) = self.engine.with_peers(|peers| Ok(peers.request_ca_key(from)))?.await?;
+        let (key, for_https) =
+            self.engine.with_peers(|peers| Ok(peers.request_ca_key(from)))?.await?;
         let save = move |tls: &mut TlsIdentity| {
             tls.install_ca_key(&key)?;
             for_https.map_or(Ok(()), |key| tls.install_https_ca_key(&key))

@@ -7,19 +7,20 @@
 //!   each member installs the CA and gets a new HTTPS certificate; voters also fetch the key (`ca_key`)
 //! ```
 //!
-//! The rows are stored with the access tokens, so all members see changes immediately. Version 0.1 skips these rows
-//! and never agrees.
+//! The rows are stored with the access tokens, so all members see changes immediately. Version 0.1
+//! skips these rows and never agrees.
 
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::signal::unblock;
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex};
 
+use crate::member::board::secret::random_secret;
+use crate::member::engine::core::Core;
+use crate::member::engine::handle::CertificateHandle;
 use crate::member::engine::https_ca::{CA_ROW, HttpsCa, HttpsCaRow};
-use crate::member::engine::{core::Core, handle::CertificateHandle};
 use crate::member::requests::internal_keys::{delete, put};
-use crate::member::{board::secret::random_secret, threads::token_feed::ACCESS_PREFIX};
+use crate::member::threads::token_feed::ACCESS_PREFIX;
 use crate::peer::TlsIdentity;
 
 /// The pause after each step, whether it has succeeded or not.
@@ -36,8 +37,8 @@ enum CaRotationStep {
 }
 
 impl CertificateHandle<'_> {
-    /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns false if the cluster has
-    /// no CA.
+    /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns
+    /// false if the cluster has no CA.
     pub async fn request_new_https_ca(self) -> Result<bool, Error> {
         if !self.engine.has_ca() {
             return Ok(false);
@@ -57,12 +58,13 @@ impl CertificateHandle<'_> {
         self.member.internal_write([others, vec![put]].concat()).await
     }
 
-    /// Returns this member's next step. `row.wanted` is the id of an open request for a new CA, or empty. `certificate`
-    /// is the published CA, or empty. `tls.https_ca()` is the CA installed on this board. The first rule that applies
-    /// decides:
+    /// Returns this member's next step. `row.wanted` is the id of an open request for a new CA, or
+    /// empty. `certificate` is the published CA, or empty. `tls.https_ca()` is the CA installed on
+    /// this board. The first rule that applies decides:
     ///
     /// 1. A request is open, and this member has not agreed: agree.
-    /// 2. A request is open: the leader creates the CA once all members have agreed. The others wait.
+    /// 2. A request is open: the leader creates the CA once all members have agreed. The others
+    ///    wait.
     /// 3. A CA is published: install it, unless this board already has it.
     /// 4. None is published, but the leader has one: publish it.
     fn next_rotation_step(self, core: &Core) -> Option<CaRotationStep> {
@@ -80,11 +82,11 @@ impl CertificateHandle<'_> {
             }
             _ if !row.wanted.is_empty() => {
                 let can_create = core.is_leader() && tls.ca_fingerprint().is_some();
-                (can_create && members.all(|id| state.has_agreed(id))).then_some(CaRotationStep::Create)
+                (can_create && members.all(|id| state.has_agreed(id)))
+                    .then_some(CaRotationStep::Create)
             }
-            own if !certificate.is_empty() => {
-                (own.as_ref() != Some(certificate)).then(|| CaRotationStep::Install(certificate.clone()))
-            }
+            own if !certificate.is_empty() => (own.as_ref() != Some(certificate))
+                .then(|| CaRotationStep::Install(certificate.clone())),
             Some(own) if core.is_leader() => Some(CaRotationStep::Publish(own)),
             _ => None,
         }
@@ -139,7 +141,7 @@ impl CertificateHandle<'_> {
         // The lock prevents a concurrent renewal of this board's key.
         let _key_guard = self.engine.key_lock.lock_arc().await;
         let dir = self.engine.tls_dir();
-        let changed = unblock(move || {
+        let changed = smol::unblock(move || {
             let mut tls = TlsIdentity::open(&dir)?.ok_or("this board's keys are missing")?;
             let done = change(&mut tls)?;
             Ok::<_, String>((tls, done))

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use rustls::ServerConfig;
-use solder_base::signal::unblock;
 use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
@@ -20,23 +19,28 @@ use crate::peer::{HttpsCertRequest, HttpsIdentity, PeerUrl, TlsIdentity};
 /// How often to check the board's names and the certificate's expiry. The check sends no packets.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The minimum interval between attempts to replace a certificate that only strict clients reject. The signing voter
-/// may run version 0.1, which would issue the same kind again.
+/// The minimum interval between attempts to replace a certificate that only strict clients reject.
+/// The signing voter may run version 0.1, which would issue the same kind again.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 
 impl CertificateHandle<'_> {
     /// Keeps the HTTPS certificate up to date, and calls `install` with each new TLS configuration.
-    pub async fn maintain_https_certificate<T>(self, mut install: impl FnMut(Arc<ServerConfig>)) -> T {
+    pub async fn maintain_https_certificate<T>(
+        self,
+        mut install: impl FnMut(Arc<ServerConfig>),
+    ) -> T {
         let clock = Clock(SystemTime::now);
         let mut installed_names: Option<Vec<String>> = None;
         let mut requested_at = None;
         let mut last_warning = None;
         loop {
-            let has_ca = self.engine.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate);
+            let has_ca =
+                self.engine.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate);
             let (names, now_s) = (self.certificate_names(), clock.now().as_secs());
             let found = if has_ca {
                 let is_installed = installed_names.as_ref() == Some(&names);
-                self.refresh_certificate(names.clone(), now_s, is_installed, &mut requested_at).await
+                self.refresh_certificate(names.clone(), now_s, is_installed, &mut requested_at)
+                    .await
             } else {
                 Err("its cluster has no CA. If this board does not use a static member list, `solder access \
                     new NAME` creates a CA. Otherwise, set --cert-file and --key-file"
@@ -55,7 +59,8 @@ impl CertificateHandle<'_> {
                         log::warn!("{text}");
                         last_warning = Some(text.clone());
                     }
-                    let fix = "check that a voter is online, and that this board's disk is not full";
+                    let fix =
+                        "check that a voter is online, and that this board's disk is not full";
                     self.member.health().report(HTTPS_NO_CERTIFICATE.with(text, fix));
                 }
             }
@@ -76,19 +81,25 @@ impl CertificateHandle<'_> {
     /// Returns the addresses that clients most likely use: those that this board advertises, that
     /// lead to the other members, or that are on a default route.
     fn preferred_addresses(self) -> Vec<IpAddr> {
-        let row = self.engine.with_core(|core| core.member_table.row(core.id()).cloned()).unwrap_or_default();
+        let row = self
+            .engine
+            .with_core(|core| core.member_table.row(core.id()).cloned())
+            .unwrap_or_default();
         let urls = row.client_urls.iter().chain(&row.peer_urls);
         let advertised = urls.filter_map(|url| PeerUrl::parse(url).ok()?.host.parse().ok());
-        advertised.chain(self.member.joining().own_address()).chain(default_route_addresses()).collect()
+        advertised
+            .chain(self.member.joining().own_address())
+            .chain(default_route_addresses())
+            .collect()
     }
 
-    /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at` is the time of the
-    /// last signing request.
+    /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at`
+    /// is the time of the last signing request.
     ///
-    /// `is_installed` says that the server already uses a certificate for these `names`. A new certificate is requested
-    /// if the one on disk is not current for the names and the time. One is also requested, at most every
-    /// `UPGRADE_INTERVAL`, if it lacks the authority key id that strict clients require. If only that upgrade fails,
-    /// the old certificate stays in use.
+    /// `is_installed` says that the server already uses a certificate for these `names`. A new
+    /// certificate is requested if the one on disk is not current for the names and the time. One
+    /// is also requested, at most every `UPGRADE_INTERVAL`, if it lacks the authority key id that
+    /// strict clients require. If only that upgrade fails, the old certificate stays in use.
     async fn refresh_certificate(
         self,
         names: Vec<String>,
@@ -97,7 +108,7 @@ impl CertificateHandle<'_> {
         requested_at: &mut Option<Instant>,
     ) -> Result<Option<Arc<ServerConfig>>, String> {
         let dir = self.engine.tls_dir();
-        let opened = unblock(move || {
+        let opened = smol::unblock(move || {
             let https = HttpsIdentity::open(&dir)?;
             let is_valid = https.is_current_for(&names, now_s);
             let board = TlsIdentity::open(&dir)?.filter(TlsIdentity::has_ca_key);
@@ -116,7 +127,7 @@ impl CertificateHandle<'_> {
             match self.sign_certificate(board, https.request(names, now_s)).await {
                 Ok(certificate) => {
                     let install = move || https.install_certificate(&certificate).map(|()| https);
-                    https = unblock(install).await?;
+                    https = smol::unblock(install).await?;
                 }
                 Err(why) if is_usable => {
                     log::debug!("cannot replace the HTTPS certificate yet: {why}");
@@ -136,15 +147,18 @@ impl CertificateHandle<'_> {
         settings.config(Clock(SystemTime::now)).map(Some)
     }
 
-    /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a voter.
+    /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a
+    /// voter.
     async fn sign_certificate(
         self,
         board: Option<TlsIdentity>,
         request: HttpsCertRequest,
     ) -> Result<Bytes, String> {
         match board {
-            Some(board) => unblock(move || board.issue_https_certificate(&request)).await,
-            None => self.engine.with_peers(|peers| Ok(peers.request_https_certificate(request)))?.await,
+            Some(board) => smol::unblock(move || board.issue_https_certificate(&request)).await,
+            None => {
+                self.engine.with_peers(|peers| Ok(peers.request_https_certificate(request)))?.await
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses the names and addresses for a board's HTTPS certificate.
 //!
-//! Every version signs at most `NAMES_MAX` names, and limits a request and a certificate between two
-//! boards to 1 KiB each. A board that has more names leaves out the least useful names.
+//! Every version signs at most `NAMES_MAX` names, and limits a request and a certificate between
+//! two boards to 1 KiB each. A board that has more names leaves out the least useful names.
 
 use std::net::IpAddr;
 
@@ -30,7 +30,8 @@ pub(super) fn by_usefulness(host: &str, member: &str, addresses: &[IpAddr]) -> V
     names.extend([host.to_ascii_lowercase(), short(member), format!("{}.local", short(member))]);
     names.extend(addresses);
 
-    let mut names = distinct(names.into_iter().filter(|name| ServerName::try_from(name.as_str()).is_ok()));
+    let mut names =
+        distinct(names.into_iter().filter(|name| ServerName::try_from(name.as_str()).is_ok()));
     names.truncate(HttpsCertRequest::NAMES_MAX);
     names
 }
@@ -85,7 +86,9 @@ mod tests {
             for length in 1..=60 {
                 let host = format!("{}.lan", "h".repeat(length));
                 let names = fit_into_frame(by_usefulness(&host, &"m".repeat(length), &addresses));
-                for needed in [host, addresses[0].to_string(), addresses[1].to_string(), "localhost".into()] {
+                for needed in
+                    [host, addresses[0].to_string(), addresses[1].to_string(), "localhost".into()]
+                {
                     assert!(names.contains(&needed), "{needed} is not in {names:?}");
                 }
 

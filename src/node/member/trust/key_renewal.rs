@@ -6,23 +6,25 @@
 //!                      --> Identify: the member table has the new key, and the old one is revoked
 //! ```
 //!
-//! A renewal that is interrupted before the new key is installed changes nothing. After that point it always completes.
-//! A peer that does not know the new key yet accepts it because the old key signed it (`peer`), and
-//! `resume_renewal` retries until the member table is updated.
+//! A renewal that is interrupted before the new key is installed changes nothing. After that point
+//! it always completes. A peer that does not know the new key yet accepts it because the old key
+//! signed it (`peer`), and `resume_renewal` retries until the member table is updated.
 //!
-//! To renew another member's key, a member writes an empty row under `renewal_key`. That member renews its key and
-//! deletes the row, or writes the reason for a failure into it. `Identify` is the command that stores a member's key
-//! hash and hardware id in the member table.
+//! To renew another member's key, a member writes an empty row under `renewal_key`. That member
+//! renews its key and deletes the row, or writes the reason for a failure into it. `Identify` is
+//! the command that stores a member's key hash and hardware id in the member table.
 
-use std::{sync::PoisonError, time::Duration};
+use std::sync::PoisonError;
+use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::signal::unblock;
 use solder_base::types::{Bytes, Command, Error, LeaseId, MemberRow, NodeId, crash_point, hex};
 
 use super::InviteError;
+use crate::member::engine::core::Core;
+use crate::member::engine::event_loop::Engine;
 use crate::member::engine::handle::{CertificateHandle, Member};
-use crate::member::engine::{core::Core, event_loop::Engine, token_cache::RENEWAL_PREFIX};
+use crate::member::engine::token_cache::RENEWAL_PREFIX;
 use crate::member::requests::internal_keys::{delete_key, put};
 use crate::member::threads::token_feed::ACCESS_PREFIX;
 use crate::peer::{StagedKey, TlsIdentity};
@@ -38,15 +40,19 @@ impl CertificateHandle<'_> {
         let refused = InviteError::Refused;
         let key_guard = self.engine.key_lock.lock_arc().await;
         self.check_renewal()?;
-        // A member that was removed, or cannot reach the others, fails here, before anything has changed.
+        // A member that was removed, or cannot reach the others, fails here, before anything has
+        // changed.
         self.member.read_barrier().await?;
         let dir = self.engine.tls_dir();
-        let started = unblock(move || TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard)));
+        let started = smol::unblock(move || {
+            TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard))
+        });
         let ((tls, staged_key), key_guard) = started.await.map_err(refused)?;
-        let (mut tls, staged_key, certificate) = self.certify_key(tls, staged_key).await.map_err(refused)?;
+        let (mut tls, staged_key, certificate) =
+            self.certify_key(tls, staged_key).await.map_err(refused)?;
         let renewed = self.engine.renewed_tls.clone();
         // The thread finishes even if the client disconnects.
-        let saved = unblock(move || {
+        let saved = smol::unblock(move || {
             tls.finish_renewal(staged_key, &certificate)?;
             *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(tls);
             Ok(key_guard)
@@ -70,10 +76,12 @@ impl CertificateHandle<'_> {
         let row = renewal_key(id);
         self.member.internal_write(vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
         let refusal = |core: &Core| core.tokens.renewal(id).filter(|why| !why.is_empty()).cloned();
-        let is_finished = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
+        let is_finished =
+            |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
         self.engine.wait_with_timeout(RENEWAL_TIMEOUT, is_finished).await;
         let (key, why) = self.engine.with_core(|core| (key_of(core), refusal(core)));
-        // Delete the request, so that an offline member does not act on it when it returns much later.
+        // Delete the request, so that an offline member does not act on it when it returns much
+        // later.
         self.member.internal_write(vec![delete_key(&row)]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
@@ -91,7 +99,8 @@ impl CertificateHandle<'_> {
     pub(crate) async fn renew_on_request<T>(self) -> T {
         let me = self.member.id();
         loop {
-            let is_requested = |core: &Core| core.tokens.renewal(me).is_some_and(|why| why.is_empty());
+            let is_requested =
+                |core: &Core| core.tokens.renewal(me).is_some_and(|why| why.is_empty());
             self.member.auth().wait_until(is_requested).await;
             let result = match self.renew_key().await {
                 Ok(_) => self.member.internal_write(vec![delete_key(&renewal_key(me))]).await,
@@ -118,7 +127,9 @@ impl CertificateHandle<'_> {
             );
         }
         if self.engine.with_core(|core| core.member_table.cluster.forming != 0) {
-            return refused("the cluster is still forming. Renew keys after all its boards have joined");
+            return refused(
+                "the cluster is still forming. Renew keys after all its boards have joined",
+            );
         }
         // Only the kind of command matters for this check, so the key is empty.
         let command = identify_command(self.member, Bytes::new());
@@ -133,12 +144,13 @@ impl CertificateHandle<'_> {
         next: StagedKey,
     ) -> Result<(TlsIdentity, StagedKey, Bytes), String> {
         if !board.has_ca_key() {
-            let request = self.engine.with_peers(|peers| Ok(peers.request_certificate(next.public_key())))?;
+            let request =
+                self.engine.with_peers(|peers| Ok(peers.request_certificate(next.public_key())))?;
             let certificate = request.await?;
             return Ok((board, next, certificate));
         }
         let me = self.member.id();
-        let signed = unblock(move || {
+        let signed = smol::unblock(move || {
             let certificate = board.issue_certificate(&next.public_key(), me)?;
             Ok((board, next, certificate))
         });
@@ -160,7 +172,8 @@ impl CertificateHandle<'_> {
     async fn publish_key(self) -> Result<(), Error> {
         let me = self.member.id();
         let Some(key) = self.engine.own_key() else { return Ok(()) };
-        let listed = self.engine.with_core(|core| core.member_table.row(me).map(|row| row.key.clone()));
+        let listed =
+            self.engine.with_core(|core| core.member_table.row(me).map(|row| row.key.clone()));
         let Some(old) = listed.filter(|listed| *listed != key) else { return Ok(()) };
         self.engine.propose(&identify_command(self.member, key.clone())).await?;
         let hash = hex(&key);
@@ -177,12 +190,14 @@ fn renewal_key(member: NodeId) -> String {
     format!("{ACCESS_PREFIX}{RENEWAL_PREFIX}{member}")
 }
 
-/// Builds the command that registers `key`. If the member's row already has a key, its hardware ID is kept as it is. An
-/// ID that was cleared because another board has the same one must not be restored.
+/// Builds the command that registers `key`. If the member's row already has a key, its hardware ID
+/// is kept as it is. An ID that was cleared because another board has the same one must not be
+/// restored.
 pub(crate) fn identify_command(member: &Member, key: Bytes) -> Command {
     let (me, engine) = (member.id(), &member.engine);
     let has_key = |row: &&MemberRow| !row.key.is_empty();
-    let stored = engine.with_core(|core| Some(core.member_table.row(me).filter(has_key)?.board.clone()));
+    let stored =
+        engine.with_core(|core| Some(core.member_table.row(me).filter(has_key)?.board.clone()));
     let options = &engine.options;
     let detect = || Some(options.hardware.fingerprint(options.peer_network.as_ref()?.port()));
     let board = stored.or_else(detect).unwrap_or_default();
@@ -198,8 +213,13 @@ impl Engine {
         }
     }
 
-    /// Returns the key hash that belongs in the member table, or `None` if this board has no certified key.
+    /// Returns the key hash that belongs in the member table, or `None` if this board has no
+    /// certified key.
     fn own_key(&self) -> Option<Bytes> {
-        self.board_tls.borrow().as_ref().filter(|tls| tls.has_certificate()).map(TlsIdentity::key_hash)
+        self.board_tls
+            .borrow()
+            .as_ref()
+            .filter(|tls| tls.has_certificate())
+            .map(TlsIdentity::key_hash)
     }
 }

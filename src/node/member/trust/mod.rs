@@ -1,4 +1,5 @@
-//! Manages a member's keys and certificates: distribution of the CA key, key renewal, and the HTTPS certificate and CA.
+//! Manages a member's keys and certificates: distribution of the CA key, key renewal, and the HTTPS
+//! certificate and CA.
 
 pub(super) mod ca_key;
 pub(super) mod https_ca;

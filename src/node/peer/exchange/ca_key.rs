@@ -1,4 +1,5 @@
-//! Transfers the cluster's CA key between voters, so that boards can still join after a minority of voters is lost.
+//! Transfers the cluster's CA key between voters, so that boards can still join after a minority of
+//! voters is lost.
 //!
 //! ```text
 //!   client  | greeting: purpose CA key, as a member |
@@ -7,15 +8,15 @@
 //!
 //! Version 0.1 closes the connection after the first key.
 //!
-//! The requester must present the key that the member table lists for it, and must be a voter or about to become one.
-//! Only the leader marks members as about to be promoted, in its own table, one or two at a time. So other learners,
-//! guests and members on plain TCP never get the key.
+//! The requester must present the key that the member table lists for it, and must be a voter or
+//! about to become one. Only the leader marks members as about to be promoted, in its own table,
+//! one or two at a time. So other learners, guests and members on plain TCP never get the key.
 //!
 //! The requester verifies the received key against `ca.crt` (`TlsIdentity::install_ca_key`).
 
-use std::{io, rc::Rc};
+use std::io;
+use std::rc::Rc;
 
-use solder_base::signal::unblock;
 use solder_base::types::{Bytes, NodeId};
 
 use super::voters;
@@ -26,7 +27,8 @@ use crate::peer::tls::{PeerStream, TlsIdentity, stream};
 /// The CA key, and the HTTPS CA key if HTTPS has a separate CA.
 pub(crate) type CaKeys = (Bytes, Option<Bytes>);
 
-/// Requests the keys from each voter in turn, or just from `only`. The error lists the failure of each URL.
+/// Requests the keys from each voter in turn, or just from `only`. The error lists the failure of
+/// each URL.
 pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<CaKeys, String> {
     let exchange = async |stream: &mut PeerStream| {
         let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_FRAME_BYTES_MAX).await? else {
@@ -43,7 +45,8 @@ pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<
 
 /// Serves a request for the keys. The caller must apply a timeout.
 pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
-    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has the CA key.
+    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has
+    // the CA key.
     let refusal = shared.authorize_ca_request(theirs, &stream, true);
     let ca_keys = if refusal.is_none() { load_ca_keys(shared).await } else { None };
     // The member table may have changed while the keys were loaded.
@@ -57,7 +60,9 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
                 assert!(encoded.is_ok(), "a key has a few hundred bytes: {encoded:?}");
             }
             let member = theirs.from;
-            log::info!("sending the CA key to member {member}, which is a voter or about to become one");
+            log::info!(
+                "sending the CA key to member {member}, which is a voter or about to become one"
+            );
         }
         (refusal, _) => {
             shared.metrics.borrow_mut().refused += 1;
@@ -69,12 +74,13 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
 }
 
 async fn load_ca_keys(shared: &Shared) -> Option<CaKeys> {
-    let identity = load_identity(shared).await.inspect_err(|error| log::warn!("{error}")).ok()??;
+    let identity =
+        load_identity(shared).await.inspect_err(|error| log::warn!("{error}")).ok()??;
     Some((identity.ca_key()?, identity.https_ca_key()))
 }
 
 /// Reads this board's key directory on another thread, because the disk may be slow.
 pub(super) async fn load_identity(shared: &Shared) -> Result<Option<TlsIdentity>, String> {
     let Some(dir) = shared.key_dir() else { return Ok(None) };
-    unblock(move || TlsIdentity::open(&dir)).await
+    smol::unblock(move || TlsIdentity::open(&dir)).await
 }

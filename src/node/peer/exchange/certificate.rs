@@ -1,26 +1,32 @@
-//! Requests a certificate from a voter, either for a renewed member key or for the HTTPS listener. Members that do not
-//! hold the CA key need this, which includes all learners.
+//! Requests a certificate from a voter, either for a renewed member key or for the HTTPS listener.
+//! Members that do not hold the CA key need this, which includes all learners.
 //!
 //! ```text
 //!   client  | greeting: purpose certificate, as a member |          | frame: Certify, or CertifyListener |
 //!   server  | greeting, or a refusal                     |          | frame: Certificate |       both close
 //! ```
 //!
-//! The requester must present the key that the member table lists for it, and the certificate is issued for that member
-//! only. The certificate alone admits no board: the table keeps the old key until a Raft entry replaces it.
+//! The requester must present the key that the member table lists for it, and the certificate is
+//! issued for that member only. The certificate alone admits no board: the table keeps the old key
+//! until a Raft entry replaces it.
 
-use std::{io, path::PathBuf, rc::Rc};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
 
-use solder_base::signal::unblock;
 use solder_base::types::{Bytes, NodeId};
 
-use super::{ca_key::load_identity, voters};
+use super::ca_key::load_identity;
+use super::voters;
 use crate::peer::link::{Shared, read_frame, write_frame, write_greeting};
 use crate::peer::protocol::{CA_FRAME_BYTES_MAX, Frame, Greeting, Purpose};
 use crate::peer::tls::{PeerStream, TlsIdentity, stream};
 
 /// Asks for a certificate. Returns DER that the caller must check.
-pub(crate) async fn request_certificate(shared: Rc<Shared>, request: Frame) -> Result<Bytes, String> {
+pub(crate) async fn request_certificate(
+    shared: Rc<Shared>,
+    request: Frame,
+) -> Result<Bytes, String> {
     let exchange = async |stream: &mut PeerStream| {
         write_frame(stream, &request, CA_FRAME_BYTES_MAX).await?;
         match read_frame(stream, CA_FRAME_BYTES_MAX).await? {
@@ -33,14 +39,18 @@ pub(crate) async fn request_certificate(shared: Rc<Shared>, request: Frame) -> R
 
 /// Serves a certificate request. The caller must apply a timeout.
 pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Greeting) {
-    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has the CA key.
+    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has
+    // the CA key.
     let has_ca_key = shared.authorize_ca_request(theirs, &stream, true).is_none()
         && matches!(load_identity(shared).await, Ok(Some(identity)) if identity.has_ca_key());
     let refusal = shared.authorize_ca_request(theirs, &stream, has_ca_key);
     let ours = shared.greeting(theirs.from, Purpose::Certificate, refusal);
     if let Some(reason) = refusal {
         shared.metrics.borrow_mut().refused += 1;
-        shared.warn_throttled(&format!("refused to issue a certificate: {}", reason.describe(theirs, &ours)));
+        shared.warn_throttled(&format!(
+            "refused to issue a certificate: {}",
+            reason.describe(theirs, &ours)
+        ));
     }
     if write_greeting(&mut stream, &ours).await.is_err() {
         return;
@@ -48,12 +58,19 @@ pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Gree
     if refusal.is_none()
         && let Err(error) = handle_request(shared, &mut stream, theirs).await
     {
-        shared.warn_throttled(&format!("cannot issue a certificate for member {}: {error}", theirs.from));
+        shared.warn_throttled(&format!(
+            "cannot issue a certificate for member {}: {error}",
+            theirs.from
+        ));
     }
     stream::close_and_drain(stream).await;
 }
 
-async fn handle_request(shared: &Shared, stream: &mut PeerStream, theirs: &Greeting) -> Result<(), String> {
+async fn handle_request(
+    shared: &Shared,
+    stream: &mut PeerStream,
+    theirs: &Greeting,
+) -> Result<(), String> {
     let frame = read_frame(stream, CA_FRAME_BYTES_MAX).await.map_err(|error| error.to_string())?;
     let certificate = issue(shared.key_dir(), frame, theirs.from).await?;
     // The member table may have changed during signing.
@@ -70,7 +87,7 @@ async fn handle_request(shared: &Shared, stream: &mut PeerStream, theirs: &Greet
 /// Signs on another thread, because signing is slow on a small board.
 async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, String> {
     let dir = dir.ok_or("this board has no TLS keys")?;
-    let signing = unblock(move || {
+    let signing = smol::unblock(move || {
         let identity = TlsIdentity::open(&dir)?.ok_or("this board's TLS keys are missing")?;
         match &frame {
             Frame::Certify(public_key) => identity.issue_certificate(public_key, member),

@@ -1,4 +1,5 @@
-//! Short-lived connections for a single request: the member list, the CA key, a certificate, or joining.
+//! Short-lived connections for a single request: the member list, the CA key, a certificate, or
+//! joining.
 
 pub(super) mod ca_key;
 pub(super) mod certificate;

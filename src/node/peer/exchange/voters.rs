@@ -1,6 +1,7 @@
 //! Sends a request to each voter in turn until one succeeds.
 
-use std::{io, rc::Rc};
+use std::io;
+use std::rc::Rc;
 
 use futures_lite::io::AsyncWriteExt;
 use solder_base::types::NodeId;
@@ -9,8 +10,8 @@ use crate::peer::link::{Peer, Shared, dial};
 use crate::peer::protocol::{Purpose, with_timeout};
 use crate::peer::tls::PeerStream;
 
-/// Connects to each voter, or just to `only`, and runs `exchange` with a timeout until it succeeds. The error lists the
-/// failure of each URL. `what` names the requested item in error messages.
+/// Connects to each voter, or just to `only`, and runs `exchange` with a timeout until it succeeds.
+/// The error lists the failure of each URL. `what` names the requested item in error messages.
 pub(crate) async fn request_any<T>(
     shared: &Rc<Shared>,
     only: Option<NodeId>,
@@ -29,8 +30,9 @@ pub(crate) async fn request_any<T>(
                 let connected = dial::connect(shared, &peer, purpose, &url, addresses).await;
                 let (mut stream, _) = connected.map_err(|failure| failure.describe(&url))?;
                 let request = async {
-                    let response =
-                        exchange(&mut stream).await.map_err(|error| dial::describe(&url, &error))?;
+                    let response = exchange(&mut stream)
+                        .await
+                        .map_err(|error| dial::describe(&url, &error))?;
                     // The response has arrived, so errors while closing do not matter.
                     let _ = stream.close().await;
                     Ok(response)

@@ -1,16 +1,18 @@
 //! The part of a connection that other tasks use while its session runs.
 //!
-//! The *session* is the task that reads and writes the socket. The *greeting* is the first message that each side of a
-//! connection sends. A `Reminder` frame updates two flags of the greeting: that the receiver is one of only two voters,
-//! and that the sender's storage was rolled back.
+//! The *session* is the task that reads and writes the socket. The *greeting* is the first message
+//! that each side of a connection sends. A `Reminder` frame updates two flags of the greeting: that
+//! the receiver is one of only two voters, and that the sender's storage was rolled back.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use solder_base::{signal::Signal, types::ProcessStart};
+use solder_base::signal::Signal;
+use solder_base::types::ProcessStart;
 use solder_core::raft::PeerMemory;
 
-use crate::peer::protocol::{CloseReason, Greeting, compat::Capabilities};
+use crate::peer::protocol::compat::Capabilities;
+use crate::peer::protocol::{CloseReason, Greeting};
 use crate::peer::tls::PresentedKeys;
 
 /// The greetings of both sides.
@@ -20,7 +22,8 @@ pub(crate) struct Greetings {
     pub(crate) theirs: Greeting,
 }
 
-/// A handle to a running session. Other tasks use it to wake the writer, queue pings and close the connection.
+/// A handle to a running session. Other tasks use it to wake the writer, queue pings and close the
+/// connection.
 #[derive(Debug, Default)]
 pub(crate) struct Connection {
     pub(crate) id: u64,
@@ -46,7 +49,8 @@ pub(crate) struct Connection {
     /// A message was sent or received since the last tick.
     pub(super) had_traffic: Cell<bool>,
     idle_ticks: Cell<u32>,
-    /// The values of `PeerMemory::is_one_of_two` and `PeerMemory::is_rolled_back` that the other side was last sent.
+    /// The values of `PeerMemory::is_one_of_two` and `PeerMemory::is_rolled_back` that the other
+    /// side was last sent.
     sent_flags: Cell<(bool, bool)>,
 }
 
@@ -70,7 +74,8 @@ impl Connection {
         }
     }
 
-    /// Closes the connection and sends the reason to the other side. Only the first call has an effect.
+    /// Closes the connection and sends the reason to the other side. Only the first call has an
+    /// effect.
     pub(crate) fn close(&self, reason: CloseReason) {
         if self.close_reason.get().is_none() {
             self.close_reason.set(Some(reason));
@@ -89,7 +94,8 @@ impl Connection {
         self.wake_writer.notify();
     }
 
-    /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken for a fast one.
+    /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken
+    /// for a fast one.
     pub(crate) fn ping(&self) {
         self.ping_count.set(self.ping_count.get() + 1);
         self.queue_ping(self.ping_count.get());
@@ -116,8 +122,8 @@ impl Connection {
         })
     }
 
-    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent. Always false if the
-    /// peer cannot decode that frame.
+    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent.
+    /// Always false if the peer cannot decode that frame.
     pub(super) fn needs_reminder(&self, memory: &PeerMemory) -> bool {
         let flags = (memory.is_one_of_two, memory.is_rolled_back);
         self.capabilities.reminders && self.sent_flags.replace(flags) != flags

@@ -7,26 +7,32 @@
 //!
 //! A backoff or name lookup is cut short if the peer connects to this board or gets a new address.
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages such as heartbeats, and
-//! *bulk* for large ones. The *greeting* is the first message that each side of a connection sends. A *session* then
-//! carries messages until the connection ends. An *incarnation* is the random ID of a board's data directory, so it
-//! changes if the disk is wiped. A member is *recovered* when an operator makes a new cluster from its data.
+//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
+//! such as heartbeats, and *bulk* for large ones. The *greeting* is the first message that each
+//! side of a connection sends. A *session* then carries messages until the connection ends. An
+//! *incarnation* is the random ID of a board's data directory, so it changes if the disk is wiped.
+//! A member is *recovered* when an operator makes a new cluster from its data.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{io, rc::Rc, sync::Arc};
 
 use async_io::Async;
 use futures_lite::future::or;
-use smol::{channel::bounded, lock::Semaphore};
-use solder_base::collections::CompactSort as _;
-use solder_base::signal::{SpawnBoxed as _, returning, unblock, within};
-use solder_base::{input::Url, types::NodeId};
+use smol::channel::bounded;
+use smol::lock::Semaphore;
+use solder_base::input::Url;
+use solder_base::signal::{returning, within};
+use solder_base::types::NodeId;
 
-use super::{Greetings, Peer, PeerEvent, Shared, lane::Lane, read_greeting, session, write_greeting};
+use super::lane::Lane;
+use super::{Greetings, Peer, PeerEvent, Shared, read_greeting, session, write_greeting};
 use crate::peer::protocol::{LOOKUP_TIMEOUT, PeerRejection, Purpose, STABLE_AFTER, greeting_check};
+use crate::peer::tls::PeerStream;
 use crate::peer::tls::stream::{self, configure_socket};
-use crate::peer::tls::{PeerStream, verifier::is_certificate_error};
+use crate::peer::tls::verifier::is_certificate_error;
 
 /// Why an attempt failed.
 #[derive(derive_more::From)]
@@ -35,9 +41,11 @@ pub(crate) enum DialError {
     Io(io::Error),
     /// The greetings were not exchanged in time.
     TimedOut,
-    /// The peer's data directory has changed. The peer learns this from its own connection attempts.
+    /// The peer's data directory has changed. The peer learns this from its own connection
+    /// attempts.
     WipedDisk,
-    /// The other board did not present the member's key, so nothing that it sends is trusted, not even a refusal.
+    /// The other board did not present the member's key, so nothing that it sends is trusted, not
+    /// even a refusal.
     WrongKey,
     /// Like `WrongKey`, but the presented key belongs to this other member.
     OtherMember(NodeId),
@@ -68,13 +76,16 @@ impl DialError {
             Self::LeftCluster => {
                 format!("{url}: this member was recovered, and now belongs to another cluster")
             }
-            Self::Restored => format!("{url}: this member was restored, and now belongs to another cluster"),
+            Self::Restored => {
+                format!("{url}: this member was restored, and now belongs to another cluster")
+            }
             Self::Rejected { text, .. } => text.clone(),
         }
     }
 }
 
-/// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a link to its manual.
+/// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a
+/// link to its manual.
 pub(crate) fn error_text(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the peer closed the connection".into(),
@@ -101,12 +112,13 @@ pub(crate) async fn maintain(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpos
     Box::pin(reconnect_loop(shared, peer, purpose)).await;
 }
 
-/// Tries the peer's URLs in rotation. After any failure other than an I/O error or a timeout, the backoff jumps to its
-/// maximum, because a quick retry would fail in the same way.
+/// Tries the peer's URLs in rotation. After any failure other than an I/O error or a timeout, the
+/// backoff jumps to its maximum, because a quick retry would fail in the same way.
 async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let lane = peer.lane(purpose);
     // A restarted process serves again within moments, so the first pause is short.
-    let mut backoff = solder_base::types::Backoff::new(Duration::from_millis(50), shared.limits.redial_max);
+    let mut backoff =
+        solder_base::types::Backoff::new(Duration::from_millis(50), shared.limits.redial_max);
     let mut last_warning = String::new();
     let mut attempt = 0;
     loop {
@@ -144,9 +156,14 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     }
 }
 
-/// Runs the session in its own task, so that it can still send `Bye` if the dial task is cancelled because the peer was
-/// removed.
-async fn run_session(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: PeerStream, greetings: Greetings) {
+/// Runs the session in its own task, so that it can still send `Bye` if the dial task is cancelled
+/// because the peer was removed.
+async fn run_session(
+    shared: &Rc<Shared>,
+    peer: &Rc<Peer>,
+    stream: PeerStream,
+    greetings: Greetings,
+) {
     let (done, ended) = bounded::<()>(1);
     let (task_shared, peer) = (shared.clone(), peer.clone());
     let task = async move {
@@ -154,12 +171,13 @@ async fn run_session(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: PeerStream, g
         session::run(task_shared, peer, stream, is_outbound, greetings).await;
         drop(done);
     };
-    shared.executor.spawn_boxed(task).detach();
+    shared.executor.spawn(task).detach();
     // Nothing is ever sent: this waits until the sender is dropped.
     let _ = ended.recv().await;
 }
 
-/// Waits until a connection is needed. New messages, lost connections and member table changes can cause that.
+/// Waits until a connection is needed. New messages, lost connections and member table changes can
+/// cause that.
 async fn wait_until_needed(peer: &Peer, lane: &Lane) {
     let is_needed = || {
         let is_wanted = peer.keeps_alive(lane.purpose) || !lane.queue.borrow().is_empty();
@@ -171,8 +189,8 @@ async fn wait_until_needed(peer: &Peer, lane: &Lane) {
 }
 
 /// Handles a failed attempt. `last_warning` ensures that a repeated failure is logged only once.
-/// Unless the lane has another connection, its queue drops its data. Notifies the engine if the peer
-/// rejected this board or has left the cluster.
+/// Unless the lane has another connection, its queue drops its data. Notifies the engine if the
+/// peer rejected this board or has left the cluster.
 fn handle_failure(
     shared: &Shared,
     peer: &Peer,
@@ -188,12 +206,14 @@ fn handle_failure(
     }
     let text = format!("cannot connect with member {}: {}", peer.id, failure.describe(url));
     if let DialError::OtherMember(_) = failure {
-        // A board that lost its disk has rejoined as another member. Stop dialling this address for the old member
-        // until the table changes.
+        // A board that lost its disk has rejoined as another member. Stop dialling this address for
+        // the old member until the table changes.
         log::debug!("{text}");
         peer.urls.borrow_mut().retain(|other| other != url);
-    } else if matches!(failure, DialError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof) {
-        // A peer closes silently if it has just started and knows no members yet, or if it is shutting down.
+    } else if matches!(failure, DialError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof)
+    {
+        // A peer closes silently if it has just started and knows no members yet, or if it is
+        // shutting down.
         log::debug!("{text}");
     } else if text != *last_warning {
         log::warn!("{text}");
@@ -207,11 +227,11 @@ fn handle_failure(
     }
 }
 
-/// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `resolved` is the result of
-/// `resolve`.
+/// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `resolved`
+/// is the result of `resolve`.
 ///
-/// The peer's key is checked before anything is sent. In the response, a split by recovery and a wiped disk are
-/// reported in preference to the plain rejection that they cause.
+/// The peer's key is checked before anything is sent. In the response, a split by recovery and a
+/// wiped disk are reported in preference to the plain rejection that they cause.
 pub(crate) async fn connect(
     shared: &Shared,
     peer: &Peer,
@@ -245,23 +265,34 @@ pub(crate) async fn connect(
         write_greeting(&mut stream, &ours).await?;
         let theirs = read_greeting(&mut stream).await?;
         match greeting_check::check_response(&ours, &theirs) {
-            _ if greeting_check::is_split_by_recovery(&ours, &theirs) => Err(DialError::LeftCluster),
+            _ if greeting_check::is_split_by_recovery(&ours, &theirs) => {
+                Err(DialError::LeftCluster)
+            }
             Some(PeerRejection::Restored) => Err(DialError::Restored),
             None if !peer.check_incarnation(theirs.incarnation) => Err(DialError::WipedDisk),
-            // The peer's `NotMember` is a result of its changed data directory, which it can see from this board's
-            // greeting.
-            Some(PeerRejection::NotMember) if greeting_check::is_wrong_incarnation(&theirs, &ours) => {
+            // The peer's `NotMember` is a result of its changed data directory, which it can see
+            // from this board's greeting.
+            Some(PeerRejection::NotMember)
+                if greeting_check::is_wrong_incarnation(&theirs, &ours) =>
+            {
                 Err(DialError::WipedDisk)
             }
             None => Ok((stream, Greetings { ours, theirs })),
-            Some(reason) => Err(DialError::Rejected { reason, text: reason.describe(&ours, &theirs) }),
+            Some(reason) => {
+                Err(DialError::Rejected { reason, text: reason.describe(&ours, &theirs) })
+            }
         }
     };
     within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
 }
 
 /// Asks a board with this cluster's CA but an unknown key whether it was restored from a backup.
-async fn is_restored(shared: &Shared, peer: &Peer, purpose: Purpose, stream: &mut PeerStream) -> bool {
+async fn is_restored(
+    shared: &Shared,
+    peer: &Peer,
+    purpose: Purpose,
+    stream: &mut PeerStream,
+) -> bool {
     // The greeting names no receiver, so that no board accepts it as a member's connection.
     let mut ours = shared.greeting(NodeId(0), purpose, None);
     ours.your_incarnation = peer.incarnation.get();
@@ -321,19 +352,21 @@ pub(crate) async fn resolve(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<V
     if let Ok(address) = url.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, url.port)]);
     }
-    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("timed out resolving {}", url.host));
+    let timed_out =
+        || io::Error::new(io::ErrorKind::TimedOut, format!("timed out resolving {}", url.host));
     within(LOOKUP_TIMEOUT, resolve_blocking(lookups, url)).await.ok_or_else(timed_out)?
 }
 
-/// Calls the blocking system resolver on another thread. IPv4 addresses come first, as when binding. A semaphore limits
-/// concurrent lookups. Each lookup holds its permit until the resolver returns, even if the caller has given up.
+/// Calls the blocking system resolver on another thread. IPv4 addresses come first, as when
+/// binding. A semaphore limits concurrent lookups. Each lookup holds its permit until the resolver
+/// returns, even if the caller has given up.
 async fn resolve_blocking(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
     let permit = lookups.acquire_arc().await;
     let (host, port) = (url.host.clone(), url.port);
-    unblock(move || {
+    smol::unblock(move || {
         let _permit = permit;
         let mut addresses: Vec<SocketAddr> = (host.as_str(), port).to_socket_addrs()?.collect();
-        addresses.compact_sort_by_key(SocketAddr::is_ipv6);
+        addresses.sort_by_key(SocketAddr::is_ipv6);
         Ok(addresses)
     })
     .await

@@ -1,4 +1,5 @@
-//! Reads and writes single greetings and frames. Established sessions use buffered I/O instead: see `session`.
+//! Reads and writes single greetings and frames. Established sessions use buffered I/O instead: see
+//! `session`.
 
 use std::{fmt, io};
 
@@ -8,7 +9,8 @@ use crate::peer::protocol::{
     FRAME_HEADER_BYTES, Frame, GREETING_BYTES_MAX, GREETING_HEAD_BYTES, Greeting, GreetingError,
     MEMBER_LIST_BYTES_MAX, Purpose, greeting_check,
 };
-use crate::peer::tls::{PeerStream, stream::send};
+use crate::peer::tls::PeerStream;
+use crate::peer::tls::stream::send;
 
 pub(crate) async fn read_greeting(stream: &mut PeerStream) -> io::Result<Greeting> {
     let invalid = |error: GreetingError| io::Error::new(io::ErrorKind::InvalidData, error);
@@ -25,8 +27,9 @@ pub(crate) async fn write_greeting(stream: &mut PeerStream, greeting: &Greeting)
 
 /// Reads exactly one frame, without reading ahead.
 pub(crate) async fn read_frame(stream: &mut PeerStream, bytes_max: u32) -> io::Result<Frame> {
-    let invalid =
-        |what: &dyn fmt::Display| io::Error::other(format!("cannot read the peer's message: {what}"));
+    let invalid = |what: &dyn fmt::Display| {
+        io::Error::other(format!("cannot read the peer's message: {what}"))
+    };
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
     stream.read_exact(&mut bytes).await?;
     let length = Frame::length(&bytes, bytes_max).map_err(|error| invalid(&error))?;
@@ -36,13 +39,18 @@ pub(crate) async fn read_frame(stream: &mut PeerStream, bytes_max: u32) -> io::R
     decoded.map(|(frame, _)| frame).ok_or_else(|| invalid(&"the frame is truncated"))
 }
 
-pub(crate) async fn write_frame(stream: &mut PeerStream, frame: &Frame, bytes_max: u32) -> io::Result<()> {
+pub(crate) async fn write_frame(
+    stream: &mut PeerStream,
+    frame: &Frame,
+    bytes_max: u32,
+) -> io::Result<()> {
     let mut bytes = Vec::new();
     frame.encode(&mut bytes, bytes_max).map_err(io::Error::other)?;
     send(stream, &bytes).await
 }
 
-/// Exchanges greetings as a non-member. Returns the other side's greeting, or its reason for rejecting.
+/// Exchanges greetings as a non-member. Returns the other side's greeting, or its reason for
+/// rejecting.
 pub(crate) async fn greet_anonymously(
     stream: &mut PeerStream,
     purpose: Purpose,
@@ -50,9 +58,9 @@ pub(crate) async fn greet_anonymously(
     let ours = Greeting::anonymous(purpose, MEMBER_LIST_BYTES_MAX);
     write_greeting(stream, &ours).await?;
     let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => {
-            io::Error::other("the peer closed the connection without a response. It may run an older version")
-        }
+        io::ErrorKind::UnexpectedEof => io::Error::other(
+            "the peer closed the connection without a response. It may run an older version",
+        ),
         _ => error,
     })?;
     let refusal = greeting_check::check_anonymous(&ours, &theirs);

@@ -1,11 +1,13 @@
 //! The queue of events from peers to the engine.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::mem;
 use std::task::{Poll, Waker};
-use std::{future::poll_fn, mem};
 
 use solder_base::types::NodeId;
-use solder_core::{raft::PeerMemory, replica::PeerMessage};
+use solder_core::raft::PeerMemory;
+use solder_core::replica::PeerMessage;
 
 use crate::peer::protocol::PeerRejection;
 
@@ -13,29 +15,32 @@ use crate::peer::protocol::PeerRejection;
 #[derive(Debug)]
 pub enum PeerEvent {
     Received(PeerMessage),
-    /// The peer has connected, and reports what it remembers about this board. This event precedes all its messages.
+    /// The peer has connected, and reports what it remembers about this board. This event precedes
+    /// all its messages.
     MemoryReport {
         by: NodeId,
         memory: PeerMemory,
     },
     /// The peer now has an urgent connection, and had none before.
     Connected(NodeId),
-    /// The peer closed the last urgent connection, so its process has exited or is about to. A network failure does not
-    /// cause this event.
+    /// The peer closed the last urgent connection, so its process has exited or is about to. A
+    /// network failure does not cause this event.
     Disconnected(NodeId),
-    /// A member rejects or closes this board's connections for a non-transient reason. Sent once for each reason.
+    /// A member rejects or closes this board's connections for a non-transient reason. Sent once
+    /// for each reason.
     Rejected {
         by: NodeId,
         reason: PeerRejection,
     },
-    /// A caller from this cluster knows this board's ID with a different incarnation (data directory). The caller is
-    /// not necessarily a member.
+    /// A caller from this cluster knows this board's ID with a different incarnation (data
+    /// directory). The caller is not necessarily a member.
     IncarnationMismatch {
         by: NodeId,
         /// The caller knows a leader, so its cluster has a quorum.
         has_leader: bool,
     },
-    /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to connect to it.
+    /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to
+    /// connect to it.
     LeftCluster(NodeId),
     /// The board at a member's address says that it was restored from a backup of this cluster. It
     /// has a new key, so it cannot prove that. Sent at each attempt to connect to the member.
@@ -47,7 +52,8 @@ pub enum PeerEvent {
     },
 }
 
-/// The events of all peers, waiting for the engine. Sessions stop reading while the size limit is reached.
+/// The events of all peers, waiting for the engine. Sessions stop reading while the size limit is
+/// reached.
 #[derive(Default)]
 pub(crate) struct PeerInbox {
     events: RefCell<Vec<PeerEvent>>,
@@ -83,7 +89,8 @@ impl PeerInbox {
         .await;
     }
 
-    /// Takes all events, in the order in which each connection received them. `waker` is woken once when more arrive.
+    /// Takes all events, in the order in which each connection received them. `waker` is woken once
+    /// when more arrive.
     pub(crate) fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
         *self.waker.borrow_mut() = Some(waker.clone());
         self.bytes.set(0);

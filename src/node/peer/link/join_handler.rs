@@ -1,17 +1,20 @@
-//! The trait through which the transport passes join requests to the member, which decides whether to admit a board.
+//! The trait through which the transport passes join requests to the member, which decides whether
+//! to admit a board.
 
 use std::pin::Pin;
 
-use crate::peer::protocol::{JoinRequest, JoinResponse, join_proof::JoinVerifier};
+use crate::peer::protocol::join_proof::JoinVerifier;
+use crate::peer::protocol::{JoinRequest, JoinResponse};
 
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Knows the tokens and admits boards. Passed to [`crate::peer::Peers::set_join_handler`].
 pub trait JoinHandler {
-    /// Returns the stored secret or public key of this token. The error says in one line why the token is unusable.
+    /// Returns the stored secret or public key of this token. The error says in one line why the
+    /// token is unusable.
     fn verifier(&self, token: &str) -> LocalBoxFuture<'_, Result<JoinVerifier, String>>;
 
-    /// Admits a board that has proven that it knows the secret. The token may have expired since, and the request may
-    /// be a retry. Each key is admitted only once.
+    /// Admits a board that has proven that it knows the secret. The token may have expired since,
+    /// and the request may be a retry. Each key is admitted only once.
     fn admit(&self, token: &str, request: JoinRequest) -> LocalBoxFuture<'_, JoinResponse>;
 }

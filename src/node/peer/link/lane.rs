@@ -1,7 +1,7 @@
 //! A lane is the urgent or the bulk channel to one peer.
 //!
-//! The urgent lane carries small messages such as heartbeats, so that they never wait behind the large ones in the bulk
-//! lane. Both boards may dial, so a lane can have several connections.
+//! The urgent lane carries small messages such as heartbeats, so that they never wait behind the
+//! large ones in the bulk lane. Both boards may dial, so a lane can have several connections.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -9,10 +9,12 @@ use std::rc::Rc;
 use solder_base::signal::Signal;
 use solder_core::replica::PeerMessage;
 
-use super::{connection::Connection, queue::SendQueue};
+use super::connection::Connection;
+use super::queue::SendQueue;
 use crate::peer::protocol::{CloseReason, Purpose};
 
-/// A send queue and the connections that can carry it. Only one connection at a time sends the queued messages.
+/// A send queue and the connections that can carry it. Only one connection at a time sends the
+/// queued messages.
 #[derive(Default)]
 pub(crate) struct Lane {
     pub(crate) purpose: Purpose,
@@ -54,11 +56,14 @@ impl Lane {
         self.sends_on.get() == Some(id)
     }
 
-    /// Adds a connection, closes older ones in the same direction, and chooses again which one to send on.
+    /// Adds a connection, closes older ones in the same direction, and chooses again which one to
+    /// send on.
     pub(crate) fn add(&self, connection: Rc<Connection>) {
-        // A peer that reconnects has lost its old connection. An impostor has the same effect, which shows up in the
-        // log.
-        for old in self.connections.borrow().iter().filter(|old| old.is_outbound == connection.is_outbound) {
+        // A peer that reconnects has lost its old connection. An impostor has the same effect,
+        // which shows up in the log.
+        for old in
+            self.connections.borrow().iter().filter(|old| old.is_outbound == connection.is_outbound)
+        {
             old.close(CloseReason::Replaced);
         }
         if !connection.is_outbound {
@@ -69,8 +74,8 @@ impl Lane {
         self.select_active();
     }
 
-    /// Removes a connection. Returns true if it was the last one.
-    /// If messages in flight may be lost, drops the queued data, which the peer would reject without them.
+    /// Removes a connection. Returns true if it was the last one. If messages in flight may be
+    /// lost, drops the queued data, which the peer would reject without them.
     pub(crate) fn remove(&self, closed: &Connection) -> bool {
         self.connections.borrow_mut().retain(|connection| connection.id != closed.id);
         let was_active = self.sends_on(closed.id);
@@ -83,8 +88,8 @@ impl Lane {
         !self.is_connected()
     }
 
-    /// Chooses the connection to send on: the newest that the member with the smaller ID dialled, or else the newest.
-    /// An open connection always ranks above one that is closing.
+    /// Chooses the connection to send on: the newest that the member with the smaller ID dialled,
+    /// or else the newest. An open connection always ranks above one that is closing.
     fn select_active(&self) {
         let rank = |connection: &&Rc<Connection>| {
             let is_preferred = connection.is_outbound == self.prefers_outbound;

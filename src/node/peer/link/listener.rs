@@ -4,7 +4,8 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 use async_io::Async;
-use solder_base::{input::Url, system};
+use solder_base::input::Url;
+use solder_base::system;
 
 /// A bound address.
 pub struct PeerListener {
@@ -19,13 +20,16 @@ impl PeerListener {
         PeerListener::bind_with(url, system::listen)
     }
 
-    /// Like `bind`, but also works for an address that this board does not have yet. Peers can connect once the address
-    /// is assigned.
+    /// Like `bind`, but also works for an address that this board does not have yet. Peers can
+    /// connect once the address is assigned.
     pub fn bind_early(url: &Url) -> Result<PeerListener, String> {
         PeerListener::bind_with(url, system::listen_freebind)
     }
 
-    fn bind_with(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> Result<Self, String> {
+    fn bind_with(
+        url: &Url,
+        listen: fn(SocketAddr) -> io::Result<TcpListener>,
+    ) -> Result<Self, String> {
         let explain = |error| system::explain_bind_error(url, "--listen-peer-urls", &error);
         let listener = bind(url, listen).map_err(explain)?;
         if !url.is_tls && !url.is_loopback() {
@@ -46,7 +50,8 @@ impl PeerListener {
 fn bind(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> io::Result<PeerListener> {
     let addresses = (url.host.as_str(), url.port).to_socket_addrs()?;
     // Like Go programs, bind a name by its IPv4 address if it has one.
-    let address = addresses.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let address =
+        addresses.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable)?;
     let socket = listen(address)?;
     let address = socket.local_addr()?;
     Ok(PeerListener { socket: Async::new(socket)?, is_tls: url.is_tls, address })

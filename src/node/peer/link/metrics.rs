@@ -37,7 +37,8 @@ pub type RoundTrips = Histogram<100, 16>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcceptMetrics {
     pub accepted: u64,
-    /// Connections that failed before a valid greeting: no TLS, an untrusted certificate, no greeting, or a timeout.
+    /// Connections that failed before a valid greeting: no TLS, an untrusted certificate, no
+    /// greeting, or a timeout.
     pub handshakes_failed: u64,
     /// Connections that were evicted by newer ones before they sent a greeting.
     pub evicted: u64,

@@ -15,8 +15,14 @@ mod reachability;
 pub(super) mod session;
 mod shared;
 
-pub(super) use self::framing::{greet_anonymously, read_frame, read_greeting, write_frame, write_greeting};
+pub(super) use self::connection::Greetings;
+pub(super) use self::framing::{
+    greet_anonymously, read_frame, read_greeting, write_frame, write_greeting,
+};
+pub use self::inbox::PeerEvent;
 pub use self::join_handler::{JoinHandler, LocalBoxFuture};
+pub use self::listener::PeerListener;
 pub use self::metrics::{AcceptMetrics, PeerMetrics, RoundTrips};
-pub(super) use self::{connection::Greetings, peer::Peer, shared::Shared};
-pub use self::{inbox::PeerEvent, listener::PeerListener, reachability::PeerReachability};
+pub(super) use self::peer::Peer;
+pub use self::reachability::PeerReachability;
+pub(super) use self::shared::Shared;

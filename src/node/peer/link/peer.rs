@@ -8,15 +8,15 @@
 //!   Transfer  -------------------------------------> bulk
 //! ```
 //!
-//! Raft rejects Appends that arrive out of order and falls back to probing. So Appends return to the urgent lane only
-//! after the peer has received all Appends in the bulk lane.
+//! Raft rejects Appends that arrive out of order and falls back to probing. So Appends return to
+//! the urgent lane only after the peer has received all Appends in the bulk lane.
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages such as heartbeats, and
-//! *bulk* for large ones. A `Transfer` is part of a copy of the store. The *greeting* is the first message that each
-//! side of a connection sends.
+//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
+//! such as heartbeats, and *bulk* for large ones. A `Transfer` is part of a copy of the store. The
+//! *greeting* is the first message that each side of a connection sends.
 //!
-//! `Peer` also checks the peer's identity against the member table: its key and its *incarnation*, the random ID of its
-//! data directory. It closes connections that no longer match.
+//! `Peer` also checks the peer's identity against the member table: its key and its *incarnation*,
+//! the random ID of its data directory. It closes connections that no longer match.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -28,7 +28,9 @@ use solder_base::types::{Bytes, EntryId, NodeId, ProcessStart};
 use solder_core::raft::{Envelope, Message, PeerMemory};
 use solder_core::replica::PeerMessage;
 
-use super::{PeerMetrics, connection::Connection, lane::Lane};
+use super::PeerMetrics;
+use super::connection::Connection;
+use super::lane::Lane;
 use crate::peer::protocol::{CloseReason, Purpose, URGENT_BYTES_MAX, wire_bytes};
 use crate::peer::tls::PresentedKeys;
 
@@ -37,15 +39,16 @@ use crate::peer::tls::PresentedKeys;
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) urls: RefCell<Vec<Url>>,
-    /// Since when the urgent connection is kept open even when it is idle. `None` if it is not kept open.
+    /// Since when the urgent connection is kept open even when it is idle. `None` if it is not kept
+    /// open.
     pub(crate) keep_alive_since: Cell<Option<Instant>>,
-    /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a board with a wiped disk
-    /// gets a new member ID.
+    /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a
+    /// board with a wiped disk gets a new member ID.
     pub(crate) incarnation: Cell<u64>,
     /// What this board remembers about the peer. It is sent to the peer in each greeting.
     pub(crate) memory: Cell<PeerMemory>,
-    /// SHA-256 of the peer's public key, from the member table. Empty if the peer is authenticated by certificate
-    /// files, or not at all.
+    /// SHA-256 of the peer's public key, from the member table. Empty if the peer is authenticated
+    /// by certificate files, or not at all.
     key: RefCell<Bytes>,
     /// The peer is a voter or about to become one, according to the member table.
     pub(crate) is_voter: Cell<bool>,
@@ -63,8 +66,8 @@ pub(crate) struct Peer {
     pub(super) reported_lost: Cell<bool>,
     /// Since when there has been an urgent connection without a break. `None` if there is none now.
     pub(super) active_since: Cell<Option<Instant>>,
-    /// The time when the last urgent connection ended, or when this peer was added if there was none yet.
-    /// `None` while there is an urgent connection.
+    /// The time when the last urgent connection ended, or when this peer was added if there was
+    /// none yet. `None` while there is an urgent connection.
     pub(super) inactive_since: Cell<Option<Instant>>,
     /// When the peer last sent anything.
     pub(super) responded_at: Cell<Option<Instant>>,
@@ -84,10 +87,12 @@ impl Peer {
 
     /// Tells whether to keep a connection even if there is nothing to send.
     pub(crate) fn keeps_alive(&self, purpose: Purpose) -> bool {
-        self.keep_alive_since.get().is_some() && (purpose == Purpose::Urgent || self.keep_bulk_alive.get())
+        self.keep_alive_since.get().is_some()
+            && (purpose == Purpose::Urgent || self.keep_bulk_alive.get())
     }
 
-    /// Takes the incarnation from the member table, which overrides an earlier greeting. 0: the table has none.
+    /// Takes the incarnation from the member table, which overrides an earlier greeting. 0: the
+    /// table has none.
     pub(crate) fn set_incarnation(&self, listed: u64) {
         if listed == 0 || listed == self.incarnation.get() {
             return;
@@ -97,7 +102,8 @@ impl Peer {
         }
     }
 
-    /// Checks the incarnation in a greeting, and adopts it if none is known yet. Returns false on a mismatch.
+    /// Checks the incarnation in a greeting, and adopts it if none is known yet. Returns false on a
+    /// mismatch.
     pub(super) fn check_incarnation(&self, incarnation: u64) -> bool {
         if self.incarnation.get() == 0 {
             self.incarnation.set(incarnation);
@@ -105,24 +111,24 @@ impl Peer {
         self.incarnation.get() == incarnation
     }
 
-    /// Closes connections from earlier runs of the peer's process. Their unread messages are discarded, because the
-    /// process that sent them can no longer learn the outcome.
+    /// Closes connections from earlier runs of the peer's process. Their unread messages are
+    /// discarded, because the process that sent them can no longer learn the outcome.
     pub(crate) fn close_stale_connections(&self, start: ProcessStart) {
         for old in self.connections().iter().filter(|old| old.peer_start != start) {
             old.close(CloseReason::Replaced);
         }
     }
 
-    /// Records the peer's current `ProcessStart` once it has sent a frame, which shows that it has read this board's
-    /// greeting. Later greetings then need not mention its earlier starts.
+    /// Records the peer's current `ProcessStart` once it has sent a frame, which shows that it has
+    /// read this board's greeting. Later greetings then need not mention its earlier starts.
     pub(super) fn record_start(&self, connection: &Connection) {
         if connection.peer_start != ProcessStart::NONE && connection.close_reason().is_none() {
             self.memory.set(PeerMemory { start: connection.peer_start, ..self.memory.get() });
         }
     }
 
-    /// Updates `memory` with the promises in a Raft message from the peer. `term_start` is the first entry of the
-    /// latest term in which this board has led.
+    /// Updates `memory` with the promises in a Raft message from the peer. `term_start` is the
+    /// first entry of the latest term in which this board has led.
     pub(super) fn record_message(&self, envelope: &Envelope, term_start: Option<EntryId>) {
         let mut memory = self.memory.get();
         memory.observe(envelope, term_start);
@@ -142,7 +148,8 @@ impl Peer {
         }
     }
 
-    /// Whether the presented key identifies this peer. If the table lists no key, any key is accepted.
+    /// Whether the presented key identifies this peer. If the table lists no key, any key is
+    /// accepted.
     pub(crate) fn key_matches(&self, presented: Option<&PresentedKeys>) -> bool {
         let key = self.key.borrow();
         key.is_empty() || presented.is_some_and(|presented| presented.contains(&key))
@@ -195,7 +202,8 @@ impl Peer {
         if !is_bulk_append {
             return if is_large { Purpose::Bulk } else { Purpose::Urgent };
         }
-        // While the bulk lane is down, a large Append is dropped, so the following ones need not go by bulk.
+        // While the bulk lane is down, a large Append is dropped, so the following ones need not go
+        // by bulk.
         if !self.lane(Purpose::Bulk).queue.borrow().is_down() {
             let number = self.next_bulk_append.get();
             self.next_bulk_append.set(number + 1);
@@ -204,7 +212,8 @@ impl Peer {
         Purpose::Bulk
     }
 
-    /// Called when the bulk queue is drained. Sends a ping, whose pong confirms that the Appends have arrived.
+    /// Called when the bulk queue is drained. Sends a ping, whose pong confirms that the Appends
+    /// have arrived.
     pub(super) fn on_bulk_drained(&self, connection: &Connection) {
         if let Some(number) = self.last_bulk_append.get() {
             connection.queue_ping(number);
@@ -218,7 +227,8 @@ impl Peer {
         }
     }
 
-    /// Called when in-flight bulk Appends are lost. Raft will probe anyway, so Appends may use the urgent lane again.
+    /// Called when in-flight bulk Appends are lost. Raft will probe anyway, so Appends may use the
+    /// urgent lane again.
     pub(super) fn on_bulk_lost(&self) {
         self.last_bulk_append.set(None);
     }
@@ -236,7 +246,8 @@ impl Peer {
     pub(crate) fn metrics(&self) -> PeerMetrics {
         let counters = self.counters.borrow().clone();
         let dropped: u64 = self.lanes.iter().map(|lane| lane.queue.borrow().dropped()).sum();
-        let is_active = self.lane(Purpose::Urgent).is_connected() && self.unresponsive_since().is_none();
+        let is_active =
+            self.lane(Purpose::Urgent).is_connected() && self.unresponsive_since().is_none();
         PeerMetrics {
             id: self.id,
             is_active,
@@ -249,15 +260,17 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{Bytes, Entry, EntryId, Index, Payload, ProposalId, Term};
+
+    use super::*;
 
     fn raft(message: Message) -> PeerMessage {
         PeerMessage::Raft(Envelope { from: NodeId(1), to: NodeId(2), term: Term(1), message })
     }
 
     fn append(bytes: usize) -> PeerMessage {
-        let payload = Payload::Command { id: ProposalId::default(), data: Bytes::from(vec![0; bytes]) };
+        let payload =
+            Payload::Command { id: ProposalId::default(), data: Bytes::from(vec![0; bytes]) };
         let entries = vec![Entry { id: EntryId::new(1, 1), payload }];
         raft(Message::Append { prev: EntryId::default(), entries, commit: Index(0) })
     }
@@ -275,7 +288,8 @@ mod tests {
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Bulk, "number 2: 1 may be under way");
         peer.on_bulk_acked(2);
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent);
-        let propose = raft(Message::Propose { id: ProposalId::default(), data: vec![0; large].into() });
+        let propose =
+            raft(Message::Propose { id: ProposalId::default(), data: vec![0; large].into() });
         assert_eq!(peer.choose_lane(&propose), Purpose::Bulk);
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent, "proposals bind nobody");
         peer.lane(Purpose::Bulk).queue.borrow_mut().mark_down();

@@ -7,23 +7,28 @@
 //!
 //! Raft tolerates the loss of any message, so the queue drops the messages whose loss costs least.
 //!
-//! - A message replaces a queued message that it supersedes (`supersedes`). A peer that was unreachable for a while
-//!   gets the newest heartbeat, not two hundred.
-//! - Control messages overtake data. They never depend on earlier data: a heartbeat refers only to acknowledged
-//!   entries, and Raft tolerates reordering.
-//! - If there are too many control messages, the oldest is dropped. Its sender has repeated it since.
-//! - If there is too much data, the newest message is dropped. The data is a contiguous run of entries, and the peer
-//!   would reject the rest without its beginning. The limit is above Raft's window, so a leader reaches it only by
-//!   retransmitting.
-//! - If the connection is lost, all data is dropped. Raft probes, and continues from the index that the peer reports.
-//! - While a peer is unreachable, the queue keeps no data, and only the newest control message of each kind.
+//! - A message replaces a queued message that it supersedes (`supersedes`). A peer that was
+//!   unreachable for a while gets the newest heartbeat, not two hundred.
+//! - Control messages overtake data. They never depend on earlier data: a heartbeat refers only to
+//!   acknowledged entries, and Raft tolerates reordering.
+//! - If there are too many control messages, the oldest is dropped. Its sender has repeated it
+//!   since.
+//! - If there is too much data, the newest message is dropped. The data is a contiguous run of
+//!   entries, and the peer would reject the rest without its beginning. The limit is above Raft's
+//!   window, so a leader reaches it only by retransmitting.
+//! - If the connection is lost, all data is dropped. Raft probes, and continues from the index that
+//!   the peer reports.
+//! - While a peer is unreachable, the queue keeps no data, and only the newest control message of
+//!   each kind.
 //!
-//! Raft's flow control need not know how full this queue is. Its window counts all unacknowledged data, including what
-//! is queued here.
+//! Raft's flow control need not know how full this queue is. Its window counts all unacknowledged
+//! data, including what is queued here.
 //!
-//! A *lane* is one of the two channels to a peer, urgent or bulk. A *transfer* copies the store to a peer.
+//! A *lane* is one of the two channels to a peer, urgent or bulk. A *transfer* copies the store to
+//! a peer.
 
-use std::{collections::VecDeque, mem::discriminant};
+use std::collections::VecDeque;
+use std::mem::discriminant;
 
 use solder_core::raft::{Envelope, Message, RelayMessage};
 use solder_core::replica::PeerMessage;
@@ -108,7 +113,8 @@ impl SendQueue {
         self.is_down = false;
     }
 
-    /// Drops the queued data after a lost connection. Earlier data did not arrive, so the peer would reject it.
+    /// Drops the queued data after a lost connection. Earlier data did not arrive, so the peer
+    /// would reject it.
     pub(crate) fn drop_data(&mut self) {
         self.dropped += self.data.len() as u64;
         self.data.clear();
@@ -154,8 +160,8 @@ fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
 fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     match (new, old) {
         (PeerMessage::Raft(new), PeerMessage::Raft(old)) => supersedes_raft(new, old),
-        // A transfer has only one chunk in flight, so a newer message of the same kind is for that chunk or a later
-        // one.
+        // A transfer has only one chunk in flight, so a newer message of the same kind is for that
+        // chunk or a later one.
         (
             PeerMessage::Transfer { session: new_session, message: new, .. },
             PeerMessage::Transfer { session: old_session, message: old, .. },
@@ -164,12 +170,15 @@ fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     }
 }
 
-/// Tells whether `new` makes `old` useless. A message from an older term never does, nor does one of another kind.
+/// Tells whether `new` makes `old` useless. A message from an older term never does, nor does one
+/// of another kind.
 ///
-/// - A heartbeat or its acknowledgement does if its term is newer. Within a term, its round (which confirms
-///   linearizable reads) must be at least as high, and either both rounds are 0 or neither is.
+/// - A heartbeat or its acknowledgement does if its term is newer. Within a term, its round (which
+///   confirms linearizable reads) must be at least as high, and either both rounds are 0 or neither
+///   is.
 /// - `AppendAccepted` does if its term is newer, or if it acknowledges at least as much.
-/// - An `Append` does if it starts at the same entry and is at least as long, and either both are empty or neither is.
+/// - An `Append` does if it starts at the same entry and is at least as long, and either both are
+///   empty or neither is.
 fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
     if new.term < old.term {
         return false;
@@ -196,12 +205,16 @@ fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use solder_base::types::{Bytes, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term};
+    use solder_base::types::{
+        Bytes, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term,
+    };
     use solder_core::replica::{TransferMessage, TransferSession};
 
+    use super::*;
+
     impl SendQueue {
-        /// The number of control messages, the number of data messages, and the bytes of the data messages.
+        /// The number of control messages, the number of data messages, and the bytes of the data
+        /// messages.
         fn sizes(&self) -> (usize, usize, u64) {
             (self.control.len(), self.data.len(), self.data_bytes)
         }
@@ -218,16 +231,26 @@ mod tests {
     fn append(prev: u64, entries: u64, bytes: usize) -> PeerMessage {
         let entry = |index| Entry {
             id: EntryId::new(1, index),
-            payload: Payload::Command { id: ProposalId::default(), data: Bytes::from(vec![7; bytes]) },
+            payload: Payload::Command {
+                id: ProposalId::default(),
+                data: Bytes::from(vec![7; bytes]),
+            },
         };
         let entries = (prev + 1..=prev + entries).map(entry).collect();
         raft(1, Message::Append { prev: EntryId::new(1, prev), entries, commit: Index(0) })
     }
 
     fn want(session: u64, revision: i64) -> PeerMessage {
-        let message =
-            TransferMessage::Want { after: KeyRev::new(revision, 0), committed: EntryId::default() };
-        PeerMessage::Transfer { from: NodeId(1), to: NodeId(2), session: TransferSession(session), message }
+        let message = TransferMessage::Want {
+            after: KeyRev::new(revision, 0),
+            committed: EntryId::default(),
+        };
+        PeerMessage::Transfer {
+            from: NodeId(1),
+            to: NodeId(2),
+            session: TransferSession(session),
+            message,
+        }
     }
 
     fn drain(queue: &mut SendQueue) -> Vec<String> {
@@ -238,7 +261,9 @@ mod tests {
         match message {
             PeerMessage::Raft(envelope) => match &envelope.message {
                 Message::Heartbeat { round, .. } => format!("heartbeat {round}@{}", envelope.term),
-                Message::Append { prev, entries, .. } => format!("append {}+{}", prev.index, entries.len()),
+                Message::Append { prev, entries, .. } => {
+                    format!("append {}+{}", prev.index, entries.len())
+                }
                 Message::AppendAccepted { matched } => format!("accepted {matched}"),
                 Message::VoteRequest { last, .. } => format!("vote {last}"),
                 other => format!("{other:?}"),
@@ -256,8 +281,13 @@ mod tests {
 
     #[test]
     fn newer_state_replaces_older() {
-        let mut queue =
-            filled([heartbeat(1, 1), heartbeat(1, 2), heartbeat(1, 0), heartbeat(2, 3), heartbeat(2, 0)]);
+        let mut queue = filled([
+            heartbeat(1, 1),
+            heartbeat(1, 2),
+            heartbeat(1, 0),
+            heartbeat(2, 3),
+            heartbeat(2, 0),
+        ]);
         assert_eq!(drain(&mut queue), ["heartbeat 0@2", "heartbeat 3@2"]);
         let mut queue = filled([heartbeat(2, 9), heartbeat(1, 10)]);
         assert_eq!(drain(&mut queue), ["heartbeat 9@2", "heartbeat 10@1"], "nothing older wins");
@@ -280,7 +310,8 @@ mod tests {
 
     #[test]
     fn a_repeated_message_waits_once() {
-        let mut queue = filled([append(0, 2, 10), append(0, 3, 10), append(0, 1, 10), append(0, 0, 0)]);
+        let mut queue =
+            filled([append(0, 2, 10), append(0, 3, 10), append(0, 1, 10), append(0, 0, 0)]);
         assert_eq!(drain(&mut queue), ["append 0+0", "append 0+3", "append 0+1"]);
         assert_eq!(queue.sizes().2, 0);
     }
@@ -296,7 +327,11 @@ mod tests {
         assert_eq!(drain(&mut queue), ["heartbeat 1@1", "append 0+1", "append 1+1", "append 2+1"]);
         queue.push(append(0, 1, 5000));
         queue.push(append(1, 1, 1));
-        assert_eq!(drain(&mut queue), ["append 0+1"], "one that is larger than the bound goes alone");
+        assert_eq!(
+            drain(&mut queue),
+            ["append 0+1"],
+            "one that is larger than the bound goes alone"
+        );
     }
 
     #[test]
@@ -312,8 +347,12 @@ mod tests {
 
     #[test]
     fn an_unreachable_peer_gets_the_newest_of_each_kind() {
-        let vote =
-            |term| raft(term, Message::VoteRequest { pre: true, last: EntryId::default(), transfer: false });
+        let vote = |term| {
+            raft(
+                term,
+                Message::VoteRequest { pre: true, last: EntryId::default(), transfer: false },
+            )
+        };
         let mut queue = filled([append(0, 1, 10), vote(1), vote(2), heartbeat(2, 1)]);
         queue.mark_down();
         assert_eq!(queue.sizes(), (2, 0, 0));

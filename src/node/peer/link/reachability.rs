@@ -6,9 +6,12 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use solder_base::{input::Url, types::NodeId};
+use solder_base::input::Url;
+use solder_base::types::NodeId;
 
-use super::{Peer, connection::Connection, dial::DialError};
+use super::Peer;
+use super::connection::Connection;
+use super::dial::DialError;
 use crate::peer::protocol::{PROBE_AFTER, Purpose, RESPONSE_TIMEOUT};
 
 const NOT_RESPONDING: &str = "not responding";
@@ -19,11 +22,11 @@ pub struct PeerReachability {
     pub id: NodeId,
     /// How long the peer has been disconnected or unresponsive. `None` if it is reachable.
     pub disconnected_for: Option<Duration>,
-    /// How long this board has been trying to connect. `None` if the peer is reachable or needs no permanent
-    /// connection.
+    /// How long this board has been trying to connect. `None` if the peer is reachable or needs no
+    /// permanent connection.
     pub tried_for: Option<Duration>,
-    /// Each address with the error of its last attempt, or `None` if it was not tried. Addresses that belong to another
-    /// board come last.
+    /// Each address with the error of its last attempt, or `None` if it was not tried. Addresses
+    /// that belong to another board come last.
     pub attempts: Vec<(Url, Option<String>)>,
 }
 
@@ -58,16 +61,19 @@ impl Peer {
 
     pub(crate) fn reachability(&self) -> PeerReachability {
         let failures = self.failures.borrow();
-        let frozen_since = self.unresponsive_since().filter(|_| self.inactive_since.get().is_none());
+        let frozen_since =
+            self.unresponsive_since().filter(|_| self.inactive_since.get().is_none());
         let reason = |url: &Url| match frozen_since {
             Some(_) => Some(NOT_RESPONDING.to_owned()),
             None => failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone()),
         };
         let urls = self.urls.borrow();
-        // Addresses that another board has taken are no longer dialled, but they still explain the failure.
+        // Addresses that another board has taken are no longer dialled, but they still explain the
+        // failure.
         let reassigned = failures.iter().filter(|(at, _)| !urls.contains(at));
         let reassigned = reassigned.map(|(at, why)| (at.clone(), Some(why.clone())));
-        let disconnected_for = self.inactive_since.get().or(frozen_since).map(|since| since.elapsed());
+        let disconnected_for =
+            self.inactive_since.get().or(frozen_since).map(|since| since.elapsed());
         let keep_alive_for = self.keep_alive_since.get().map(|since| since.elapsed());
         PeerReachability {
             id: self.id,
@@ -112,7 +118,9 @@ fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::TimedOut => "timed out".to_owned(),
-        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => "no route to host".to_owned(),
+        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => {
+            "no route to host".to_owned()
+        }
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
             "the peer closed the connection".to_owned()
         }
@@ -148,8 +156,12 @@ mod tests {
         let new = url("http://10.0.0.3:2380");
         assert!(peer.set_urls(vec![new.clone(), tls.clone()]));
         peer.record_failure(&tls, &DialError::TimedOut);
-        assert_eq!(peer.reachability().attempts, [(new, None), (tls.clone(), Some("timed out".to_owned()))]);
-        // The reason is kept if another board has taken the address, although it is no longer dialled.
+        assert_eq!(
+            peer.reachability().attempts,
+            [(new, None), (tls.clone(), Some("timed out".to_owned()))]
+        );
+        // The reason is kept if another board has taken the address, although it is no longer
+        // dialled.
         peer.record_failure(&tls, &DialError::OtherMember(NodeId(3)));
         peer.urls.borrow_mut().pop();
         let reach = peer.reachability();

@@ -6,30 +6,37 @@
 //!   stream --> buffer --> frames --> inbox, pongs, the peer's bye
 //! ```
 //!
-//! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly waits for the other
-//! side to close. Otherwise a TCP reset could discard data that it has sent.
+//! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly
+//! waits for the other side to close. Otherwise a TCP reset could discard data that it has sent.
 //!
-//! The *greeting* is the first message that each side of a connection sends. A peer has two *lanes*, each with its own
-//! queue and connections: *urgent* for small messages such as heartbeats, and *bulk* for large ones. The *inbox* is the
-//! queue of events for the engine. Its size limit counts only received frames, so other events are pushed with a size
-//! of 0.
+//! The *greeting* is the first message that each side of a connection sends. A peer has two
+//! *lanes*, each with its own queue and connections: *urgent* for small messages such as
+//! heartbeats, and *bulk* for large ones. The *inbox* is the queue of events for the engine. Its
+//! size limit counts only received frames, so other events are pushed with a size of 0.
 //!
-//! Each side tells the other what it remembers about it (`PeerMemory`), so that a board can detect that its own storage
-//! was rolled back. The greeting carries this first, and a `Reminder` frame carries changes.
+//! Each side tells the other what it remembers about it (`PeerMemory`), so that a board can detect
+//! that its own storage was rolled back. The greeting carries this first, and a `Reminder` frame
+//! carries changes.
 
-use std::{io, rc::Rc, time::Instant};
+use std::io;
+use std::rc::Rc;
+use std::time::Instant;
 
 use async_io::Timer;
 use futures_lite::future::{self, or, yield_now};
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
-use solder_core::{raft::PeerMemory, replica::PeerMessage};
+use solder_core::raft::PeerMemory;
+use solder_core::replica::PeerMessage;
 
-use super::{Greetings, Peer, PeerEvent, Shared, connection::Connection, lane::Lane};
+use super::connection::Connection;
+use super::lane::Lane;
+use super::{Greetings, Peer, PeerEvent, Shared};
 use crate::peer::protocol::{
     BYE_TIMEOUT, CloseReason, Frame, FrameError, Greeting, PeerRejection, Purpose, READ_BYTES,
     READ_SHRINK_BYTES, WRITE_BYTES, compat,
 };
-use crate::peer::tls::{PeerStream, stream::send};
+use crate::peer::tls::PeerStream;
+use crate::peer::tls::stream::send;
 
 const MISDIRECTED: &str = "a message with the wrong sender or recipient";
 
@@ -63,19 +70,22 @@ pub(crate) async fn run(
     greetings: Greetings,
 ) {
     let id = shared.next_connection.replace(shared.next_connection.get() + 1);
-    let connection = Rc::new(Connection::new(id, is_outbound, &greetings, stream.peer_keys().cloned()));
+    let connection =
+        Rc::new(Connection::new(id, is_outbound, &greetings, stream.peer_keys().cloned()));
     let theirs = greetings.theirs;
     let lane = peer.lane(theirs.purpose);
     let session = PeerSession { shared: &shared, peer: &peer, lane, connection: &connection };
     session.start(&theirs);
     let (reader, writer) = split(stream);
-    let end = or(session.read(reader), or(session.write_loop(writer), session.close_timeout())).await;
+    let end =
+        or(session.read(reader), or(session.write_loop(writer), session.close_timeout())).await;
     session.finish(end);
 }
 
 impl PeerSession<'_> {
-    /// Adds the connection to its lane, and closes it if the peer is no longer acceptable. If it stays open, reports
-    /// the peer's memory to the engine, and then `Connected` if the urgent lane had no connection before.
+    /// Adds the connection to its lane, and closes it if the peer is no longer acceptable. If it
+    /// stays open, reports the peer's memory to the engine, and then `Connected` if the urgent lane
+    /// had no connection before.
     fn start(&self, theirs: &Greeting) {
         if !self.peer.check_incarnation(theirs.incarnation) {
             self.connection.close(CloseReason::NotMember);
@@ -98,8 +108,8 @@ impl PeerSession<'_> {
             self.connection.close(reason);
         }
         let is_open = self.connection.close_reason().is_none();
-        // After this board restarts, the first connection in either lane reports what the peer remembers of earlier
-        // runs.
+        // After this board restarts, the first connection in either lane reports what the peer
+        // remembers of earlier runs.
         let remembers_other_run = theirs.memory.start != self.shared.start;
         if (self.lane.purpose == Purpose::Urgent || remembers_other_run) && is_open {
             let (by, memory) = (self.peer.id, theirs.memory);
@@ -110,34 +120,40 @@ impl PeerSession<'_> {
         }
     }
 
-    /// Returns a reason to close the session immediately. Since the greeting, the member table may have changed or
-    /// shutdown may have begun.
+    /// Returns a reason to close the session immediately. Since the greeting, the member table may
+    /// have changed or shutdown may have begun.
     fn close_reason(&self) -> Option<CloseReason> {
         match () {
             () if self.shared.is_stopping.get() => Some(CloseReason::Stopping),
-            () if self.shared.removed.borrow().contains(&self.peer.id) => Some(CloseReason::Removed),
+            () if self.shared.removed.borrow().contains(&self.peer.id) => {
+                Some(CloseReason::Removed)
+            }
             () if !self.shared.is_current(self.peer) => Some(CloseReason::NotMember),
-            () if !self.peer.key_matches(self.connection.peer_keys.as_ref()) => Some(CloseReason::WrongKey),
+            () if !self.peer.key_matches(self.connection.peer_keys.as_ref()) => {
+                Some(CloseReason::WrongKey)
+            }
             () => None,
         }
     }
 
-    /// Removes the connection from its lane and reports the end. If this board began the close, that counts as the
-    /// cause, unless it closed because of invalid input.
+    /// Removes the connection from its lane and reports the end. If this board began the close,
+    /// that counts as the cause, unless it closed because of invalid input.
     fn finish(&self, end: SessionEnd) {
         let is_last = self.lane.remove(self.connection);
         if self.lane.purpose == Purpose::Bulk {
             self.peer.on_bulk_lost();
         }
-        let is_local = self.connection.close_reason().is_some_and(|bye| bye != CloseReason::Malformed);
+        let is_local =
+            self.connection.close_reason().is_some_and(|bye| bye != CloseReason::Malformed);
         let end = if is_local { SessionEnd::ClosedLocally } else { end };
         self.report_end(&end, is_last);
         self.shared.remove_idle_guest(self.peer);
     }
 
-    /// Logs why the session ended, and notifies the engine. `is_last`: the lane has no other connection.
-    /// `Disconnected` is sent only for the last urgent connection, and only if the peer closed it or is stopping. A
-    /// network failure does not show that the peer's process has exited.
+    /// Logs why the session ended, and notifies the engine. `is_last`: the lane has no other
+    /// connection. `Disconnected` is sent only for the last urgent connection, and only if the peer
+    /// closed it or is stopping. A network failure does not show that the peer's process has
+    /// exited.
     fn report_end(&self, end: &SessionEnd, is_last: bool) {
         let (id, purpose) = (self.peer.id, self.lane.purpose);
         match end {
@@ -156,11 +172,14 @@ impl PeerSession<'_> {
             return;
         }
         self.peer.active_since.set(None);
-        self.peer.inactive_since.set(Some(self.peer.unresponsive_since().unwrap_or_else(Instant::now)));
+        self.peer
+            .inactive_since
+            .set(Some(self.peer.unresponsive_since().unwrap_or_else(Instant::now)));
         if !matches!(end, SessionEnd::ClosedLocally) {
             log::info!("connection with member {id} lost");
         }
-        let has_exited = matches!(end, SessionEnd::ClosedByPeer | SessionEnd::Bye(CloseReason::Stopping));
+        let has_exited =
+            matches!(end, SessionEnd::ClosedByPeer | SessionEnd::Bye(CloseReason::Stopping));
         if has_exited && !self.peer.reported_lost.replace(true) {
             self.shared.inbox.push(PeerEvent::Disconnected(id), 0);
         }
@@ -194,8 +213,8 @@ impl PeerSession<'_> {
         }
     }
 
-    /// Shuts down the write half and waits. The session ends when the reader sees the other side close, or through
-    /// `close_timeout`.
+    /// Shuts down the write half and waits. The session ends when the reader sees the other side
+    /// close, or through `close_timeout`.
     async fn close(&self, mut writer: WriteHalf<PeerStream>) -> SessionEnd {
         match writer.close().await {
             Ok(()) => future::pending().await,
@@ -216,7 +235,8 @@ impl PeerSession<'_> {
         if self.lane.purpose == Purpose::Urgent && self.connection.needs_reminder(&memory) {
             self.encode(&Frame::Reminder(memory), out);
         }
-        let messages = if self.lane.sends_on(self.connection.id) { self.batch_messages(out) } else { 0 };
+        let messages =
+            if self.lane.sends_on(self.connection.id) { self.batch_messages(out) } else { 0 };
         if let Some(number) = self.connection.take_ping() {
             self.encode(&Frame::Ping { number }, out);
         }
@@ -228,8 +248,8 @@ impl PeerSession<'_> {
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
-            // This is checked here because the peer may have restarted with an older version since the message was
-            // queued.
+            // This is checked here because the peer may have restarted with an older version since
+            // the message was queued.
             if !self.connection.capabilities.supports(&message) {
                 if let Some(reply) = compat::fallback_reply(&message) {
                     self.shared.inbox.push(PeerEvent::Received(reply), 0);
@@ -244,7 +264,8 @@ impl PeerSession<'_> {
         messages
     }
 
-    /// Appends a frame to `out`. Returns false if the frame is too large for the peer, and was dropped.
+    /// Appends a frame to `out`. Returns false if the frame is too large for the peer, and was
+    /// dropped.
     fn encode(&self, frame: &Frame, out: &mut Vec<u8>) -> bool {
         let Err(error) = frame.encode(out, self.connection.frame_bytes_max) else { return true };
         self.peer.counters.borrow_mut().dropped += 1;
@@ -269,10 +290,13 @@ impl PeerSession<'_> {
         let SessionEnd::Malformed(problem) = &end else { return end };
         self.peer.counters.borrow_mut().malformed += 1;
         let (id, purpose) = (self.peer.id, self.lane.purpose);
-        self.shared.warn_throttled(&format!("member {id} sent {problem}. Closing its {purpose} connection"));
+        self.shared.warn_throttled(&format!(
+            "member {id} sent {problem}. Closing its {purpose} connection"
+        ));
         self.connection.close(CloseReason::Malformed);
         drop(buffer);
-        // Discard input until the other side closes, so that this side's `Bye` is not lost in a reset.
+        // Discard input until the other side closes, so that this side's `Bye` is not lost in a
+        // reset.
         let mut discard = [0; 1024];
         while reader.read(&mut discard).await.is_ok_and(|bytes| bytes > 0) {
             yield_now().await;
@@ -280,7 +304,11 @@ impl PeerSession<'_> {
         end
     }
 
-    async fn read_loop(&self, reader: &mut ReadHalf<PeerStream>, buffer: &mut ReadBuffer) -> SessionEnd {
+    async fn read_loop(
+        &self,
+        reader: &mut ReadHalf<PeerStream>,
+        buffer: &mut ReadBuffer,
+    ) -> SessionEnd {
         let bytes_max = self.shared.limits.frame_bytes_max;
         loop {
             if let Err(end) = self.process_frames(buffer, bytes_max).await {
@@ -301,10 +329,16 @@ impl PeerSession<'_> {
         }
     }
 
-    async fn process_frames(&self, buffer: &mut ReadBuffer, bytes_max: u32) -> Result<(), SessionEnd> {
+    async fn process_frames(
+        &self,
+        buffer: &mut ReadBuffer,
+        bytes_max: u32,
+    ) -> Result<(), SessionEnd> {
         let mut has_message = false;
         let malformed = |error: FrameError| SessionEnd::Malformed(error.to_string());
-        while let Some((frame, length)) = Frame::decode(buffer.unread(), bytes_max).map_err(malformed)? {
+        while let Some((frame, length)) =
+            Frame::decode(buffer.unread(), bytes_max).map_err(malformed)?
+        {
             buffer.consumed += length;
             self.peer.record_start(self.connection);
             let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
@@ -321,8 +355,8 @@ impl PeerSession<'_> {
         Ok(())
     }
 
-    /// Handles a `Reminder`. It counts against the inbox limit like a message, so that a peer cannot exhaust memory by
-    /// repeating it.
+    /// Handles a `Reminder`. It counts against the inbox limit like a message, so that a peer
+    /// cannot exhaust memory by repeating it.
     fn on_reminder(&self, memory: PeerMemory, bytes: u64) {
         if self.connection.close_reason().is_none() {
             let memory = PeerMemory { relays: self.connection.capabilities.relay, ..memory };
@@ -369,8 +403,8 @@ impl PeerSession<'_> {
     }
 }
 
-/// Classifies an I/O error. A process that dies resets its connections or closes them without a TLS `close_notify`. All
-/// other errors are network failures.
+/// Classifies an I/O error. A process that dies resets its connections or closes them without a TLS
+/// `close_notify`. All other errors are network failures.
 fn classify_error(error: io::Error) -> SessionEnd {
     match error.kind() {
         io::ErrorKind::ConnectionReset
@@ -381,7 +415,8 @@ fn classify_error(error: io::Error) -> SessionEnd {
     }
 }
 
-/// The read buffer. It grows with the bytes that actually arrive, not with the length that a header claims.
+/// The read buffer. It grows with the bytes that actually arrive, not with the length that a header
+/// claims.
 struct ReadBuffer {
     bytes: Vec<u8>,
     consumed: usize,
@@ -402,15 +437,18 @@ impl ReadBuffer {
         &mut self.bytes[self.filled..]
     }
 
-    /// Makes space for the next read. Moves the unread bytes to the front, shrinks a large buffer that the next frame
-    /// does not need, and grows a full buffer to at most twice its size. Fails if the next frame's header is invalid or
-    /// announces more than `bytes_max`.
+    /// Makes space for the next read. Moves the unread bytes to the front, shrinks a large buffer
+    /// that the next frame does not need, and grows a full buffer to at most twice its size. Fails
+    /// if the next frame's header is invalid or announces more than `bytes_max`.
     fn reserve(&mut self, bytes_max: u32) -> Result<(), FrameError> {
         self.bytes.copy_within(self.consumed..self.filled, 0);
         self.filled -= self.consumed;
         self.consumed = 0;
         let needed = Frame::length(self.unread(), bytes_max)?.unwrap_or(READ_BYTES).max(READ_BYTES);
-        if self.bytes.len() > READ_SHRINK_BYTES && needed <= READ_SHRINK_BYTES && self.filled <= READ_BYTES {
+        if self.bytes.len() > READ_SHRINK_BYTES
+            && needed <= READ_SHRINK_BYTES
+            && self.filled <= READ_BYTES
+        {
             self.bytes.truncate(READ_BYTES);
             self.bytes.shrink_to_fit();
         }
@@ -421,7 +459,7 @@ impl ReadBuffer {
                 "a buffer of {} bytes already fits a frame of {needed} bytes",
                 self.filled
             );
-            solder_base::collections::pad_to(bytes, &mut self.bytes);
+            self.bytes.resize(bytes, 0);
         }
         Ok(())
     }
@@ -433,10 +471,11 @@ mod tests {
 
     use async_io::Async;
     use smol::LocalExecutor;
+    use solder_base::types::{ClusterId, NodeId, ProcessStart};
 
     use super::*;
-    use crate::peer::{link::dial, protocol::Limits};
-    use solder_base::types::{ClusterId, NodeId, ProcessStart};
+    use crate::peer::link::dial;
+    use crate::peer::protocol::Limits;
 
     /// Measures most of an idle connection's memory. Excludes its buffer, TLS and kernel memory.
     #[test]
@@ -446,14 +485,18 @@ mod tests {
         let stream = PeerStream::Plain(Async::new(socket).expect("a socket"));
         let rng = fastrand::Rng::with_seed(1);
         let ids = (ClusterId(1), NodeId(1), 1, ProcessStart::NONE);
-        let shared = Rc::new(Shared::new(ids, Limits::default(), None, Rc::new(LocalExecutor::new()), rng));
+        let shared =
+            Rc::new(Shared::new(ids, Limits::default(), None, Rc::new(LocalExecutor::new()), rng));
         let peer = shared.get_or_add_peer(NodeId(2));
         let theirs = shared.greeting(NodeId(1), Purpose::Urgent, None);
         let greetings = Greetings { ours: theirs, theirs };
         let dialling = size_of_val(&dial::maintain(shared.clone(), peer.clone(), Purpose::Urgent));
         let session = size_of_val(&run(shared, peer, stream, true, greetings));
         println!("a session {session} bytes, dialling {dialling}, a peer {}", size_of::<Peer>());
-        assert!(session <= 4096 && dialling <= 4096, "a session {session} bytes, dialling {dialling}");
+        assert!(
+            session <= 4096 && dialling <= 4096,
+            "a session {session} bytes, dialling {dialling}"
+        );
     }
 
     #[test]

@@ -1,21 +1,28 @@
 //! The state that all connections to all peers share.
 //!
-//! It also builds this board's greetings, authorizes callers, and reports rejections to the engine without duplicates.
+//! It also builds this board's greetings, authorizes callers, and reports rejections to the engine
+//! without duplicates.
 //!
 //! - The *greeting* is the first message that each side of a connection sends.
-//! - An *incarnation* is the random ID of a board's data directory, so it changes if the disk is wiped.
-//! - A *guest* is a caller from this cluster that this board's member table does not list, such as a new leader that it
-//!   has not learned of yet.
-//! - Boards are *identified by keys* if they create their own keys (`key_dir` is set) and use no configured certificate
-//!   files. The member table then lists the hash of each member's key.
+//! - An *incarnation* is the random ID of a board's data directory, so it changes if the disk is
+//!   wiped.
+//! - A *guest* is a caller from this cluster that this board's member table does not list, such as
+//!   a new leader that it has not learned of yet.
+//! - Boards are *identified by keys* if they create their own keys (`key_dir` is set) and use no
+//!   configured certificate files. The member table then lists the hash of each member's key.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
-use std::{io, net::TcpStream, path::PathBuf, rc::Rc, sync::Arc, time::Instant};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
 
 use async_io::Async;
-use smol::{LocalExecutor, Task, lock::Semaphore};
-use solder_base::collections::VecMap;
+use smol::lock::Semaphore;
+use smol::{LocalExecutor, Task};
 use solder_base::input::Url;
 use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_core::raft::PeerMemory;
@@ -55,7 +62,7 @@ pub(crate) struct Shared {
     /// Permits for joining boards that are authenticated and waiting for admission.
     pub(crate) join_permits: Semaphore,
     pub(crate) inbox: PeerInbox,
-    pub(crate) peers: RefCell<VecMap<NodeId, Rc<Peer>>>,
+    pub(crate) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
     pub(crate) removed: RefCell<BTreeSet<NodeId>>,
     pub(crate) member_list: RefCell<Vec<ListedMember>>,
     pub(crate) accepts_guests: Cell<bool>,
@@ -70,9 +77,9 @@ pub(crate) struct Shared {
     pub(super) next_connection: Cell<u64>,
     warned_at: Cell<Option<Instant>>,
     /// The refusals that were reported, one for each refusing member.
-    reported_rejections: RefCell<VecMap<NodeId, PeerRejection>>,
-    /// The last caller that knew this board with a different incarnation, and whether it knew a leader. Prevents
-    /// duplicate events.
+    reported_rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
+    /// The last caller that knew this board with a different incarnation, and whether it knew a
+    /// leader. Prevents duplicate events.
     reported_mismatch: Cell<Option<(NodeId, bool)>>,
 }
 
@@ -118,7 +125,12 @@ impl Shared {
         }
     }
 
-    pub(crate) fn greeting(&self, to: NodeId, purpose: Purpose, refusal: Option<PeerRejection>) -> Greeting {
+    pub(crate) fn greeting(
+        &self,
+        to: NodeId,
+        purpose: Purpose,
+        refusal: Option<PeerRejection>,
+    ) -> Greeting {
         let peer = self.peer(to);
         Greeting {
             refusal,
@@ -146,8 +158,13 @@ impl Shared {
         }
     }
 
-    /// Decides whether to accept a caller. Returns the reason for rejecting it, or `None` to accept it.
-    pub(crate) fn check_caller(&self, theirs: &Greeting, stream: &PeerStream) -> Option<PeerRejection> {
+    /// Decides whether to accept a caller. Returns the reason for rejecting it, or `None` to accept
+    /// it.
+    pub(crate) fn check_caller(
+        &self,
+        theirs: &Greeting,
+        stream: &PeerStream,
+    ) -> Option<PeerRejection> {
         let peers = self.peers.borrow();
         let peer = peers.get(&theirs.from);
         let caller = CallerInfo {
@@ -160,13 +177,17 @@ impl Shared {
             has_guest_slot: peers.values().filter(|peer| peer.is_guest.get()).count()
                 < self.limits.guests_max,
         };
-        greeting_check::check_incoming(&self.greeting(theirs.from, theirs.purpose, None), theirs, &caller)
+        greeting_check::check_incoming(
+            &self.greeting(theirs.from, theirs.purpose, None),
+            theirs,
+            &caller,
+        )
     }
 
-    /// Authorizes a request for a certificate or for the CA key. The member must have presented the key that the member
-    /// table lists for it. Only voters get the CA key.
-    /// Returns the reason for a rejection, or `None` to allow the request. `has_ca_key` says whether this board holds
-    /// the CA key.
+    /// Authorizes a request for a certificate or for the CA key. The member must have presented the
+    /// key that the member table lists for it. Only voters get the CA key. Returns the reason for a
+    /// rejection, or `None` to allow the request. `has_ca_key` says whether this board holds the CA
+    /// key.
     pub(crate) fn authorize_ca_request(
         &self,
         theirs: &Greeting,
@@ -185,8 +206,8 @@ impl Shared {
         }
     }
 
-    /// Whether the stream presented the key that the member table lists for `id`. If no key is listed and boards are
-    /// identified by keys, the certificate must have been issued for `id`.
+    /// Whether the stream presented the key that the member table lists for `id`. If no key is
+    /// listed and boards are identified by keys, the certificate must have been issued for `id`.
     pub(super) fn key_matches(&self, id: NodeId, stream: &PeerStream) -> bool {
         match self.peer(id).filter(|peer| !peer.is_guest.get() && peer.has_key()) {
             Some(member) => member.key_matches(stream.peer_keys()),
@@ -199,8 +220,8 @@ impl Shared {
         self.has_certificate(stream) && self.key_matches(id, stream)
     }
 
-    /// Whether the stream presented a certificate or needs none. If boards are identified by keys, a connection without
-    /// a certificate may only join.
+    /// Whether the stream presented a certificate or needs none. If boards are identified by keys,
+    /// a connection without a certificate may only join.
     pub(crate) fn has_certificate(&self, stream: &PeerStream) -> bool {
         stream.peer_keys().is_some() || self.key_dir().is_none()
     }
@@ -228,11 +249,14 @@ impl Shared {
     /// The member that has this key in the member table.
     pub(super) fn member_with_key(&self, presented: Option<&PresentedKeys>) -> Option<NodeId> {
         let peers = self.peers.borrow();
-        peers.values().find(|peer| peer.has_key() && peer.key_matches(presented)).map(|peer| peer.id)
+        peers
+            .values()
+            .find(|peer| peer.has_key() && peer.key_matches(presented))
+            .map(|peer| peer.id)
     }
 
-    /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown ID is added as a
-    /// guest, which exists only while it is connected.
+    /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown
+    /// ID is added as a guest, which exists only while it is connected.
     pub(crate) fn get_or_add_peer(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
         let guest = || {
@@ -243,7 +267,8 @@ impl Shared {
         peers.entry(id).or_insert_with(guest).clone()
     }
 
-    /// Whether `peer` is still the entry for its ID. It may have been removed or replaced while a session was running.
+    /// Whether `peer` is still the entry for its ID. It may have been removed or replaced while a
+    /// session was running.
     pub(super) fn is_current(&self, peer: &Rc<Peer>) -> bool {
         self.peer(peer.id).is_some_and(|current| Rc::ptr_eq(&current, peer))
     }
@@ -255,17 +280,21 @@ impl Shared {
         }
     }
 
-    /// Handles a member's rejection of this board. Each non-transient reason is reported to the engine once.
+    /// Handles a member's rejection of this board. Each non-transient reason is reported to the
+    /// engine once.
     pub(super) fn on_rejected(&self, by: NodeId, reason: PeerRejection) {
-        let is_permanent =
-            !matches!(reason, PeerRejection::Busy | PeerRejection::WrongMember | PeerRejection::Unknown(_));
-        if is_permanent && self.reported_rejections.borrow_mut().insert(by, reason) != Some(reason) {
+        let is_permanent = !matches!(
+            reason,
+            PeerRejection::Busy | PeerRejection::WrongMember | PeerRejection::Unknown(_)
+        );
+        if is_permanent && self.reported_rejections.borrow_mut().insert(by, reason) != Some(reason)
+        {
             self.inbox.push(PeerEvent::Rejected { by, reason }, 0);
         }
     }
 
-    /// Reports that a caller knows this board's ID with a different incarnation. The caller need not be a member and
-    /// may repeat this on every connection, so it is reported only once.
+    /// Reports that a caller knows this board's ID with a different incarnation. The caller need
+    /// not be a member and may repeat this on every connection, so it is reported only once.
     pub(crate) fn on_incarnation_mismatch(&self, theirs: &Greeting) {
         let (by, has_leader) = (theirs.from, theirs.has_leader);
         let report = Some((by, has_leader));
@@ -295,12 +324,19 @@ impl Shared {
     }
 
     /// Connects without a certificate, and accepts any CA. The caller must check the key.
-    pub(super) async fn connect_unverified(&self, socket: Async<TcpStream>) -> io::Result<PeerStream> {
+    pub(super) async fn connect_unverified(
+        &self,
+        socket: Async<TcpStream>,
+    ) -> io::Result<PeerStream> {
         let tls = self.tls.borrow().clone().ok_or_else(handshake::missing_tls_error)?;
         tls.thread.connect(socket, verifier::anonymous_client_config(None).into()).await
     }
 
-    pub(crate) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<PeerStream> {
+    pub(crate) async fn connect(
+        &self,
+        socket: Async<TcpStream>,
+        url: &Url,
+    ) -> io::Result<PeerStream> {
         let tls = self.tls.borrow().clone();
         handshake::upgrade(tls.as_deref(), socket, url).await
     }

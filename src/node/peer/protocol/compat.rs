@@ -9,8 +9,8 @@
 //! | early 0.1 | `Frame::Reminder` | does not send it |
 //! | early 0.1 | join proofs by signature | uses an HMAC of the secret in both directions |
 //!
-//! Later builds of 0.1 already have the last two features. So the code never compares version numbers: it detects each
-//! feature from the greeting or, for join proofs, with ALPN (RFC 7301).
+//! Later builds of 0.1 already have the last two features. So the code never compares version
+//! numbers: it detects each feature from the greeting or, for join proofs, with ALPN (RFC 7301).
 
 use solder_base::types::{Bytes, ProcessStart};
 use solder_core::raft::{Envelope, Message};
@@ -22,7 +22,8 @@ use super::join_proof::{self, Exporter, JoinVerifier, Role};
 /// The shortest greeting that version 0.1 accepts. It ends after `incarnation`.
 pub(super) const GREETING_BYTES_MIN: usize = 56;
 
-/// The optional parts of the protocol that a peer can decode. A peer closes the connection on any other frame.
+/// The optional parts of the protocol that a peer can decode. A peer closes the connection on any
+/// other frame.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Capabilities {
     pub(crate) relay: bool,
@@ -52,7 +53,8 @@ impl Capabilities {
     }
 }
 
-/// Returns the reply to a request that the peer does not support, so that the sender need not wait for a timeout.
+/// Returns the reply to a request that the peer does not support, so that the sender need not wait
+/// for a timeout.
 pub(crate) fn fallback_reply(unsupported: &PeerMessage) -> Option<PeerMessage> {
     let &PeerMessage::Request { from, to, number, ref request } = unsupported else { return None };
     let response = match request {
@@ -62,13 +64,18 @@ pub(crate) fn fallback_reply(unsupported: &PeerMessage) -> Option<PeerMessage> {
     Some(PeerMessage::Response { from: to, to: from, number, response })
 }
 
-/// Returns a joining board's proof for a member of version 0.1, and the HMAC key of the member's proof.
-pub(crate) fn hmac_join_proof(secret: &[u8; 16], token: &str, exporter: &Exporter) -> (Bytes, Vec<u8>) {
+/// Returns a joining board's proof for a member of version 0.1, and the HMAC key of the member's
+/// proof.
+pub(crate) fn hmac_join_proof(
+    secret: &[u8; 16],
+    token: &str,
+    exporter: &Exporter,
+) -> (Bytes, Vec<u8>) {
     (join_proof::compute_mac(secret, Role::Joiner, token, exporter), secret.to_vec())
 }
 
-/// Returns the HMAC key for both proofs when a board of version 0.1 joins. That key is the secret itself, so this fails
-/// if the cluster stores only the public key.
+/// Returns the HMAC key for both proofs when a board of version 0.1 joins. That key is the secret
+/// itself, so this fails if the cluster stores only the public key.
 pub(crate) fn hmac_join_key(verifier: JoinVerifier) -> Result<[u8; 16], &'static str> {
     match verifier {
         JoinVerifier::Secret(secret) => Ok(secret),

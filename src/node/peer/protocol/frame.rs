@@ -11,17 +11,20 @@
 //!                                    variant 1: Ping
 //! ```
 //!
-//! The order of variants and fields is part of the wire format, so add new ones at the end. Then either raise the
-//! protocol version, or send them only to peers whose greeting shows that they support them.
+//! The order of variants and fields is part of the wire format, so add new ones at the end. Then
+//! either raise the protocol version, or send them only to peers whose greeting shows that they
+//! support them.
 //!
-//! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already detects errors and
-//! tampering.
+//! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already
+//! detects errors and tampering.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
-use solder_core::{raft::PeerMemory, replica::PeerMessage};
+use solder_core::raft::PeerMemory;
+use solder_core::replica::PeerMessage;
 
-use super::{join::JoinFrame, member_list::MemberList};
+use super::join::JoinFrame;
+use super::member_list::MemberList;
 
 pub const FRAME_HEADER_BYTES: usize = 8;
 
@@ -48,7 +51,8 @@ pub enum Frame {
     Certify(Bytes),
     /// The certificate (DER) that a member asked for; the last frame.
     Certificate(Bytes),
-    /// Updates the `PeerMemory` from the sender's greeting. Sent only to peers whose greeting has a `ProcessStart`.
+    /// Updates the `PeerMemory` from the sender's greeting. Sent only to peers whose greeting has a
+    /// `ProcessStart`.
     Reminder(PeerMemory),
     /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
     CertifyListener(HttpsCertRequest),
@@ -94,7 +98,8 @@ pub enum CloseReason {
     WrongKey,
 }
 
-/// A framing error. The connection is unusable afterwards, because the start of the next frame is unknown.
+/// A framing error. The connection is unusable afterwards, because the start of the next frame is
+/// unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("a frame of {bytes} bytes (the limit is {bytes_max})")]
@@ -115,7 +120,8 @@ impl Frame {
         out.extend([0; FRAME_HEADER_BYTES]);
         postcard::to_io(self, &mut *out).expect("writing to a Vec cannot fail");
         let payload = &out[start + FRAME_HEADER_BYTES..];
-        let (bytes, checksum) = (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
+        let (bytes, checksum) =
+            (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
         if bytes > bytes_max {
             out.truncate(start);
             return Err(FrameError::TooLong { bytes, bytes_max });
@@ -125,7 +131,8 @@ impl Frame {
         Ok(())
     }
 
-    /// The frame at the beginning of `bytes`, and its length. `None`: the frame is not complete yet.
+    /// The frame at the beginning of `bytes`, and its length. `None`: the frame is not complete
+    /// yet.
     pub fn decode(bytes: &[u8], bytes_max: u32) -> Result<Option<(Frame, usize)>, FrameError> {
         let Some(length) = Frame::length(bytes, bytes_max)? else { return Ok(None) };
         let Some(payload) = bytes.get(FRAME_HEADER_BYTES..length) else { return Ok(None) };
@@ -140,7 +147,8 @@ impl Frame {
         }
     }
 
-    /// The length of the frame that begins with these bytes, header included. `None`: there are too few bytes to tell.
+    /// The length of the frame that begins with these bytes, header included. `None`: there are too
+    /// few bytes to tell.
     pub fn length(bytes: &[u8], bytes_max: u32) -> Result<Option<usize>, FrameError> {
         let Some(first) = bytes.first_chunk() else { return Ok(None) };
         let bytes = u32::from_le_bytes(*first);
@@ -160,15 +168,21 @@ pub(crate) fn wire_bytes(message: &PeerMessage) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{Index, NodeId, Term};
     use solder_core::raft::{Envelope, Message};
+
+    use super::*;
 
     const MAX: u32 = 1 << 20;
 
     fn heartbeat() -> Frame {
         let message = Message::Heartbeat { commit: Index(300), round: 1 };
-        Frame::Message(PeerMessage::Raft(Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message }))
+        Frame::Message(PeerMessage::Raft(Envelope {
+            from: NodeId(1),
+            to: NodeId(2),
+            term: Term(3),
+            message,
+        }))
     }
 
     fn bytes_of(frame: &Frame) -> Vec<u8> {
@@ -211,7 +225,11 @@ mod tests {
             assert!(!matches!(decoded, Ok(Some(_))), "byte {offset} is wrong: {decoded:?}");
         }
         let too_long = FrameError::TooLong { bytes: u32::MAX, bytes_max: MAX };
-        assert_eq!(Frame::decode(&[0xff; 4], MAX).err(), Some(too_long), "rejected from the header alone");
+        assert_eq!(
+            Frame::decode(&[0xff; 4], MAX).err(),
+            Some(too_long),
+            "rejected from the header alone"
+        );
         let with_sum = |payload: &[u8]| {
             let length = u32::try_from(payload.len()).expect("small").to_le_bytes();
             [&length[..], &crc32fast::hash(payload).to_le_bytes(), payload].concat()

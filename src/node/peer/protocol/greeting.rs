@@ -1,5 +1,5 @@
-//! The greeting, which each side sends first on a connection. It identifies the sender and the receiver, and says what
-//! the sender supports.
+//! The greeting, which each side sends first on a connection. It identifies the sender and the
+//! receiver, and says what the sender supports.
 //!
 //! ```text
 //! | 0     | 8      | 10     | 12      | 14      | 15      | 16      | 24   | 32 | 40              | 44          |
@@ -47,7 +47,8 @@
 //!   61 5b a5 e6                                      crc32
 //! ```
 //!
-//! The dialling side sends its greeting first. Nothing else is read until both greetings have been checked.
+//! The dialling side sends its greeting first. Nothing else is read until both greetings have been
+//! checked.
 
 use std::ops::RangeInclusive;
 
@@ -61,7 +62,8 @@ const MAGIC: &[u8; 8] = b"SolderPe";
 /// The length of the greeting that this version sends.
 pub const GREETING_BYTES: usize = 138;
 
-/// The longest greeting that a future version may send. No more than this is read from an unknown host.
+/// The longest greeting that a future version may send. No more than this is read from an unknown
+/// host.
 pub(crate) const GREETING_BYTES_MAX: usize = 256;
 
 /// The greeting's beginning up to the end of its length field.
@@ -155,7 +157,8 @@ pub enum PeerRejection {
     NotVoter,
     /// The called member does not have the CA key.
     NoCaKey,
-    /// The called board was restored from a backup of the caller's cluster, and is now a new cluster.
+    /// The called board was restored from a backup of the caller's cluster, and is now a new
+    /// cluster.
     Restored,
     /// A reason that only newer versions know.
     Unknown(u8),
@@ -203,10 +206,13 @@ impl PeerRejection {
         })
     }
 
-    /// Explains the refusal to users of either board, with the next step. `caller` and `callee` are the two greetings.
+    /// Explains the refusal to users of either board, with the next step. `caller` and `callee` are
+    /// the two greetings.
     pub(in crate::peer) fn describe(self, caller: &Greeting, callee: &Greeting) -> String {
-        let Greeting { from: caller_id, min_version: caller_min, max_version: caller_max, .. } = caller;
-        let Greeting { from: callee_id, min_version: callee_min, max_version: callee_max, .. } = callee;
+        let Greeting { from: caller_id, min_version: caller_min, max_version: caller_max, .. } =
+            caller;
+        let Greeting { from: callee_id, min_version: callee_min, max_version: callee_max, .. } =
+            callee;
         match self {
             PeerRejection::VersionMismatch => format!(
                 "member {caller_id} supports protocol versions {caller_min} to {caller_max}, but member \
@@ -269,7 +275,10 @@ impl PeerRejection {
                 format!("member {callee_id} does not have the CA key")
             }
             PeerRejection::Restored => {
-                format!("member {} was restored from a backup, and now belongs to another cluster", caller.to)
+                format!(
+                    "member {} was restored from a backup, and now belongs to another cluster",
+                    caller.to
+                )
             }
             PeerRejection::Unknown(code) => {
                 format!(
@@ -330,7 +339,9 @@ impl Greeting {
         let memory @ PeerMemory { start, term, index, last, last_candidacy, .. } = self.memory;
         let starts = [self.start.number, self.start.mark, start.number, start.mark];
         let positions = [term.0, index.0, last.term.0, last.index.0];
-        for (field, value) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(positions)) {
+        for (field, value) in
+            bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(positions))
+        {
             field.copy_from_slice(&value.to_le_bytes());
         }
         bytes[125] = u8::from(memory.is_one_of_two)
@@ -345,7 +356,8 @@ impl Greeting {
         bytes
     }
 
-    /// The length of the greeting that begins with `head`, which needs at least `GREETING_HEAD_BYTES`.
+    /// The length of the greeting that begins with `head`, which needs at least
+    /// `GREETING_HEAD_BYTES`.
     pub fn length(head: &[u8]) -> Result<usize, GreetingError> {
         let head = head.get(..GREETING_HEAD_BYTES).ok_or(GreetingError::Length(0))?;
         if !head.starts_with(MAGIC) {
@@ -362,14 +374,18 @@ impl Greeting {
     pub fn decode(bytes: &[u8]) -> Result<Greeting, GreetingError> {
         let length = Greeting::length(bytes)?;
         let (fields, checksum) = match bytes.split_last_chunk() {
-            Some((fields, checksum)) if bytes.len() == length => (fields, u32::from_le_bytes(*checksum)),
+            Some((fields, checksum)) if bytes.len() == length => {
+                (fields, u32::from_le_bytes(*checksum))
+            }
             _ => return Err(GreetingError::Length(u16::try_from(bytes.len()).unwrap_or(u16::MAX))),
         };
         if crc32fast::hash(fields) != checksum {
             return Err(GreetingError::Checksum);
         }
-        let purpose = *Purpose::ALL.get(usize::from(fields[14])).ok_or(GreetingError::Purpose(fields[14]))?;
-        let (min_version, max_version) = (read_le(&fields[10..12]) as u16, read_le(&fields[12..14]) as u16);
+        let purpose =
+            *Purpose::ALL.get(usize::from(fields[14])).ok_or(GreetingError::Purpose(fields[14]))?;
+        let (min_version, max_version) =
+            (read_le(&fields[10..12]) as u16, read_le(&fields[12..14]) as u16);
         if min_version > max_version {
             return Err(GreetingError::Versions);
         }
@@ -454,11 +470,12 @@ mod tests {
     fn the_bytes_of_a_greeting() {
         let bytes = GREETING.encode();
         let expected = [
-            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0,
-            0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0, 0, 0, 0, 0, 7, 0,
-            0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0,
-            0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0,
-            0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0x61, 0x5b, 0xa5, 0xe6,
+            0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0,
+            0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0,
+            0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0,
+            0, 2, 0, 0, 0, 0, 0, 0, 0, 0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0,
+            0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0,
+            0, 0x61, 0x5b, 0xa5, 0xe6,
         ];
         assert_eq!(bytes, expected, "{bytes:02x?}");
         assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
@@ -466,8 +483,10 @@ mod tests {
 
     #[test]
     fn the_term_of_the_accepted_entry_is_a_flag() {
-        let greeting =
-            Greeting { memory: PeerMemory { is_entry_of_term: true, ..GREETING.memory }, ..GREETING };
+        let greeting = Greeting {
+            memory: PeerMemory { is_entry_of_term: true, ..GREETING.memory },
+            ..GREETING
+        };
         assert_eq!(greeting.encode()[125], 1 | 8);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
@@ -518,9 +537,13 @@ mod tests {
         };
         let memory = PeerMemory { last_candidacy: Term(0), ..GREETING.memory };
         assert_eq!(shorter(126), Ok(Greeting { memory, ..GREETING }));
-        let without_starts = Greeting { start: ProcessStart::NONE, memory: PeerMemory::NONE, ..GREETING };
+        let without_starts =
+            Greeting { start: ProcessStart::NONE, memory: PeerMemory::NONE, ..GREETING };
         assert_eq!(shorter(61), Ok(without_starts));
-        assert_eq!(shorter(52), Ok(Greeting { your_incarnation: 0, has_leader: false, ..without_starts }));
+        assert_eq!(
+            shorter(52),
+            Ok(Greeting { your_incarnation: 0, has_leader: false, ..without_starts })
+        );
     }
 
     #[test]

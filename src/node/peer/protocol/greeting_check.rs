@@ -1,12 +1,13 @@
 //! Decides from the greetings whether to accept a connection. It does no I/O.
 //!
-//! The *greeting* is the first message that each side of a connection sends. An *incarnation* is the random ID of a
-//! board's data directory, so it changes if the disk is wiped. A *guest* is a caller from this cluster that this
-//! board's member table does not list, such as a new leader that it has not learned of yet. A member is *recovered*
-//! when an operator makes a new cluster from its data.
+//! The *greeting* is the first message that each side of a connection sends. An *incarnation* is
+//! the random ID of a board's data directory, so it changes if the disk is wiped. A *guest* is a
+//! caller from this cluster that this board's member table does not list, such as a new leader that
+//! it has not learned of yet. A member is *recovered* when an operator makes a new cluster from its
+//! data.
 //!
-//! The `check_` functions return the reason for a rejection, or `None` to accept. `ours` is this board's greeting, and
-//! `theirs` is the other side's.
+//! The `check_` functions return the reason for a rejection, or `None` to accept. `ours` is this
+//! board's greeting, and `theirs` is the other side's.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +20,8 @@ pub(crate) struct CallerInfo<'a> {
     pub(crate) is_member: bool,
     /// The incarnation in the member table for the caller's id; 0: unknown.
     pub(crate) incarnation: u64,
-    /// The caller presented the key that the table lists for its ID, or the table lists none. For a guest, the caller
-    /// presented a certificate for its ID.
+    /// The caller presented the key that the table lists for its ID, or the table lists none. For a
+    /// guest, the caller presented a certificate for its ID.
     pub(crate) key_matches: bool,
     /// The caller presented a certificate, or this board does not require one.
     pub(crate) has_certificate: bool,
@@ -32,11 +33,12 @@ pub(crate) struct CallerInfo<'a> {
 
 /// Checks the greeting of a caller. The first failed check gives the reason.
 ///
-/// 1. Every caller needs a common protocol version and a certificate, if one is required. It must be of this cluster,
-///    address this board, and have an ID that is neither this board's nor removed.
+/// 1. Every caller needs a common protocol version and a certificate, if one is required. It must
+///    be of this cluster, address this board, and have an ID that is neither this board's nor
+///    removed.
 /// 2. A listed member is accepted if its key and its incarnation match.
-/// 3. Any other caller is a guest. Guests must be allowed, and it needs an ID, a certificate for that ID, and a free
-///    slot.
+/// 3. Any other caller is a guest. Guests must be allowed, and it needs an ID, a certificate for
+///    that ID, and a free slot.
 pub(crate) fn check_incoming(
     ours: &Greeting,
     theirs: &Greeting,
@@ -50,7 +52,9 @@ pub(crate) fn check_incoming(
         () if theirs.from == ours.from => PeerRejection::DuplicateId,
         () if caller.removed.contains(&theirs.from) => PeerRejection::Removed,
         () if caller.is_member && !caller.key_matches => PeerRejection::WrongKey,
-        () if caller.incarnation != 0 && caller.incarnation != theirs.incarnation => PeerRejection::WipedDisk,
+        () if caller.incarnation != 0 && caller.incarnation != theirs.incarnation => {
+            PeerRejection::WipedDisk
+        }
         () if caller.is_member => return None,
         () if !caller.accepts_guests || theirs.from == NodeId(0) => PeerRejection::NotMember,
         () if !caller.key_matches => PeerRejection::WrongKey,
@@ -60,21 +64,24 @@ pub(crate) fn check_incoming(
     Some(refusal)
 }
 
-/// Whether the caller knows this board's ID with a different incarnation, that is, a different data directory.
+/// Whether the caller knows this board's ID with a different incarnation, that is, a different data
+/// directory.
 pub(crate) fn is_wrong_incarnation(ours: &Greeting, theirs: &Greeting) -> bool {
-    let is_for_us = theirs.cluster == ours.cluster && theirs.to == ours.from && theirs.from != ours.from;
+    let is_for_us =
+        theirs.cluster == ours.cluster && theirs.to == ours.from && theirs.from != ours.from;
     is_for_us && theirs.your_incarnation != 0 && theirs.your_incarnation != ours.incarnation
 }
 
-/// Whether the two boards were in one cluster until one of them was recovered. Recovery keeps the member ID and the
-/// incarnation.
+/// Whether the two boards were in one cluster until one of them was recovered. Recovery keeps the
+/// member ID and the incarnation.
 pub(crate) fn is_split_by_recovery(caller: &Greeting, callee: &Greeting) -> bool {
-    let same_incarnation = caller.your_incarnation != 0 && caller.your_incarnation == callee.incarnation;
+    let same_incarnation =
+        caller.your_incarnation != 0 && caller.your_incarnation == callee.incarnation;
     caller.cluster != callee.cluster && caller.to == callee.from && same_incarnation
 }
 
-/// Whether the caller belongs to the cluster from whose backup the callee was restored. `former` has
-/// the incarnations of that cluster's members. Either board may have joined after the backup.
+/// Whether the caller belongs to the cluster from whose backup the callee was restored. `former`
+/// has the incarnations of that cluster's members. Either board may have joined after the backup.
 /// If both did, as after an earlier restore, only their common CA shows that they belong together.
 pub(crate) fn is_split_by_restore(
     caller: &Greeting,
@@ -82,7 +89,8 @@ pub(crate) fn is_split_by_restore(
     former: &BTreeSet<u64>,
     has_same_ca: bool,
 ) -> bool {
-    let is_known = former.contains(&caller.incarnation) || former.contains(&caller.your_incarnation);
+    let is_known =
+        former.contains(&caller.incarnation) || former.contains(&caller.your_incarnation);
     let is_related = is_known || (has_same_ca && !former.is_empty());
     is_related && caller.cluster != callee_cluster
 }
@@ -99,7 +107,8 @@ pub(crate) fn check_response(ours: &Greeting, theirs: &Greeting) -> Option<PeerR
     }
 }
 
-/// Checks a greeting for a member list or join request. These need a common version and purpose, but no IDs.
+/// Checks a greeting for a member list or join request. These need a common version and purpose,
+/// but no IDs.
 pub(crate) fn check_anonymous(ours: &Greeting, theirs: &Greeting) -> Option<PeerRejection> {
     match () {
         () if theirs.refusal.is_some() => theirs.refusal,
@@ -111,10 +120,11 @@ pub(crate) fn check_anonymous(ours: &Greeting, theirs: &Greeting) -> Option<Peer
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::peer::protocol::greeting::Purpose;
     use solder_base::types::ProcessStart;
     use solder_core::raft::PeerMemory;
+
+    use super::*;
+    use crate::peer::protocol::greeting::Purpose;
 
     const MINE: Greeting = Greeting {
         min_version: 2,
@@ -169,11 +179,21 @@ mod tests {
             member(Greeting { min_version: 1, max_version: 1, ..THEIRS }),
             Some(PeerRejection::VersionMismatch)
         );
-        assert_eq!(member(Greeting { cluster: ClusterId(6), ..THEIRS }), Some(PeerRejection::OtherCluster));
+        assert_eq!(
+            member(Greeting { cluster: ClusterId(6), ..THEIRS }),
+            Some(PeerRejection::OtherCluster)
+        );
         assert_eq!(member(Greeting { to: NodeId(3), ..THEIRS }), Some(PeerRejection::WrongMember));
-        assert_eq!(member(Greeting { from: NodeId(1), ..THEIRS }), Some(PeerRejection::DuplicateId));
+        assert_eq!(
+            member(Greeting { from: NodeId(1), ..THEIRS }),
+            Some(PeerRejection::DuplicateId)
+        );
         assert_eq!(member(Greeting { incarnation: 7, ..THEIRS }), Some(PeerRejection::WipedDisk));
-        assert_eq!(check(Greeting { incarnation: 7, ..THEIRS }, false, true, true), None, "not known yet");
+        assert_eq!(
+            check(Greeting { incarnation: 7, ..THEIRS }, false, true, true),
+            None,
+            "not known yet"
+        );
         let removed = Greeting { from: NodeId(9), ..THEIRS };
         assert_eq!(check(removed, true, true, true), Some(PeerRejection::Removed));
         assert_eq!(check(THEIRS, false, false, true), Some(PeerRejection::NotMember));
@@ -185,17 +205,24 @@ mod tests {
 
     #[test]
     fn callers_that_know_this_board_with_other_data() {
-        let your_incarnation =
-            |your_incarnation| is_wrong_incarnation(&MINE, &Greeting { your_incarnation, ..THEIRS });
+        let your_incarnation = |your_incarnation| {
+            is_wrong_incarnation(&MINE, &Greeting { your_incarnation, ..THEIRS })
+        };
         assert!(your_incarnation(7) && !your_incarnation(MINE.incarnation) && !your_incarnation(0));
         let stranger = Greeting { your_incarnation: 7, cluster: ClusterId(6), ..THEIRS };
         assert!(!is_wrong_incarnation(&MINE, &stranger), "of another cluster");
         assert!(
-            !is_wrong_incarnation(&MINE, &Greeting { your_incarnation: 7, to: NodeId(3), ..THEIRS }),
+            !is_wrong_incarnation(
+                &MINE,
+                &Greeting { your_incarnation: 7, to: NodeId(3), ..THEIRS }
+            ),
             "of another member"
         );
         assert!(
-            !is_wrong_incarnation(&MINE, &Greeting { your_incarnation: 7, from: NodeId(1), ..THEIRS }),
+            !is_wrong_incarnation(
+                &MINE,
+                &Greeting { your_incarnation: 7, from: NodeId(1), ..THEIRS }
+            ),
             "of itself"
         );
     }

@@ -8,15 +8,16 @@
 //! member     HMAC-SHA256(public key of that pair, transcript)
 //! ```
 //!
-//! The exporter differs for each connection, and is the same at both ends only if there is no man in the middle. The
-//! role prevents a proof from being reflected back to its sender. Secrets have 128 bits, so a captured proof does not
-//! help to guess one.
+//! The exporter differs for each connection, and is the same at both ends only if there is no man
+//! in the middle. The role prevents a proof from being reflected back to its sender. Secrets have
+//! 128 bits, so a captured proof does not help to guess one.
 //!
-//! Members store only the public key, which can verify a joining board's proof but cannot create one. A member's proof
-//! shows only that it belongs to the cluster or has read the cluster's store. The fingerprint in a URL is a stronger
-//! check.
+//! Members store only the public key, which can verify a joining board's proof but cannot create
+//! one. A member's proof shows only that it belongs to the cluster or has read the cluster's store.
+//! The fingerprint in a URL is a stronger check.
 //!
-//! Version 0.1 stores the secret and uses `HMAC-SHA256(secret, transcript)` in both directions: see `compat`.
+//! Version 0.1 stores the secret and uses `HMAC-SHA256(secret, transcript)` in both directions: see
+//! `compat`.
 
 use ring::hmac;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
@@ -29,7 +30,8 @@ pub(crate) type Exporter = [u8; 32];
 /// What members store to verify a proof: the secret, or a public key derived from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinVerifier {
-    /// The secret itself. Version 0.1 stores this, and so does a cluster while any member runs that version.
+    /// The secret itself. Version 0.1 stores this, and so does a cluster while any member runs that
+    /// version.
     Secret([u8; 16]),
     /// The public key of the key pair that is derived from the secret.
     PublicKey([u8; 32]),
@@ -59,14 +61,21 @@ impl JoinVerifier {
     pub fn public_key(&self) -> [u8; 32] {
         match self {
             JoinVerifier::PublicKey(public) => *public,
-            JoinVerifier::Secret(secret) => {
-                key_pair(secret).public_key().as_ref().try_into().expect("a public key has 32 bytes")
-            }
+            JoinVerifier::Secret(secret) => key_pair(secret)
+                .public_key()
+                .as_ref()
+                .try_into()
+                .expect("a public key has 32 bytes"),
         }
     }
 
     /// Verifies the joining board's signature.
-    pub(in crate::peer) fn verify_signature(&self, token: &str, exporter: &Exporter, proof: &[u8]) -> bool {
+    pub(in crate::peer) fn verify_signature(
+        &self,
+        token: &str,
+        exporter: &Exporter,
+        proof: &[u8],
+    ) -> bool {
         let key = UnparsedPublicKey::new(&ED25519, self.public_key());
         key.verify(&transcript(Role::Joiner, token, exporter), proof).is_ok()
     }
@@ -77,22 +86,30 @@ pub(crate) fn sign(secret: &[u8; 16], token: &str, exporter: &Exporter) -> Bytes
     Bytes::from(key_pair(secret).sign(&transcript(Role::Joiner, token, exporter)).as_ref())
 }
 
-/// Computes an HMAC proof with a key that both sides know: the secret or, for a member's proof, the public key.
+/// Computes an HMAC proof with a key that both sides know: the secret or, for a member's proof, the
+/// public key.
 pub(crate) fn compute_mac(key: &[u8], role: Role, token: &str, exporter: &Exporter) -> Bytes {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     Bytes::from(hmac::sign(&key, &transcript(role, token, exporter)).as_ref())
 }
 
 /// Compares in constant time.
-pub(crate) fn verify_mac(key: &[u8], role: Role, token: &str, exporter: &Exporter, mac: &[u8]) -> bool {
+pub(crate) fn verify_mac(
+    key: &[u8],
+    role: Role,
+    token: &str,
+    exporter: &Exporter,
+    mac: &[u8],
+) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::verify(&key, &transcript(role, token, exporter), mac).is_ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::hex;
+
+    use super::*;
 
     const SECRET: &[u8; 16] = b"0123456789abcdef";
     const EXPORTER: Exporter = [7; 32];
@@ -100,8 +117,9 @@ mod tests {
     #[test]
     fn a_proof_belongs_to_one_secret_role_token_and_connection() {
         let mac = compute_mac(SECRET, Role::Joiner, "t", &EXPORTER);
-        let verifies =
-            |secret: &[u8], role, token, exporter, mac: &[u8]| verify_mac(secret, role, token, exporter, mac);
+        let verifies = |secret: &[u8], role, token, exporter, mac: &[u8]| {
+            verify_mac(secret, role, token, exporter, mac)
+        };
         assert!(verifies(SECRET, Role::Joiner, "t", &EXPORTER, &mac));
         assert!(!verifies(b"0123456789abcdeg", Role::Joiner, "t", &EXPORTER, &mac));
         assert!(!verifies(SECRET, Role::Member, "t", &EXPORTER, &mac));
@@ -124,7 +142,10 @@ mod tests {
             assert!(!verifier.verify_signature("t", &EXPORTER, &signature[..63]));
             assert!(!verifier.verify_signature("t", &EXPORTER, &[]));
         }
-        assert!(!JoinVerifier::Secret(*b"0123456789abcdeg").verify_signature("t", &EXPORTER, &signature));
+        assert!(
+            !JoinVerifier::Secret(*b"0123456789abcdeg")
+                .verify_signature("t", &EXPORTER, &signature)
+        );
         // The stored public key cannot be used in place of the secret.
         assert!(!hex(verifier.public_key()).contains(&hex(SECRET)));
         let stolen: [u8; 16] = verifier.public_key()[..16].try_into().expect("sixteen bytes");

@@ -7,28 +7,32 @@ use solder_base::signal::within;
 /// The configurable limits of the peer transport.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The longest frame payload. A command or a board's lease table takes at most 1.5 MiB, and a transfer chunk 256
-    /// KiB.
+    /// The longest frame payload. A command or a board's lease table takes at most 1.5 MiB, and a
+    /// transfer chunk 256 KiB.
     pub frame_bytes_max: u32,
-    /// The most data queued in one lane of one peer. A single message may be larger. This must exceed Raft's window
-    /// plus one Append, or a leader that stays within its window still loses messages.
+    /// The most data queued in one lane of one peer. A single message may be larger. This must
+    /// exceed Raft's window plus one Append, or a leader that stays within its window still loses
+    /// messages.
     pub queue_bytes_max: u64,
-    /// The most received data that may wait for the engine. Beyond it reading stops, so that TCP applies backpressure.
+    /// The most received data that may wait for the engine. Beyond it reading stops, so that TCP
+    /// applies backpressure.
     pub inbox_bytes_max: u64,
-    /// The most pending connections, which have no greeting yet. A further connection evicts one of them. Each costs
-    /// about 20 KB, or 140 KB at worst (a handshake message can take 64 KB).
+    /// The most pending connections, which have no greeting yet. A further connection evicts one of
+    /// them. Each costs about 20 KB, or 140 KB at worst (a handshake message can take 64 KB).
     pub pending_max: usize,
-    /// The most guests, which are members that this board does not know yet. Membership changes one member at a time.
+    /// The most guests, which are members that this board does not know yet. Membership changes one
+    /// member at a time.
     pub guests_max: usize,
-    /// The timeout from connecting until both greetings are exchanged. A TLS handshake takes half a second on the
-    /// smallest boards, and other handshakes may be queued first.
+    /// The timeout from connecting until both greetings are exchanged. A TLS handshake takes half a
+    /// second on the smallest boards, and other handshakes may be queued first.
     pub greeting_timeout: Duration,
-    /// The timeout from a joining board's greeting to the response. It covers one or two Raft commits, and possibly an
-    /// election.
+    /// The timeout from a joining board's greeting to the response. It covers one or two Raft
+    /// commits, and possibly an election.
     pub join_timeout: Duration,
-    /// A connection fails if sent data stays unacknowledged for this long. Links often fail for a second or two, and
-    /// waiting that out is cheaper than a new handshake. But TCP retransmits with exponential backoff, so after a
-    /// longer outage a new connection works sooner than the old one.
+    /// A connection fails if sent data stays unacknowledged for this long. Links often fail for a
+    /// second or two, and waiting that out is cheaper than a new handshake. But TCP retransmits
+    /// with exponential backoff, so after a longer outage a new connection works sooner than the
+    /// old one.
     pub ack_timeout: Duration,
     /// The longest pause between two attempts to reach a peer.
     pub redial_max: Duration,
@@ -53,11 +57,13 @@ impl Default for Limits {
     }
 }
 
-/// Larger messages use the bulk lane, because at 1 MB/s they would delay heartbeats by a third of a second. An Append
-/// exceeds this only if it holds a single large entry (see `raft::Options::append_bytes_max`, plus overhead).
+/// Larger messages use the bulk lane, because at 1 MB/s they would delay heartbeats by a third of a
+/// second. An Append exceeds this only if it holds a single large entry (see
+/// `raft::Options::append_bytes_max`, plus overhead).
 pub(crate) const URGENT_BYTES_MAX: u64 = 300 << 10;
 
-/// The kernel's send buffer for a socket. The default grows to megabytes, which would delay heartbeats.
+/// The kernel's send buffer for a socket. The default grows to megabytes, which would delay
+/// heartbeats.
 pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
 
 /// Small frames are collected up to this size for one write: two TLS records.
@@ -66,10 +72,12 @@ pub(crate) const WRITE_BYTES: usize = 32 << 10;
 /// The size of a connection's read buffer while frames are small.
 pub(crate) const READ_BYTES: usize = 4 << 10;
 
-/// A read buffer that has grown beyond this size is shrunk again, unless the next frame is also large.
+/// A read buffer that has grown beyond this size is shrunk again, unless the next frame is also
+/// large.
 pub(crate) const READ_SHRINK_BYTES: usize = 64 << 10;
 
-/// A connection that is not needed is closed after this many `Limits::tick_interval` intervals without a message.
+/// A connection that is not needed is closed after this many `Limits::tick_interval` intervals
+/// without a message.
 pub(crate) const IDLE_TICKS: u32 = 3;
 
 /// A connected peer counts as unreachable if it sends nothing for this long after a ping. This is
@@ -89,8 +97,8 @@ pub(crate) const MEMBER_LIST_BYTES_MAX: u32 = 1 << 20;
 /// The largest join request. It holds some names and URLs, and a key of 91 bytes.
 pub(crate) const JOIN_BYTES_MAX: u32 = 16 << 10;
 
-/// The most authenticated boards that may wait for admission. Members are added one at a time anyway, and further
-/// boards retry.
+/// The most authenticated boards that may wait for admission. Members are added one at a time
+/// anyway, and further boards retry.
 pub(crate) const JOINERS_MAX: usize = 16;
 
 /// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
@@ -99,15 +107,17 @@ pub(crate) const CA_FRAME_BYTES_MAX: u32 = 1 << 10;
 /// A connection that lasted this long resets the reconnect backoff.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The timeout for name resolution, which other timeouts exclude. A resolver tries each unreachable DNS server twice,
-/// for 5 s each. With two such servers, as after a move to another network, a result from a file or a third server
-/// takes up to 20 s.
+/// The timeout for name resolution, which other timeouts exclude. A resolver tries each unreachable
+/// DNS server twice, for 5 s each. With two such servers, as after a move to another network, a
+/// result from a file or a third server takes up to 20 s.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(21);
 
-/// The most concurrent name lookups. Each occupies a thread, which the system resolver may block for a long time.
+/// The most concurrent name lookups. Each occupies a thread, which the system resolver may block
+/// for a long time.
 pub(crate) const LOOKUPS_MAX: usize = 4;
 
-/// The minimum interval between warnings that any host can trigger. The rest are logged at debug level.
+/// The minimum interval between warnings that any host can trigger. The rest are logged at debug
+/// level.
 pub(crate) const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs `work` with a timeout. Returns `None` if it times out.

@@ -1,4 +1,5 @@
-//! The wire format of the peer protocol: greetings, frames and their limits. This module does no I/O.
+//! The wire format of the peer protocol: greetings, frames and their limits. This module does no
+//! I/O.
 
 pub(super) mod compat;
 mod frame;
@@ -9,10 +10,13 @@ pub(super) mod join_proof;
 mod limits;
 mod member_list;
 
-pub use self::frame::{CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, HttpsCertRequest};
+pub(super) use self::frame::wire_bytes;
+pub use self::frame::{
+    CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, HttpsCertRequest,
+};
 pub use self::greeting::{GREETING_BYTES, Greeting, GreetingError, PeerRejection, Purpose};
 pub(super) use self::greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES};
 pub use self::join::{JoinFrame, JoinRequest, JoinResponse, ProofRejection};
 pub use self::limits::Limits;
+pub(super) use self::limits::*;
 pub use self::member_list::{ListedMember, MemberList};
-pub(super) use self::{frame::wire_bytes, limits::*};

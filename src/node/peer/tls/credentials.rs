@@ -1,9 +1,13 @@
-//! Builds the TLS configuration for peer connections from certificate files, and reloads it when they change.
+//! Builds the TLS configuration for peer connections from certificate files, and reloads it when
+//! they change.
 //!
-//! These functions block on file I/O, so reloads run only on the `handshake` thread. Changing the files does not close
-//! existing connections. To disconnect a member immediately, remove it from the cluster.
+//! These functions block on file I/O, so reloads run only on the `handshake` thread. Changing the
+//! files does not close existing connections. To disconnect a member immediately, remove it from
+//! the cluster.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::{ClientConfig, ServerConfig};
 use solder_base::tls::{self, Clock, Expiry, FIXED_CLOCK, Reloadable};
@@ -16,8 +20,8 @@ use super::verifier;
 pub enum Tls {
     /// Files that an administrator provides. The certificates are for host names, and they expire.
     Files(TlsFiles),
-    /// The directory of a [`crate::peer::TlsIdentity`] that has a certificate. The certificates identify keys, and
-    /// never expire.
+    /// The directory of a [`crate::peer::TlsIdentity`] that has a certificate. The certificates
+    /// identify keys, and never expire.
     Board(PathBuf),
 }
 
@@ -65,17 +69,24 @@ fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(TlsConfigs, E
     let authorities = tls::read_certificates(&files.trusted_ca)?;
     let key = tls::read_private_key(&files.key)?;
     // The certificates of `Tls::Board` never expire.
-    let expiry =
-        tls::expiries(&files.cert, &chain).chain(tls::expiries(&files.trusted_ca, &authorities)).min();
+    let expiry = tls::expiries(&files.cert, &chain)
+        .chain(tls::expiries(&files.trusted_ca, &authorities))
+        .min();
     let expiry = expiry.filter(|_| !is_board);
-    // The CA certificate is sent along, so that a joining board can compare it with the fingerprint in its URL.
+    // The CA certificate is sent along, so that a joining board can compare it with the fingerprint
+    // in its URL.
     let chain = if is_board { [chain, authorities.clone()].concat() } else { chain };
     let roots = tls::roots(authorities)
         .map_err(|error| format!("no CA certificate in {}: {error}", files.trusted_ca.display()))?;
     let clock = if is_board { FIXED_CLOCK } else { clock };
-    let (server, client) = verifier::build_configs(chain, key, roots, is_board, clock).map_err(|error| {
-        format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
-    })?;
+    let (server, client) =
+        verifier::build_configs(chain, key, roots, is_board, clock).map_err(|error| {
+            format!(
+                "{} and {} cannot be used together: {error}",
+                files.cert.display(),
+                files.key.display()
+            )
+        })?;
     Ok((TlsConfigs { server: Arc::new(server), client: Arc::new(client) }, expiry))
 }
 

@@ -1,25 +1,32 @@
-//! Runs TLS handshakes on a dedicated thread. A signature takes hundreds of milliseconds on a small board, and must not
-//! delay heartbeats.
+//! Runs TLS handshakes on a dedicated thread. A signature takes hundreds of milliseconds on a small
+//! board, and must not delay heartbeats.
 //!
-//! Each handshake is a task on that thread's executor. The main thread awaits the task to get the stream, or drops it
-//! to cancel. Callers bound the number of handshakes: `Limits::pending_max` incoming, and one for each outgoing
-//! connection. Encryption after the handshake is cheap, so the main thread does it.
+//! Each handshake is a task on that thread's executor. The main thread awaits the task to get the
+//! stream, or drops it to cancel. Callers bound the number of handshakes: `Limits::pending_max`
+//! incoming, and one for each outgoing connection. Encryption after the handshake is cheap, so the
+//! main thread does it.
 //!
 //! The thread also reads the certificate files, which may be on a slow SD card.
 
+use std::net::TcpStream;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::{io, net::TcpStream, path::PathBuf, thread};
+use std::{io, thread};
 
 use async_io::{Async, Timer};
 use futures_lite::future::or;
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
-use rustls::{ClientConfig, pki_types::ServerName};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use smol::channel::{Sender, bounded};
 use smol::{Executor, Task};
-use solder_base::{input::Url, signal::returning, tls::Clock};
+use solder_base::input::Url;
+use solder_base::signal::returning;
+use solder_base::tls::Clock;
 
 use super::credentials::{self, RELOAD_INTERVAL, TlsConfigs, WatchedConfigs};
-use super::{PeerStream, PresentedKeys, Tls, identity::MEMBER_NAME};
+use super::identity::MEMBER_NAME;
+use super::{PeerStream, PresentedKeys, Tls};
 
 /// A handshake needs little stack, as its state is on the heap.
 const STACK_BYTES: usize = 512 << 10;
@@ -42,14 +49,17 @@ pub(crate) struct HandshakeThread {
 
 impl HandshakeThread {
     /// The thread also runs `background`.
-    pub(crate) fn start(background: impl Future<Output = ()> + Send + 'static) -> Result<Self, String> {
+    pub(crate) fn start(
+        background: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<Self, String> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
         let tasks = executor.clone();
-        // Nothing is ever sent, so `recv` waits until the sender is dropped.
-        // `async_io::block_on` would make async-io's thread poll constantly: see `Member::block_on`.
-        let run =
-            move || futures_lite::future::block_on(tasks.run(or(background, returning(stopped.recv(), ()))));
+        // Nothing is ever sent, so `recv` waits until the sender is dropped. `async_io::block_on`
+        // would make async-io's thread poll constantly: see `Member::block_on`.
+        let run = move || {
+            futures_lite::future::block_on(tasks.run(or(background, returning(stopped.recv(), ()))))
+        };
         let spawned = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run);
         spawned.map_err(|error| format!("cannot start the thread for TLS handshakes: {error}"))?;
         Ok(HandshakeThread { executor, _running: running })
@@ -69,7 +79,8 @@ impl HandshakeThread {
         })
     }
 
-    /// Connects to a server that `config` trusts, under the name that all boards' certificates have.
+    /// Connects to a server that `config` trusts, under the name that all boards' certificates
+    /// have.
     pub(crate) fn connect(
         &self,
         socket: Async<TcpStream>,
@@ -88,7 +99,8 @@ pub(crate) struct Handshaker {
 }
 
 impl Handshaker {
-    /// Loads the credentials and starts the thread. The error is one line that names the file and the problem.
+    /// Loads the credentials and starts the thread. The error is one line that names the file and
+    /// the problem.
     pub(crate) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, String> {
         let key_dir = match &tls {
             Tls::Board(dir) => Some(dir.clone()),
@@ -109,13 +121,18 @@ impl Handshaker {
         })
     }
 
-    /// Performs a client handshake. With `Tls::Files`, the server's certificate must match `host`, a name or an
-    /// address.
-    pub(crate) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<PeerStream>> {
+    /// Performs a client handshake. With `Tls::Files`, the server's certificate must match `host`,
+    /// a name or an address.
+    pub(crate) fn connect(
+        &self,
+        socket: Async<TcpStream>,
+        host: &str,
+    ) -> Task<io::Result<PeerStream>> {
         let host = if self.key_dir.is_some() { MEMBER_NAME } else { host }.to_owned();
         let credentials = self.credentials.clone();
-        self.thread
-            .connect_with(socket, move || Ok((current_configs(&credentials).client, server_name(&host)?)))
+        self.thread.connect_with(socket, move || {
+            Ok((current_configs(&credentials).client, server_name(&host)?))
+        })
     }
 }
 
@@ -137,7 +154,8 @@ pub(crate) async fn upgrade(
 }
 
 pub(crate) fn missing_tls_error() -> io::Error {
-    let advice = "https:// peer URLs need --peer-cert-file, --peer-key-file and --peer-trusted-ca-file";
+    let advice =
+        "https:// peer URLs need --peer-cert-file, --peer-key-file and --peer-trusted-ca-file";
     io::Error::other(advice)
 }
 

@@ -1,4 +1,5 @@
-//! TLS for peer connections: a board's keys and certificates, certificate verification, and the handshake thread.
+//! TLS for peer connections: a board's keys and certificates, certificate verification, and the
+//! handshake thread.
 
 mod credentials;
 pub(super) mod handshake;
@@ -7,5 +8,7 @@ pub(super) mod stream;
 pub(super) mod verifier;
 
 pub use self::credentials::{Tls, TlsFiles};
+pub(super) use self::handshake::Handshaker;
+pub(super) use self::identity::PresentedKeys;
 pub use self::identity::{CaBackup, HttpsIdentity, StagedKey, TlsIdentity};
-pub(super) use self::{handshake::Handshaker, identity::PresentedKeys, stream::PeerStream};
+pub(super) use self::stream::PeerStream;

@@ -1,8 +1,10 @@
 //! A peer connection's byte stream, either plain TCP or TLS.
 
+use std::io;
 use std::net::{Shutdown, TcpStream};
+use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::{io, pin::Pin, time::Duration};
+use std::time::Duration;
 
 use async_io::Async;
 use futures_lite::future::yield_now;
@@ -11,7 +13,9 @@ use futures_rustls::TlsStream;
 use rustix::net::sockopt;
 use solder_base::types::NodeId;
 
-use super::{PresentedKeys, handshake::TlsSession, identity, verifier::JOIN_BY_SIGNATURE};
+use super::handshake::TlsSession;
+use super::verifier::JOIN_BY_SIGNATURE;
+use super::{PresentedKeys, identity};
 use crate::peer::protocol::{BYE_TIMEOUT, SEND_BUFFER_BYTES, with_timeout};
 
 pub(crate) enum PeerStream {
@@ -49,23 +53,32 @@ impl PeerStream {
         protocol == Some(JOIN_BY_SIGNATURE)
     }
 
-    /// Exports TLS keying material, which only the two ends of this connection know. It differs for each label.
+    /// Exports TLS keying material, which only the two ends of this connection know. It differs for
+    /// each label.
     pub(crate) fn exporter(&self, label: &[u8]) -> io::Result<[u8; 32]> {
-        let tls = self
-            .tls()
-            .ok_or_else(|| io::Error::other("the connection does not use TLS, so it has no keys"))?;
+        let tls = self.tls().ok_or_else(|| {
+            io::Error::other("the connection does not use TLS, so it has no keys")
+        })?;
         let exported = match &tls.session {
-            TlsStream::Client(session) => session.get_ref().1.export_keying_material([0; 32], label, None),
-            TlsStream::Server(session) => session.get_ref().1.export_keying_material([0; 32], label, None),
+            TlsStream::Client(session) => {
+                session.get_ref().1.export_keying_material([0; 32], label, None)
+            }
+            TlsStream::Server(session) => {
+                session.get_ref().1.export_keying_material([0; 32], label, None)
+            }
         };
         exported.map_err(io::Error::other)
     }
 }
 
-/// Sets the socket's options; see `limits`. Frames are collected before a write, so Nagle's delay would gain nothing.
+/// Sets the socket's options; see `limits`. Frames are collected before a write, so Nagle's delay
+/// would gain nothing.
 pub(crate) fn configure_socket(socket: &Async<TcpStream>, ack_timeout: Duration) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
-    sockopt::set_tcp_user_timeout(socket, u32::try_from(ack_timeout.as_millis()).unwrap_or(u32::MAX))?;
+    sockopt::set_tcp_user_timeout(
+        socket,
+        u32::try_from(ack_timeout.as_millis()).unwrap_or(u32::MAX),
+    )?;
     Ok(sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?)
 }
 
@@ -99,7 +112,11 @@ pub(crate) async fn close_and_drain(mut stream: PeerStream) {
 }
 
 impl AsyncRead for PeerStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         match &mut *self {
             PeerStream::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
             PeerStream::Tls(tls) => Pin::new(&mut tls.session).poll_read(cx, buf),
@@ -108,7 +125,11 @@ impl AsyncRead for PeerStream {
 }
 
 impl AsyncWrite for PeerStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         match &mut *self {
             PeerStream::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
             PeerStream::Tls(tls) => Pin::new(&mut tls.session).poll_write(cx, bytes),
@@ -124,7 +145,8 @@ impl AsyncWrite for PeerStream {
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            // The socket's own `poll_close` only flushes, so shut it down explicitly. TLS sends `close_notify` itself.
+            // The socket's own `poll_close` only flushes, so shut it down explicitly. TLS sends
+            // `close_notify` itself.
             PeerStream::Plain(socket) => Poll::Ready(socket.get_ref().shutdown(Shutdown::Write)),
             PeerStream::Tls(tls) => Pin::new(&mut tls.session).poll_close(cx),
         }

@@ -1,16 +1,18 @@
-//! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the system's roots. The peer
-//! must also prove that it holds the certificate's private key.
+//! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the
+//! system's roots. The peer must also prove that it holds the certificate's private key.
 //!
-//! webpki checks the chain, the name and the key usage, at a time that `solder_base::tls` chooses. The dialling side
-//! also checks that the certificate matches the URL's host. The accepting side cannot know the caller's host, so it
-//! identifies the member from the greeting and the member table.
+//! webpki checks the chain, the name and the key usage, at a time that `solder_base::tls` chooses.
+//! The dialling side also checks that the certificate matches the URL's host. The accepting side
+//! cannot know the caller's host, so it identifies the member from the greeting and the member
+//! table.
 //!
-//! Boards without configured certificate files (`identity`) use certificates that share one name and never expire. The
-//! checks are the same but need no clock, and the member table holds the hash of each member's key. These boards also
-//! accept callers without a certificate, which may want to join. `greeting_check` ensures that such callers can do
-//! nothing else.
+//! Boards without configured certificate files (`identity`) use certificates that share one name
+//! and never expire. The checks are the same but need no clock, and the member table holds the hash
+//! of each member's key. These boards also accept callers without a certificate, which may want to
+//! join. `greeting_check` ensures that such callers can do nothing else.
 
-use std::{io, sync::Arc};
+use std::io;
+use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -23,12 +25,13 @@ use solder_base::types::Bytes;
 
 use super::identity::MEMBER_NAME;
 
-/// The ALPN name by which both sides agree that a joining board proves the secret by a signature (`join_proof`).
+/// The ALPN name by which both sides agree that a joining board proves the secret by a signature
+/// (`join_proof`).
 pub(super) const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
 
-/// Builds the server and client configurations. With `allow_anonymous`, the server also accepts callers without a
-/// certificate. Resumption is disabled, because a resumed session would skip verification even if the files have
-/// changed.
+/// Builds the server and client configurations. With `allow_anonymous`, the server also accepts
+/// callers without a certificate. Resumption is disabled, because a resumed session would skip
+/// verification even if the files have changed.
 pub(super) fn build_configs(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -39,8 +42,14 @@ pub(super) fn build_configs(
     let verifier = ClientVerifier::new(authorities.clone(), allow_anonymous)?;
     // Members offer no protocol, so none is selected for them.
     let protocols = [JOIN_BY_SIGNATURE];
-    let server =
-        server_config(chain.clone(), key.clone_key(), Some(verifier), &protocols, ONLY_TLS13, clock)?;
+    let server = server_config(
+        chain.clone(),
+        key.clone_key(),
+        Some(verifier),
+        &protocols,
+        ONLY_TLS13,
+        clock,
+    )?;
     let client = ServerVerifier::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
     Ok((server, client))
 }
@@ -67,10 +76,12 @@ pub(super) fn check_server(
     servers.verify_server_cert(certificate, &[], &name, &[], FIXED_CLOCK.now()).map(drop)
 }
 
-/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `fingerprint`.
-/// Without a fingerprint any server is accepted, and the join protocol authenticates it.
+/// Builds the configuration for a joining board, which has no certificate. The server's CA must
+/// match `fingerprint`. Without a fingerprint any server is accepted, and the join protocol
+/// authenticates it.
 pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfig {
-    let trust = fingerprint.map_or(Trust::Any, |hash| Trust::Pinned(hash[..].try_into().unwrap_or_default()));
+    let trust = fingerprint
+        .map_or(Trust::Any, |hash| Trust::Pinned(hash[..].try_into().unwrap_or_default()));
     let mut config =
         trust.config_with(None, ONLY_TLS13).expect("a configuration without files is always valid");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];

@@ -18,20 +18,23 @@ pub(super) fn user_token<'a>(requester: &'a Requester<'_>) -> Option<&'a str> {
 }
 
 fn cookie_value<'a>(cookies: &'a [u8], name: &str) -> Option<&'a str> {
-    let mut cookies = str::from_utf8(cookies).ok()?.split(';').filter_map(|pair| pair.trim().split_once('='));
+    let mut cookies =
+        str::from_utf8(cookies).ok()?.split(';').filter_map(|pair| pair.trim().split_once('='));
     cookies.find(|(other, _)| *other == name).map(|(_, value)| value)
 }
 
 fn parse_credential(cookies: &[u8]) -> Option<Credential> {
     let token = cookie_value(cookies, ACCESS_COOKIE)?;
-    let Credential { name, secret } = Credential::from_header(format!("Bearer {token}").as_bytes())?;
+    let Credential { name, secret } =
+        Credential::from_header(format!("Bearer {token}").as_bytes())?;
     Some(Credential { name: format!("{BROWSER_PREFIX}{name}"), secret })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_node::auth::Secret;
+
+    use super::*;
 
     #[test]
     fn the_cookie_among_others() {

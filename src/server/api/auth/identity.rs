@@ -9,8 +9,8 @@
 //!   (none)                              the user named in the client certificate
 //! ```
 //!
-//! A client without a valid credential is identified as `Caller::Unauthenticated` instead of being rejected. Some calls
-//! need no credential, and each kind of call has its own error.
+//! A client without a valid credential is identified as `Caller::Unauthenticated` instead of being
+//! rejected. Some calls need no credential, and each kind of call has its own error.
 
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
@@ -20,8 +20,9 @@ use solder_node::member::{CONSOLE, Login};
 
 use super::cookie::user_token;
 use super::permission::{Caller, UserSession, authorization, credential, send_unauthorized};
+use crate::api::Api;
 use crate::api::codec::{ApiError, ApiResult, Code};
-use crate::api::{Api, routes::Route};
+use crate::api::routes::Route;
 use crate::http::{Closed, Exchange, Requester};
 
 impl Api {
@@ -33,8 +34,9 @@ impl Api {
     ) -> Result<(), Closed> {
         let caller = self.authenticate(&route, &exchange.requester()).await;
         match &caller {
-            // This request's handle rejects writes until it is authorized. `None` allows them at any auth revision (the
-            // version of the users and roles), because access tokens do not depend on users.
+            // This request's handle rejects writes until it is authorized. `None` allows them at
+            // any auth revision (the version of the users and roles), because access tokens do not
+            // depend on users.
             Caller::Access(_) => self.member.authorize(None),
             Caller::Unauthenticated(error) if needs_login(&route, exchange) => {
                 return send_unauthorized(&route, exchange, &as_401(error)).await;
@@ -88,12 +90,15 @@ impl Api {
         }
     }
 
-    /// Recovers from a lost root password. A local client that proves it can write this board's data directory may set
-    /// a new password, and do nothing else.
-    /// `digits` is that proof.
-    async fn console_login(&self, route: &Route, digits: &[u8], requester: &Requester<'_>) -> Caller {
-        let sets_password =
-            matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthUserChangePasswordRequest>());
+    /// Recovers from a lost root password. A local client that proves it can write this board's
+    /// data directory may set a new password, and do nothing else. `digits` is that proof.
+    async fn console_login(
+        &self,
+        route: &Route,
+        digits: &[u8],
+        requester: &Requester<'_>,
+    ) -> Caller {
+        let sets_password = matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthUserChangePasswordRequest>());
         let is_local = requester.peer().is_loopback() && !requester.is_forwarded();
         if !sets_password || !is_local || !self.member.auth().verify_console_proof(digits).await {
             return unauthenticated(AuthError::InvalidToken.into());
@@ -107,7 +112,8 @@ impl Api {
         let (user, password) = parse_basic(header).ok_or(AuthError::InvalidToken)?;
         match self.check_password(&user, password).await {
             Ok(auth_revision) => Ok(Login { user, auth_revision }),
-            // Keep the message of a failed login, but use status 401, which makes browsers prompt again.
+            // Keep the message of a failed login, but use status 401, which makes browsers prompt
+            // again.
             Err(error) if error == AuthError::WrongPassword.into() => {
                 Err(error.with_code(Code::Unauthenticated))
             }
@@ -115,17 +121,21 @@ impl Api {
         }
     }
 
-    /// Authenticates the user named in a certificate that `--trusted-ca-file` covers. A member's certificate never
-    /// counts as a user, because anyone with a board's SD card could then act as that user.
+    /// Authenticates the user named in a certificate that `--trusted-ca-file` covers. A member's
+    /// certificate never counts as a user, because anyone with a board's SD card could then act as
+    /// that user.
     fn certificate_login(&self, requester: &Requester<'_>) -> Caller {
         let Some(certificate) = requester.client_certificate() else {
             return unauthenticated(no_credential());
         };
-        let is_member = |id: &Subject| self.member.auth().is_member_identity(&id.key_hash, &id.common_name);
+        let is_member =
+            |id: &Subject| self.member.auth().is_member_identity(&id.key_hash, &id.common_name);
         let subject = Subject::parse(&certificate).filter(|subject| !is_member(subject));
         let users = self.member.auth().users();
         match subject.filter(|subject| users.users.contains_key(&subject.common_name)) {
-            Some(subject) => user(Login { user: subject.common_name, auth_revision: users.revision }),
+            Some(subject) => {
+                user(Login { user: subject.common_name, auth_revision: users.revision })
+            }
             None => {
                 let reason = "the client certificate's common name matches no user, or the certificate \
                     belongs to a member";
@@ -149,8 +159,8 @@ fn no_credential() -> ApiError {
     ApiError::from(AuthError::UserNameEmpty).because(reason)
 }
 
-/// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints are open over plain
-/// HTTP, as in etcd, but never over HTTPS.
+/// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints are
+/// open over plain HTTP, as in etcd, but never over HTTPS.
 fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
     match route {
         Route::Key(_) | Route::Services(_) | Route::SelfInfo(_) | Route::WebUi(_) => true,
@@ -159,7 +169,8 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
     }
 }
 
-/// Converts the error for a missing credential to status 401, which makes browsers prompt for a password.
+/// Converts the error for a missing credential to status 401, which makes browsers prompt for a
+/// password.
 fn as_401(error: &ApiError) -> ApiError {
     if error.message == AuthError::UserNameEmpty.to_string() {
         ApiError::from(AuthError::InvalidToken).with_explanation(error.explanation.clone())

@@ -1,21 +1,24 @@
-//! Checks users' passwords and issues login tokens. bcrypt takes tens to hundreds of milliseconds, so a dedicated
-//! thread checks one password at a time while other clients are still served.
+//! Checks users' passwords and issues login tokens. bcrypt takes tens to hundreds of milliseconds,
+//! so a dedicated thread checks one password at a time while other clients are still served.
 //!
 //! ```text
 //!   name, password --> cached? --> too many failed attempts? --> thread: bcrypt --> cached for a few minutes
 //! ```
 //!
-//! The auth revision is the version of the users and roles. A login records the auth revision at which the password was
-//! correct, so that a later password change invalidates the login.
+//! The auth revision is the version of the users and roles. A login records the auth revision at
+//! which the password was correct, so that a later password change invalidates the login.
 
 use std::cell::{OnceCell, RefCell};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant, SystemTime};
-use std::{net::IpAddr, sync::Arc, thread};
 
 use async_io::Timer;
 use smol::channel::{Receiver, Sender, TrySendError, bounded};
+use solder_base::system;
+use solder_base::tls::Clock;
 use solder_base::types::{AuthError, PasswordHash};
-use solder_base::{system, tls::Clock};
 use solder_node::auth::{self, Jwt, JwtCache, LoginLimiter, PasswordCache, password};
 use solder_node::clock;
 use solder_node::member::{Login, random_secret};
@@ -26,7 +29,8 @@ use crate::api::codec::{ApiError, ApiResult, Code};
 /// The length of the thread's queue. The slowest board needs ten seconds for this many passwords.
 const QUEUE_LEN: usize = 16;
 
-/// Delays the rejection of a rate-limited attempt, so that a password guesser does not slow down other clients.
+/// Delays the rejection of a rate-limited attempt, so that a password guesser does not slow down
+/// other clients.
 const REJECT_DELAY: Duration = Duration::from_millis(100);
 
 const STACK_BYTES: usize = 256 << 10;
@@ -46,7 +50,8 @@ pub(crate) struct PasswordChecker {
 
 impl PasswordChecker {
     pub(crate) fn new(options: auth::Options) -> PasswordChecker {
-        let jwt = options.jwt.as_ref().map(|keys| Jwt::new(keys).expect("the settings were checked"));
+        let jwt =
+            options.jwt.as_ref().map(|keys| Jwt::new(keys).expect("the settings were checked"));
         PasswordChecker {
             options,
             jwt: jwt.map(Arc::new),
@@ -59,15 +64,20 @@ impl PasswordChecker {
 
     pub(crate) async fn hash(&self, password: String) -> ApiResult<PasswordHash> {
         let cost = self.options.bcrypt_cost;
-        self.run_on_worker(move || password::hash(&password, cost)).await?.map_err(ApiError::unknown)
+        self.run_on_worker(move || password::hash(&password, cost))
+            .await?
+            .map_err(ApiError::unknown)
     }
 
     async fn run_on_worker<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult<T> {
-        let stopped =
-            || ApiError::unknown("the thread that checks passwords has stopped. Restart this board".into());
+        let stopped = || {
+            ApiError::unknown(
+                "the thread that checks passwords has stopped. Restart this board".into(),
+            )
+        };
         let (done, result) = bounded(1);
         let job = move || {
             // The client may have disconnected.
@@ -92,7 +102,8 @@ impl PasswordChecker {
     }
 }
 
-/// Runs jobs until the server stops. The priority is low, so that clients that are already logged in come first.
+/// Runs jobs until the server stops. The priority is low, so that clients that are already logged
+/// in come first.
 fn run_worker(jobs: &Receiver<HashJob>) {
     system::lower_priority();
     while let Ok(job) = jobs.recv_blocking() {
@@ -104,11 +115,16 @@ impl Api {
     /// Issues a login token for a user whose password has been verified.
     pub(crate) async fn issue_token(&self, login: Login) -> ApiResult<String> {
         let Some(jwt) = self.passwords.jwt.clone() else {
-            return Ok(self.member.auth().issue_login_token(login, self.passwords.options.token_ttl));
+            return Ok(self
+                .member
+                .auth()
+                .issue_login_token(login, self.passwords.options.token_ttl));
         };
         let now = now()?;
-        let token =
-            self.passwords.run_on_worker(move || jwt.issue(&login.user, login.auth_revision, now)).await?;
+        let token = self
+            .passwords
+            .run_on_worker(move || jwt.issue(&login.user, login.auth_revision, now))
+            .await?;
         token.map_err(ApiError::unknown)
     }
 
@@ -116,16 +132,22 @@ impl Api {
     pub(crate) async fn verify_token(&self, token: &str) -> ApiResult<Login> {
         let login = match &self.passwords.jwt {
             Some(jwt) => self.verify_jwt(jwt, token, now()?),
-            None => self.member.auth().verify_login_token(token, self.passwords.options.token_ttl).await,
+            None => {
+                self.member.auth().verify_login_token(token, self.passwords.options.token_ttl).await
+            }
         };
-        let login =
-            login.filter(|login| self.member.auth().users().is_login_valid(&login.user, login.auth_revision));
+        let login = login.filter(|login| {
+            self.member.auth().users().is_login_valid(&login.user, login.auth_revision)
+        });
         login.ok_or_else(|| AuthError::InvalidToken.into())
     }
 
     fn verify_jwt(&self, jwt: &Jwt, token: &str, now: Duration) -> Option<Login> {
-        let verified =
-            self.passwords.verified_jwts.borrow_mut().get_or_verify(token, || jwt.verify(token, now))?;
+        let verified = self
+            .passwords
+            .verified_jwts
+            .borrow_mut()
+            .get_or_verify(token, || jwt.verify(token, now))?;
         let is_current = clock::uptime() < verified.ends_at_uptime;
         is_current.then_some(Login { user: verified.user, auth_revision: verified.auth_revision })
     }
@@ -151,7 +173,8 @@ impl Api {
         }
         let hash = user.and_then(|user| user.password.clone());
         let (attempt, cost) = (password.clone(), passwords.options.bcrypt_cost);
-        if !passwords.run_on_worker(move || password::verify(&attempt, hash.as_ref(), cost)).await? {
+        if !passwords.run_on_worker(move || password::verify(&attempt, hash.as_ref(), cost)).await?
+        {
             passwords.attempts.borrow_mut().record_failure(client_ip, name, Instant::now());
             self.log_failed_login(client_ip, format_args!("a wrong password for user {name:?}"));
             return Err(AuthError::WrongPassword.into());

@@ -1,5 +1,5 @@
-//! Authorizes every request. The credential must cover all that the request needs (see `requirements`). Otherwise the
-//! request is rejected before it has any effect.
+//! Authorizes every request. The credential must cover all that the request needs (see
+//! `requirements`). Otherwise the request is rejected before it has any effect.
 //!
 //! | client | allowed with authentication disabled | allowed with authentication enabled |
 //! |---|---|---|
@@ -10,16 +10,22 @@
 //! | an access token | what the token allows, over HTTPS | what the token allows, also over plain HTTP |
 //! | HTTPS, no credential | nothing | log in |
 //!
-//! "Authentication" is etcd's switch for users and roles. An access token is Solder's own kind of credential, and works
-//! in both modes. A token is limited if it is read-only or restricted to a key prefix.
+//! "Authentication" is etcd's switch for users and roles. An access token is Solder's own kind of
+//! credential, and works in both modes. A token is limited if it is read-only or restricted to a
+//! key prefix.
 //!
-//! 1. The client is identified as a `Caller`: by `identify_caller` while authentication is disabled, and otherwise by
-//!    the module `identity`. `send_unauthorized` rejects a client at this step.
-//! 2. The handler passes the request's `Needs` to `authorize`. They consist of a list of `Need`s (for example, to read
-//!    a range), the leases whose keys the request uses, and a `UserRule` that may replace both for users.
+//! 1. The client is identified as a `Caller`: by `identify_caller` while authentication is
+//!    disabled, and otherwise by the module `identity`. `send_unauthorized` rejects a client at
+//!    this step.
+//! 2. The handler passes the request's `Needs` to `authorize`. They consist of a list of `Need`s
+//!    (for example, to read a range), the leases whose keys the request uses, and a `UserRule` that
+//!    may replace both for users.
 //! 3. A long-running response, such as a watch, ends when `wait_for_revocation` returns.
 
-use std::{borrow::Cow, cell::RefCell, fmt, time::Instant};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::fmt;
+use std::time::Instant;
 
 use solder_base::types::{AuthError, AuthState, Error, KeyRange, LeaseId, ROOT, RangeEnd};
 use solder_client::rpc::AuthenticateRequest;
@@ -30,7 +36,8 @@ use super::cookie::access_cookie;
 use super::requirements::{Needs, UserRule};
 use crate::api::codec::text::{NO_SNIFF, text_head};
 use crate::api::codec::{ApiError, ApiResult, Code, send_error, send_error_with};
-use crate::api::{Api, key_rules, routes::Route};
+use crate::api::routes::Route;
+use crate::api::{Api, key_rules};
 use crate::http::{Closed, Exchange, Requester, ResponseHead};
 
 /// The client of a request.
@@ -60,12 +67,14 @@ pub(crate) struct AccessGrant {
 /// A logged-in user, for the duration of one request.
 pub(crate) struct UserSession {
     pub(crate) login: Login,
-    /// The ranges that this request reads. The user needs read permission for them until the request ends.
+    /// The ranges that this request reads. The user needs read permission for them until the
+    /// request ends.
     pub(super) reads: RefCell<Vec<KeyRange>>,
 }
 
 impl UserSession {
-    /// Returns whether the login is still valid and the user may still read all ranges that this request reads.
+    /// Returns whether the login is still valid and the user may still read all ranges that this
+    /// request reads.
     fn is_valid(&self, users: &AuthState) -> bool {
         let Login { user, auth_revision } = &self.login;
         let writes = false;
@@ -73,14 +82,22 @@ impl UserSession {
             && self.reads.borrow().iter().all(|range| users.permits(user, range, writes))
     }
 
-    /// Returns why the user's roles do not cover `needs`, or `None` if they do. It ignores `needs.leases`. The first
-    /// `direct_count` needs come from the request itself, and the rest from the keys of its leases.
+    /// Returns why the user's roles do not cover `needs`, or `None` if they do. It ignores
+    /// `needs.leases`. The first `direct_count` needs come from the request itself, and the rest
+    /// from the keys of its leases.
     ///
-    /// The root role covers everything. For other users, `needs.user_rule` decides, and only `SameAsTokens` checks the
-    /// list of needs. The caller has already verified the login and replaced `EveryLease` with a list of reads.
-    fn denial_reason(&self, users: &AuthState, needs: &Needs, direct_count: usize) -> Option<String> {
+    /// The root role covers everything. For other users, `needs.user_rule` decides, and only
+    /// `SameAsTokens` checks the list of needs. The caller has already verified the login and
+    /// replaced `EveryLease` with a list of reads.
+    fn denial_reason(
+        &self,
+        users: &AuthState,
+        needs: &Needs,
+        direct_count: usize,
+    ) -> Option<String> {
         let user = &self.login.user;
-        let has_role = |role: &str| users.users.get(user).is_some_and(|found| found.roles.contains(role));
+        let has_role =
+            |role: &str| users.users.get(user).is_some_and(|found| found.roles.contains(role));
         let is_denied = match &needs.user_rule {
             _ if has_role(ROOT) => false,
             UserRule::NoLogin | UserRule::Login | UserRule::EveryLease => false,
@@ -88,7 +105,8 @@ impl UserSession {
             UserRule::User(name) => user != name,
             UserRule::Role(role) => !has_role(role),
             UserRule::SameAsTokens => {
-                // Find the first unmet need. If there is none, `?` returns `None`: the request is allowed.
+                // Find the first unmet need. If there is none, `?` returns `None`: the request is
+                // allowed.
                 let index = needs.needs.iter().position(|need| !permits(users, user, need))?;
                 let what = match &needs.needs[index] {
                     // Do not reveal the names of the lease's keys.
@@ -96,25 +114,33 @@ impl UserSession {
                         "access to all keys of the lease".to_owned()
                     }
                     Need::Read(range) => format!("reading {}", describe_range(range)),
-                    Need::Write(range) | Need::Delete(range) => format!("writing {}", describe_range(range)),
-                    Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => "this".to_owned(),
+                    Need::Write(range) | Need::Delete(range) => {
+                        format!("writing {}", describe_range(range))
+                    }
+                    Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => {
+                        "this".to_owned()
+                    }
                 };
                 return Some(format!("the roles of user {user} do not permit {what}"));
             }
         };
-        is_denied.then(|| format!("this request needs the root role, which user {user} does not have"))
+        is_denied
+            .then(|| format!("this request needs the root role, which user {user} does not have"))
     }
 }
 
 /// Returns whether the roles of a non-root `user` meet one need.
 fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
     match need {
-        // `Mutate` is a change to something other than a key, such as granting a lease. Roles restrict only keys.
+        // `Mutate` is a change to something other than a key, such as granting a lease. Roles
+        // restrict only keys.
         Need::Authenticated | Need::Mutate => true,
         // Managing the cluster and reading the whole store (a snapshot) need the root role.
         Need::Admin | Need::ReadAll => false,
         // A request with an empty key is rejected later, with the error for that.
-        Need::Read(range) | Need::Write(range) | Need::Delete(range) if range.key.is_empty() => true,
+        Need::Read(range) | Need::Write(range) | Need::Delete(range) if range.key.is_empty() => {
+            true
+        }
         Need::Read(range) => users.permits(user, range, false),
         Need::Write(range) | Need::Delete(range) => users.permits(user, range, true),
     }
@@ -134,18 +160,23 @@ pub(crate) fn describe_range(range: &KeyRange) -> String {
 }
 
 impl Api {
-    /// Identifies the client while authentication is disabled. Fails if the client needs a credential and has not sent
-    /// a valid one.
+    /// Identifies the client while authentication is disabled. Fails if the client needs a
+    /// credential and has not sent a valid one.
     ///
     /// A client needs an access token in three cases, and is trusted otherwise:
     ///
     /// - It uses HTTPS without a trusted client certificate.
-    /// - It uses plain HTTP through a proxy, whose address says nothing about its clients. A public discovery service
-    ///   is exempt.
-    /// - It uses plain HTTP and sends a password to `/kv/`. None is required, but a wrong one must not appear to work.
+    /// - It uses plain HTTP through a proxy, whose address says nothing about its clients. A public
+    ///   discovery service is exempt.
+    /// - It uses plain HTTP and sends a password to `/kv/`. None is required, but a wrong one must
+    ///   not appear to work.
     ///
     /// The web UI's static files and login never need a token.
-    pub(crate) fn identify_caller(&self, route: &Route, requester: &Requester<'_>) -> ApiResult<Caller> {
+    pub(crate) fn identify_caller(
+        &self,
+        route: &Route,
+        requester: &Requester<'_>,
+    ) -> ApiResult<Caller> {
         if matches!(route, Route::PublicWebUi(_)) {
             return Ok(Caller::Trusted);
         }
@@ -170,8 +201,10 @@ impl Api {
             self.log_wrong_credential(requester);
         }
         let error = ApiError::no_credential(is_presented);
-        // etcd clients log in first, so the access token's name and secret may be in the body of this request.
-        let is_login = matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthenticateRequest>());
+        // etcd clients log in first, so the access token's name and secret may be in the body of
+        // this request.
+        let is_login =
+            matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthenticateRequest>());
         if is_login { Ok(Caller::Unauthenticated(Box::new(error))) } else { Err(error) }
     }
 
@@ -193,7 +226,11 @@ impl Api {
     }
 
     /// Like `authorize`, but does not compute the needs for a trusted client.
-    pub(crate) async fn authorize_with(&self, caller: &Caller, needs: &dyn Fn() -> Needs) -> ApiResult {
+    pub(crate) async fn authorize_with(
+        &self,
+        caller: &Caller,
+        needs: &dyn Fn() -> Needs,
+    ) -> ApiResult {
         match caller {
             Caller::Trusted => Ok(()),
             // Boxed, because most requests never come here.
@@ -206,8 +243,8 @@ impl Api {
         self.authorize(caller, Needs::of(need))
     }
 
-    /// Decides whether `caller` may make a request with these needs. A trusted client always may. An unauthenticated
-    /// client may only make the calls that need no login.
+    /// Decides whether `caller` may make a request with these needs. A trusted client always may.
+    /// An unauthenticated client may only make the calls that need no login.
     ///
     /// For a user, success also enables the request's writes: see `authorize_user`.
     pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
@@ -220,9 +257,9 @@ impl Api {
             Caller::Unauthenticated(_) if needs.user_rule == UserRule::NoLogin => Ok(()),
             Caller::Unauthenticated(error) => Err(ApiError::clone(error)),
         };
-        // For a few maintenance calls, etcd does not map authorization errors to gRPC codes. `unmapped` imitates that:
-        // the code becomes `Unknown`, and the message starts with "auth:". etcd has no access tokens, so their errors
-        // keep their codes.
+        // For a few maintenance calls, etcd does not map authorization errors to gRPC codes.
+        // `unmapped` imitates that: the code becomes `Unknown`, and the message starts with
+        // "auth:". etcd has no access tokens, so their errors keep their codes.
         match caller {
             Caller::User(_) | Caller::Unauthenticated(_) if is_unmapped => {
                 result.map_err(|error| error.unmapped("auth"))
@@ -231,13 +268,14 @@ impl Api {
         }
     }
 
-    /// Authorizes a request that carries an access token. A token without limits may do everything. A limited token
-    /// must pass these checks, in order:
+    /// Authorizes a request that carries an access token. A token without limits may do everything.
+    /// A limited token must pass these checks, in order:
     ///
     /// 1. The request respects the limits on value sizes and on the quota (`check_token_limits`).
-    /// 2. The token's rights allow every need, including those for the keys of the request's leases. A request that
-    ///    declares no need at all is denied.
-    /// 3. The request writes no reserved key. Those are the keys in which boards report on their devices.
+    /// 2. The token's rights allow every need, including those for the keys of the request's
+    ///    leases. A request that declares no need at all is denied.
+    /// 3. The request writes no reserved key. Those are the keys in which boards report on their
+    ///    devices.
     async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
         if grant.rights.is_unrestricted() {
             return Ok(());
@@ -254,12 +292,14 @@ impl Api {
         }
     }
 
-    /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is reserved for other
-    /// clients, and some keys limit the size of their values.
+    /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is
+    /// reserved for other clients, and some keys limit the size of their values.
     fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> ApiResult {
         let name = grant.credential.token_name();
         if needs.has_oversized_value {
-            return Err(ApiError::from(AuthError::Denied).because(key_rules::explain_oversized(name)));
+            return Err(
+                ApiError::from(AuthError::Denied).because(key_rules::explain_oversized(name))
+            );
         }
         if !needs.uses_quota || self.member.health().allows_restricted_writes() {
             return Ok(());
@@ -271,19 +311,31 @@ impl Api {
         Err(ApiError::from(Error::NoSpace).because(reason))
     }
 
-    /// Authorizes a put including its value, for handlers that read the value after they have authorized the key.
-    pub(crate) async fn authorize_put(&self, caller: &Caller, key: &[u8], value: &[u8]) -> ApiResult {
-        self.authorize(caller, Needs::for_put(&key.into()).merge(key_rules::value_needs(key, value))).await
+    /// Authorizes a put including its value, for handlers that read the value after they have
+    /// authorized the key.
+    pub(crate) async fn authorize_put(
+        &self,
+        caller: &Caller,
+        key: &[u8],
+        value: &[u8],
+    ) -> ApiResult {
+        self.authorize(
+            caller,
+            Needs::for_put(&key.into()).merge(key_rules::value_needs(key, value)),
+        )
+        .await
     }
 
-    /// Returns one need for each key that is attached to the leases: `Write` if the lease's flag is set, otherwise
-    /// `Read`. A request that can end or extend a lease counts as writing its keys.
+    /// Returns one need for each key that is attached to the leases: `Write` if the lease's flag is
+    /// set, otherwise `Read`. A request that can end or extend a lease counts as writing its keys.
     async fn lease_needs(&self, leases: &[(LeaseId, bool)]) -> ApiResult<Vec<Need>> {
         let mut needs = Vec::new();
         for (lease, writes) in leases {
-            // The check for a read may use this board's local data. The check for a write needs the current keys.
+            // The check for a read may use this board's local data. The check for a write needs the
+            // current keys.
             let serializable = !writes;
-            // Boxed, because this future is part of every watch's future, although a watch never gets here.
+            // Boxed, because this future is part of every watch's future, although a watch never
+            // gets here.
             let keys = Box::pin(self.member.leases().keys(*lease, serializable)).await?;
             let need = if *writes { Need::Write } else { Need::Read };
             needs.extend(keys.into_iter().map(|key| need(KeyRange::single(key))));
@@ -293,9 +345,11 @@ impl Api {
 
     /// Authorizes a user's request against the users and roles that this board currently knows:
     ///
-    /// 1. Converts leases into needs for their keys. The root role skips this, because it may use all keys.
+    /// 1. Converts leases into needs for their keys. The root role skips this, because it may use
+    ///    all keys.
     /// 2. Checks that the login is still valid, and that the user's roles cover the needs.
-    /// 3. Unless the user has the root role, rejects writes to the keys in which boards report on their devices.
+    /// 3. Unless the user has the root role, rejects writes to the keys in which boards report on
+    ///    their devices.
     /// 4. Records the ranges that the request reads, for `wait_for_revocation`.
     /// 5. Enables the request's writes.
     async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> ApiResult {
@@ -308,8 +362,8 @@ impl Api {
                 needs.needs.extend(self.lease_needs(&leases).await?);
             }
             UserRule::EveryLease => {
-                // Listing leases needs read permission for the keys of every lease, and nothing else. The new `needs`
-                // has the default rule, `SameAsTokens`.
+                // Listing leases needs read permission for the keys of every lease, and nothing
+                // else. The new `needs` has the default rule, `SameAsTokens`.
                 let ids = self.member.leases().list().await?;
                 let writes = false;
                 let leases: Vec<_> = ids.into_iter().map(|id| (id, writes)).collect();
@@ -326,37 +380,43 @@ impl Api {
             return Err(ApiError::from(AuthError::Denied).because(reason));
         }
         if !is_root {
-            key_rules::check_reserved(self, &format!("user {}", user.login.user), &needs.needs).await?;
+            key_rules::check_reserved(self, &format!("user {}", user.login.user), &needs.needs)
+                .await?;
         }
         let reads = needs.needs.into_iter().filter_map(|need| match need {
             Need::Read(range) => Some(range),
             _ => None,
         });
         user.reads.borrow_mut().extend(reads);
-        // `self.member` is this request's own handle, and its writes are rejected until this call. From now on, each
-        // write carries this auth revision (the version of the users and roles). If users or roles change before the
-        // write is applied, the store rejects the write.
+        // `self.member` is this request's own handle, and its writes are rejected until this call.
+        // From now on, each write carries this auth revision (the version of the users and roles).
+        // If users or roles change before the write is applied, the store rejects the write.
         self.member.authorize(Some(users.revision));
         Ok(())
     }
 
-    /// Waits until the client's credential becomes invalid, or no longer permits what this request reads.
+    /// Waits until the client's credential becomes invalid, or no longer permits what this request
+    /// reads.
     pub(crate) async fn wait_for_revocation(&self, caller: &Caller) {
         match caller {
             Caller::Access(grant) => {
                 self.member.auth().wait_rights_changed(&grant.credential, &grant.rights).await;
             }
-            Caller::User(user) => self.member.auth().wait_while_users(|users| user.is_valid(users)).await,
+            Caller::User(user) => {
+                self.member.auth().wait_while_users(|users| user.is_valid(users)).await
+            }
             Caller::Trusted | Caller::Unauthenticated(_) => std::future::pending().await,
         }
     }
 }
 
-/// Returns the client's credential header. In order of precedence: the token header of etcd clients, `Authorization`,
-/// or the token in a WebSocket handshake.
+/// Returns the client's credential header. In order of precedence: the token header of etcd
+/// clients, `Authorization`, or the token in a WebSocket handshake.
 pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
-    let header = requester.header("grpc-metadata-token").or_else(|| requester.header("authorization"));
-    let from_websocket = || requester.websocket_token().map(|token| [b"Bearer ", token].concat().into());
+    let header =
+        requester.header("grpc-metadata-token").or_else(|| requester.header("authorization"));
+    let from_websocket =
+        || requester.websocket_token().map(|token| [b"Bearer ", token].concat().into());
     header.map(Cow::from).or_else(from_websocket)
 }
 
@@ -373,7 +433,8 @@ pub(crate) fn credential(
     }
 }
 
-/// Rejects a client without a valid credential, in the route's format. On most routes, browsers then prompt for one.
+/// Rejects a client without a valid credential, in the route's format. On most routes, browsers
+/// then prompt for one.
 pub(crate) async fn send_unauthorized(
     route: &Route,
     exchange: &mut Exchange<'_>,
@@ -398,7 +459,8 @@ pub(crate) async fn send_unauthorized(
 }
 
 impl ApiError {
-    /// The error for a client without a valid credential. `is_presented`: the client did send a credential.
+    /// The error for a client without a valid credential. `is_presented`: the client did send a
+    /// credential.
     pub(crate) fn no_credential(is_presented: bool) -> ApiError {
         let what = if is_presented {
             "this credential is wrong, or was revoked"
@@ -411,7 +473,8 @@ impl ApiError {
         ))
     }
 
-    /// The error for the limited access token `name`. It describes the token's rights. `denied` is the unmet need.
+    /// The error for the limited access token `name`. It describes the token's rights. `denied` is
+    /// the unmet need.
     fn denied(name: &str, rights: &Rights, denied: Option<&Need>) -> ApiError {
         let keys = || format!("keys that begin with {:?}", String::from_utf8_lossy(&rights.prefix));
         let allowed = match (rights.read_only, rights.prefix.is_empty()) {
@@ -420,7 +483,9 @@ impl ApiError {
             (false, _) => format!("can only use {}", keys()),
         };
         let advice = match denied {
-            Some(Need::Admin) => ". Run this command on a board, or use an access token without limits",
+            Some(Need::Admin) => {
+                ". Run this command on a board, or use an access token without limits"
+            }
             Some(Need::ReadAll) => {
                 ". A snapshot contains all data, including secrets, so it needs an access token without \
                  limits. To create a token just for backups, run `solder access new backup` on a board"

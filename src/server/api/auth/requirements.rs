@@ -1,4 +1,5 @@
-//! Describes the permissions that a request needs, including its nested operations. `permission` checks them.
+//! Describes the permissions that a request needs, including its nested operations. `permission`
+//! checks them.
 
 use std::fmt;
 
@@ -11,14 +12,17 @@ use crate::api::key_rules;
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
     pub(crate) needs: Vec<Need>,
-    /// Leases whose keys the request reads (false) or writes (true). Ending a lease counts as writing its keys.
+    /// Leases whose keys the request reads (false) or writes (true). Ending a lease counts as
+    /// writing its keys.
     pub(crate) leases: Vec<(LeaseId, bool)>,
     pub(crate) user_rule: UserRule,
-    /// The request stores data. Limited access tokens may not do that once 90% of the store's quota is used.
+    /// The request stores data. Limited access tokens may not do that once 90% of the store's quota
+    /// is used.
     pub(crate) uses_quota: bool,
     /// The request writes a value that exceeds the length limit of its key.
     pub(crate) has_oversized_value: bool,
-    /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the code `Unknown`.
+    /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the
+    /// code `Unknown`.
     pub(crate) is_unmapped: bool,
 }
 
@@ -67,7 +71,8 @@ impl Needs {
         self
     }
 
-    /// Adds a lease whose keys the request reads. Set `writes` if the request can affect when those keys are deleted.
+    /// Adds a lease whose keys the request reads. Set `writes` if the request can affect when those
+    /// keys are deleted.
     pub(crate) fn with_lease(mut self, id: i64, writes: bool) -> Needs {
         // In a request, ID 0 means "no lease".
         if id != 0 {
@@ -99,11 +104,13 @@ impl Needs {
     }
 }
 
-/// Formats the needs for the table of all calls: first for access tokens, then any difference for users.
+/// Formats the needs for the table of all calls: first for access tokens, then any difference for
+/// users.
 impl fmt::Display for Needs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all =
-            |range: &KeyRange| if *range == KeyRange::all() { "all keys" } else { "the request's keys" };
+        let all = |range: &KeyRange| {
+            if *range == KeyRange::all() { "all keys" } else { "the request's keys" }
+        };
         let need = |need: &Need| match need {
             Need::Authenticated => "nothing more".to_owned(),
             Need::Read(range) => format!("read {}", all(range)),

@@ -1,16 +1,17 @@
-//! RPC handlers that create, list and revoke access tokens, the credentials that other machines use.
+//! RPC handlers that create, list and revoke access tokens, the credentials that other machines
+//! use.
 //!
-//! The API calls an access token an "access". A wire makes an input switch an output. Wires and schedules keep running
-//! after the token that created them is revoked.
+//! The API calls an access token an "access". A wire makes an input switch an output. Wires and
+//! schedules keep running after the token that created them is revoked.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::collections::Gather;
 use solder_base::types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
-use solder_node::{auth::Rights, member::AccessTokenInfo};
+use solder_node::auth::Rights;
+use solder_node::member::AccessTokenInfo;
 
 use super::{Api, ApiError, Caller, Code, HandlerResult, UnaryHandler};
 use crate::api::key_rules;
@@ -49,12 +50,14 @@ fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
     rpc::AccessStatus { name, read_only, prefix, ttl: remaining_s.unwrap_or(-1) }
 }
 
-/// Revokes a token. If the token could write only under a prefix, the response lists the wires and schedules under that
-/// prefix, and `wires` also deletes them. `unaware` names the boards that miss the revocation for now.
+/// Revokes a token. If the token could write only under a prefix, the response lists the wires and
+/// schedules under that prefix, and `wires` also deletes them. `unaware` names the boards that miss
+/// the revocation for now.
 impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
         let rights = api.member.auth().token_rights(&self.name).await?.ok_or_else(|| {
-            let reason = format!("there is no access token {:?}. See `solder access list`", self.name);
+            let reason =
+                format!("there is no access token {:?}. See `solder access list`", self.name);
             ApiError::new(Code::NotFound, reason)
         })?;
         if self.wires && rights.prefix.is_empty() {
@@ -76,7 +79,8 @@ impl UnaryHandler for rpc::AccessEndRequest {
             );
             error.because(reason)
         };
-        // List the wires only after the revocation, so that the token cannot create another wire in between.
+        // List the wires only after the revocation, so that the token cannot create another wire in
+        // between.
         let wires = if rights.is_limited_writer() {
             key_rules::automations_under(api, &rights.prefix).await.map_err(after_revoke)?
         } else {
@@ -86,7 +90,11 @@ impl UnaryHandler for rpc::AccessEndRequest {
             for (key, _) in &wires {
                 let range = KeyRange::single(key.clone());
                 let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
-                api.member.propose(delete).await.map_err(ApiError::from_write).map_err(after_revoke)?;
+                api.member
+                    .propose(delete)
+                    .await
+                    .map_err(ApiError::from_write)
+                    .map_err(after_revoke)?;
             }
         }
         Ok(rpc::AccessEndResponse {
@@ -107,9 +115,15 @@ async fn unreachable_boards(api: &Api) -> Vec<String> {
         Timer::after(POLL_INTERVAL).await;
         roles = api.member.membership().contacts().await.unwrap_or_default();
     }
-    let mut missing: BTreeSet<NodeId> = api.member.health().unreachable_members(&roles).into_iter().gather();
-    let stale =
-        api.member.health().cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
+    let mut missing: BTreeSet<NodeId> =
+        api.member.health().unreachable_members(&roles).into_iter().collect();
+    let stale = api
+        .member
+        .health()
+        .cluster_conditions()
+        .await
+        .into_iter()
+        .filter(rpc::Condition::makes_stale);
     let stale = stale.filter_map(|item| u64::from_str_radix(&item.member, 16).ok()).map(NodeId);
     // This board has just applied the change.
     missing.extend(stale.filter(|id| *id != api.member.id()));
@@ -118,7 +132,8 @@ async fn unreachable_boards(api: &Api) -> Vec<String> {
     missing.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()
 }
 
-/// Returns the URL of the token with which this board calls other boards. It is empty if there is no such token.
+/// Returns the URL of the token with which this board calls other boards. It is empty if there is
+/// no such token.
 impl UnaryHandler for rpc::AccessOwnRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessOwnResponse> {
         let url = api.member.auth().own_token_url().unwrap_or_default();

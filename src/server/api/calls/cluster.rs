@@ -1,6 +1,5 @@
 //! RPC handlers for cluster membership and cluster-wide settings.
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
 use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, InviteError, MemberInfo};
@@ -30,9 +29,14 @@ impl UnaryHandler for rpc::MemberListRequest {
 
 impl UnaryHandler for rpc::MemberAddRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberAddResponse> {
-        let added = api.member.membership().add(parse_peer_urls(&self.peer_urls)?, self.is_learner).await;
+        let added =
+            api.member.membership().add(parse_peer_urls(&self.peer_urls)?, self.is_learner).await;
         let (new, all) = added.map_err(ApiError::from_write)?;
-        Ok(rpc::MemberAddResponse { header: header(api), member: Some(member(new)), members: members(all) })
+        Ok(rpc::MemberAddResponse {
+            header: header(api),
+            member: Some(member(new)),
+            members: members(all),
+        })
     }
 }
 
@@ -41,21 +45,25 @@ const STOLEN_REASON: &str = "a board's SD card was stolen";
 
 impl UnaryHandler for rpc::MemberEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
-        // Removes a member. If its SD card was stolen (`stolen`), this also revokes all invitations and replaces the
-        // HTTPS CA. The response lists the open invitations (with `stolen`, the revoked invitations), and in `accesses`
-        // the access tokens whose clients trust the old CA.
+        // Removes a member. If its SD card was stolen (`stolen`), this also revokes all invitations
+        // and replaces the HTTPS CA. The response lists the open invitations (with `stolen`, the
+        // revoked invitations), and in `accesses` the access tokens whose clients trust the old CA.
         let id = NodeId(self.id);
         let mut accesses = Vec::new();
         let open = api.member.joining().invitations().await.unwrap_or_default();
-        let mut invitations: Vec<String> = open.into_iter().map(|invitation| invitation.id).collect();
-        // A member that removes itself stops soon afterwards, so it must do this before the removal.
+        let mut invitations: Vec<String> =
+            open.into_iter().map(|invitation| invitation.id).collect();
+        // A member that removes itself stops soon afterwards, so it must do this before the
+        // removal.
         if self.stolen && id == api.member.id() {
             invitations = invite::revoke_all(api, STOLEN_REASON).await?;
             accesses = replace_ca(api).await?;
         }
         let remaining = match api.member.membership().remove(id).await {
             // The operator may learn only after the removal that the SD card was stolen.
-            Err(Error::MemberNotFound) if self.stolen && api.member.membership().was_removed(id) => {
+            Err(Error::MemberNotFound)
+                if self.stolen && api.member.membership().was_removed(id) =>
+            {
                 let linearizable = true;
                 api.member.membership().list(linearizable).await?
             }
@@ -66,7 +74,13 @@ impl UnaryHandler for rpc::MemberEndRequest {
             accesses = replace_ca(api).await?;
         }
         let (header, members) = (header(api), members(remaining));
-        Ok(rpc::MemberEndResponse { header, members, invitations, is_shut_out: self.stolen, accesses })
+        Ok(rpc::MemberEndResponse {
+            header,
+            members,
+            invitations,
+            is_shut_out: self.stolen,
+            accesses,
+        })
     }
 }
 
@@ -81,10 +95,14 @@ async fn replace_ca(api: &Api) -> HandlerResult<Vec<String>> {
 }
 
 impl UnaryHandler for rpc::MemberUpdateRequest {
-    /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot parse.
+    /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot
+    /// parse.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberUpdateResponse> {
-        let updated =
-            api.member.membership().update(NodeId(self.id), parse_peer_urls(&self.peer_urls)?).await;
+        let updated = api
+            .member
+            .membership()
+            .update(NodeId(self.id), parse_peer_urls(&self.peer_urls)?)
+            .await;
         let members = members(updated.map_err(ApiError::from_write)?);
         Ok(rpc::MemberUpdateResponse { header: header(api), members })
     }
@@ -112,7 +130,10 @@ impl UnaryHandler for rpc::MemberRenewKeyOfRequest {
     }
 }
 
-fn renewed(api: &Api, key: Result<Bytes, InviteError>) -> HandlerResult<rpc::MemberRenewKeyResponse> {
+fn renewed(
+    api: &Api,
+    key: Result<Bytes, InviteError>,
+) -> HandlerResult<rpc::MemberRenewKeyResponse> {
     Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key.map_err(ApiError::from)?) })
 }
 
@@ -133,7 +154,8 @@ impl UnaryHandler for rpc::ClusterSetRequest {
         let change = ClusterSettingsChange {
             heartbeat_ms: requested(self.heartbeat_interval),
             election_ms: requested(self.election_timeout),
-            // 0 leaves the setting unchanged. A negative number sets it to 0: operators then choose the voters.
+            // 0 leaves the setting unchanged. A negative number sets it to 0: operators then choose
+            // the voters.
             voters_max: (self.voters != 0).then(|| u32::try_from(self.voters).unwrap_or(0)),
             replace_after_s: requested(self.replace_after),
             learners_max: requested(self.max_learners),
@@ -142,8 +164,12 @@ impl UnaryHandler for rpc::ClusterSetRequest {
         if change == ClusterSettingsChange::default() {
             return Err(ApiError::no_settings().into());
         }
-        let changed =
-            api.member.membership().change_cluster_settings(change).await.map_err(ApiError::from_write)?;
+        let changed = api
+            .member
+            .membership()
+            .change_cluster_settings(change)
+            .await
+            .map_err(ApiError::from_write)?;
         Ok(settings(api, &changed))
     }
 }
@@ -173,8 +199,11 @@ impl UnaryHandler for rpc::ClusterRolesRequest {
             roles.clear();
         }
 
-        let role =
-            |role: member::MemberRole| rpc::MemberRole { id: role.id.0, since: role.since_s, why: role.why };
+        let role = |role: member::MemberRole| rpc::MemberRole {
+            id: role.id.0,
+            since: role.since_s,
+            why: role.why,
+        };
         let roles = roles.into_iter().map(role).collect();
         Ok(rpc::ClusterRolesResponse { header: header(api), roles, unreached })
     }
@@ -186,8 +215,9 @@ impl UnaryHandler for rpc::ClusterPositionsRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterPositionsResponse> {
-        // For each member: `source` is the member that sends it entries, `behind` is the number of committed entries
-        // that it lacks (-1 if unknown), and `age` is the age of that number in seconds.
+        // For each member: `source` is the member that sends it entries, `behind` is the number of
+        // committed entries that it lacks (-1 if unknown), and `age` is the age of that number in
+        // seconds.
         let positions = api.member.membership().positions().await;
         let positions = positions.into_iter().map(|(item, age)| rpc::MemberPosition {
             id: item.id.0,
@@ -221,7 +251,7 @@ fn member(info: MemberInfo) -> rpc::Member {
 /// Validates peer URLs, and returns them trimmed and sorted, as etcd stores them.
 fn parse_peer_urls(requested: &[String]) -> ApiResult<Vec<String>> {
     let mut urls: Vec<String> = requested.iter().map(|url| url.trim().to_owned()).collect();
-    urls.compact_sort();
+    urls.sort();
     if !urls.is_empty() && urls.iter().all(|url| is_peer_url(url)) {
         Ok(urls)
     } else {
@@ -229,7 +259,8 @@ fn parse_peer_urls(requested: &[String]) -> ApiResult<Vec<String>> {
     }
 }
 
-/// Accepts `http://host:port` without a path. etcd also accepts Unix sockets, but Solder's members cannot use them.
+/// Accepts `http://host:port` without a path. etcd also accepts Unix sockets, but Solder's members
+/// cannot use them.
 fn is_peer_url(url: &str) -> bool {
     !url.ends_with('/') && member::is_peer_url(url)
 }
@@ -243,7 +274,15 @@ mod tests {
         for good in ["http://127.0.0.1:2380", "https://[::1]:1", " http://board-1.local:1 "] {
             assert_eq!(parse_peer_urls(&[good.to_owned()]), Ok(vec![good.trim().to_owned()]));
         }
-        let bad = ["nonsense", "", "http://h", "http://h:1/path", "http://h:1/", "ftp://h:1", "http://:1"];
+        let bad = [
+            "nonsense",
+            "",
+            "http://h",
+            "http://h:1/path",
+            "http://h:1/",
+            "ftp://h:1",
+            "http://:1",
+        ];
         for bad in bad.into_iter().chain(["unix://a:1", "http://h:65536"]) {
             let urls = ["http://h:1".to_owned(), bad.to_owned()];
             assert_eq!(parse_peer_urls(&urls), Err(ApiError::bad_member_urls()), "{bad}");

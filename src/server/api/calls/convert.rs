@@ -78,17 +78,21 @@ pub(crate) fn put(request: rpc::PutRequest) -> PutRequest {
 }
 
 pub(crate) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRangeRequest {
-    DeleteRangeRequest { range: KeyRange::new(request.key, request.range_end), prev_kv: request.prev_kv }
+    DeleteRangeRequest {
+        range: KeyRange::new(request.key, request.range_end),
+        prev_kv: request.prev_kv,
+    }
 }
 
-/// Converts and validates a transaction. Like etcd, it reports the first error in the request: `TooManyOps`, an invalid
-/// comparison or operation, or `KeyNotFound` for an empty operation.
+/// Converts and validates a transaction. Like etcd, it reports the first error in the request:
+/// `TooManyOps`, an invalid comparison or operation, or `KeyNotFound` for an empty operation.
 pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
     let op_count = request.compare.len().max(request.success.len()).max(request.failure.len());
     // A nested transaction may use the operations that its parent has left.
     let ops_left = ops_max.checked_sub(op_count).ok_or(Error::TooManyOps)?;
-    let branch =
-        |ops: Vec<RequestOp>| ops.into_iter().map(|op| txn_op(op, ops_left)).collect::<Result<_, _>>();
+    let branch = |ops: Vec<RequestOp>| {
+        ops.into_iter().map(|op| txn_op(op, ops_left)).collect::<Result<_, _>>()
+    };
     let checked = |requested| {
         let compare = compare(requested);
         store::check_compare(&compare).map(|()| compare)
@@ -112,8 +116,8 @@ fn txn_op(op: RequestOp, ops_max: usize) -> Result<TxnOp, Error> {
     Ok(op)
 }
 
-/// Converts a comparison. The target selects the field to compare. An operand that is missing, or that belongs to
-/// another target, counts as zero.
+/// Converts a comparison. The target selects the field to compare. An operand that is missing, or
+/// that belongs to another target, counts as zero.
 fn compare(compare: rpc::Compare) -> Compare {
     let operand = compare.operand;
     let value = match (compare.target, operand) {
@@ -125,7 +129,9 @@ fn compare(compare: rpc::Compare) -> Compare {
             CompareValue::Create(Revision(revision))
         }
         (CompareTarget::Create, _) => CompareValue::Create(Revision(0)),
-        (CompareTarget::Mod, CompareOperand::ModRevision(revision)) => CompareValue::Mod(Revision(revision)),
+        (CompareTarget::Mod, CompareOperand::ModRevision(revision)) => {
+            CompareValue::Mod(Revision(revision))
+        }
         (CompareTarget::Mod, _) => CompareValue::Mod(Revision(0)),
         (CompareTarget::Value, CompareOperand::Value(value)) => CompareValue::Value(value),
         (CompareTarget::Value, _) => CompareValue::Value(Default::default()),

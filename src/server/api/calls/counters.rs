@@ -1,8 +1,8 @@
 //! Counters for `/metrics`: RPCs by method and result, and learner promotions.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
-use solder_base::collections::VecMap;
 use solder_base::types::Error;
 use solder_client::rpc::{Kind, Target};
 
@@ -11,12 +11,12 @@ use super::Code;
 #[derive(Default)]
 pub(crate) struct CallCounters {
     /// The gRPC type of each method, and the number of calls that have started.
-    pub(crate) started: RefCell<VecMap<Method, (&'static str, u64)>>,
-    pub(crate) handled: RefCell<VecMap<MethodResult, (&'static str, u64)>>,
+    pub(crate) started: RefCell<BTreeMap<Method, (&'static str, u64)>>,
+    pub(crate) handled: RefCell<BTreeMap<MethodResult, (&'static str, u64)>>,
     /// Learners that were promoted by a call to this member.
     pub(crate) promoted: Cell<u64>,
     /// Failed promotions, by etcd's error text.
-    pub(crate) promotion_failures: RefCell<VecMap<String, u64>>,
+    pub(crate) promotion_failures: RefCell<BTreeMap<String, u64>>,
 }
 
 /// Service and method.
@@ -28,19 +28,23 @@ type MethodResult = (&'static str, &'static str, Code);
 impl CallCounters {
     pub(crate) fn start(&self, target: Target) -> CallGuard<'_> {
         let mut started = self.started.borrow_mut();
-        started.entry((target.service, target.method)).or_insert((type_label(target.kind), 0)).1 += 1;
+        started.entry((target.service, target.method)).or_insert((type_label(target.kind), 0)).1 +=
+            1;
         CallGuard { counters: self, target, code: Code::Canceled }
     }
 
     pub(super) fn promoted(&self, failure: Option<&Error>) {
         match failure {
             None => self.promoted.set(self.promoted.get() + 1),
-            Some(error) => *self.promotion_failures.borrow_mut().entry(error.to_string()).or_default() += 1,
+            Some(error) => {
+                *self.promotion_failures.borrow_mut().entry(error.to_string()).or_default() += 1
+            }
         }
     }
 }
 
-/// A call in progress. Dropping it counts the call as handled, so dashboards can compute the number of open calls.
+/// A call in progress. Dropping it counts the call as handled, so dashboards can compute the number
+/// of open calls.
 pub(crate) struct CallGuard<'a> {
     counters: &'a CallCounters,
     target: Target,

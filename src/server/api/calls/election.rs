@@ -1,7 +1,8 @@
 //! RPC handlers for etcd's election service: campaign, proclaim, resign, leader and observe.
 //! These are elections among clients, not Raft elections. The algorithm is in `recipes`.
 //!
-//! Each candidate has a key under the election's name, attached to its lease. The candidate with the oldest key leads.
+//! Each candidate has a key under the election's name, attached to its lease. The candidate with
+//! the oldest key leads.
 
 use std::collections::VecDeque;
 
@@ -15,8 +16,8 @@ use solder_node::recipes;
 
 use super::queue::{self, QueueEntry};
 use super::{
-    Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, StreamHandler,
-    StreamingCall, UnaryHandler, convert, size, watch,
+    Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder,
+    StreamHandler, StreamingCall, UnaryHandler, convert, size, watch,
 };
 use crate::http::Backpressure;
 
@@ -28,24 +29,37 @@ impl RawUnaryHandler for rpc::CampaignRequest {
         queue::needs(&self.name, self.lease)
     }
 
-    /// Responds when the client becomes the leader. As in etcd, the header has the revision at which the client entered
-    /// the election, not the revision at which it won.
-    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    /// Responds when the client becomes the leader. As in etcd, the header has the revision at
+    /// which the client entered the election, not the revision at which it won.
+    async fn serve(
+        self,
+        api: &Api,
+        _: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         let (name, entry) = Box::pin(campaign(api, self)).await?;
         // Release the request's memory share: the value is stored, and the wait may be long.
         responder.hold_share(None);
         entry.wait(ApiError::candidate_deleted(), responder).await?;
         let position = &entry.position;
-        let leader =
-            LeaderKey { name, key: position.key.clone(), rev: position.created.0, lease: entry.lease.0 };
+        let leader = LeaderKey {
+            name,
+            key: position.key.clone(),
+            rev: position.created.0,
+            lease: entry.lease.0,
+        };
         let header = Some(api.header_at(position.revision));
         responder.write_message(&rpc::CampaignResponse { header, leader: Some(leader) });
         Ok(())
     }
 }
 
-/// Adds the client to the queue of candidates. If its lease is already in the queue, updates the value instead.
-async fn campaign(api: &Api, request: rpc::CampaignRequest) -> HandlerResult<(Bytes, QueueEntry<'_>)> {
+/// Adds the client to the queue of candidates. If its lease is already in the queue, updates the
+/// value instead.
+async fn campaign(
+    api: &Api,
+    request: rpc::CampaignRequest,
+) -> HandlerResult<(Bytes, QueueEntry<'_>)> {
     let rpc::CampaignRequest { name, lease, value } = request;
     check_size(api, &name, &value)?;
     let mut entry = api.enqueue(&name, lease, value.clone()).await?;
@@ -77,7 +91,8 @@ impl UnaryHandler for rpc::ProclaimRequest {
     }
 }
 
-/// Changes a candidate's value and returns the revision. Fails unless `key` still has the create revision `created`.
+/// Changes a candidate's value and returns the revision. Fails unless `key` still has the create
+/// revision `created`.
 async fn proclaim(
     api: &Api,
     key: &Bytes,
@@ -102,7 +117,9 @@ impl UnaryHandler for rpc::ResignRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ResignResponse> {
         let leader = self.leader.ok_or(ApiError::missing_leader())?;
         let resigned = recipes::resign(&api.member, &leader.key, Revision(leader.rev)).await;
-        Ok(rpc::ResignResponse { header: Some(api.header_at(resigned.map_err(ApiError::from_write)?)) })
+        Ok(rpc::ResignResponse {
+            header: Some(api.header_at(resigned.map_err(ApiError::from_write)?)),
+        })
     }
 }
 
@@ -119,7 +136,10 @@ impl UnaryHandler for rpc::LeaderRequest {
 }
 
 fn leader_response(api: &Api, leader: RevRecord, revision: Revision) -> rpc::LeaderResponse {
-    rpc::LeaderResponse { header: Some(api.header_at(revision)), kv: Some(convert::key_value(leader)) }
+    rpc::LeaderResponse {
+        header: Some(api.header_at(revision)),
+        kv: Some(convert::key_value(leader)),
+    }
 }
 
 impl StreamHandler for rpc::LeaderRequest {
@@ -129,14 +149,17 @@ impl StreamHandler for rpc::LeaderRequest {
 
     /// Sends the leader and its value, then each new value and each new leader.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
-        let request =
-            call.single_request().await.map_err(|failure| failure.map(|error| api.explain(error)))?;
+        let request = call
+            .single_request()
+            .await
+            .map_err(|failure| failure.map(|error| api.explain(error)))?;
         let observer = Observer::new(api, caller, request).await;
         let mut observer = observer.map_err(|error| api.explain(error.for_lock_service()))?;
         let backpressure = call.backpressure();
         let mut deadline = call.deadline.expiry(api);
         loop {
-            let next_leader = async { Some(observer.next(&backpressure).await.map_err(ApiError::from)) };
+            let next_leader =
+                async { Some(observer.next(&backpressure).await.map_err(ApiError::from)) };
             let expired = async { Some(Err(finished(&mut deadline).await)) };
             let disconnected = async {
                 while let Ok(true) = call.receive().await {}
@@ -145,7 +168,9 @@ impl StreamHandler for rpc::LeaderRequest {
             match future::or(disconnected, future::or(next_leader, expired)).await {
                 None => return Ok(call.finish().await?),
                 Some(Err(error)) => return Err(api.explain(error.for_lock_service()).into()),
-                Some(Ok((leader, revision))) => call.respond(leader_response(api, leader, revision)).await?,
+                Some(Ok((leader, revision))) => {
+                    call.respond(leader_response(api, leader, revision)).await?
+                }
             }
         }
     }
@@ -163,15 +188,19 @@ struct Observer<'a> {
 }
 
 enum LeaderState {
-    /// The leader has to be looked up. If `is_local` is set, a serializable read is enough, because the local store has
-    /// already applied the deletion of the previous leader.
+    /// The leader has to be looked up. If `is_local` is set, a serializable read is enough, because
+    /// the local store has already applied the deletion of the previous leader.
     Unknown { is_local: bool },
     /// The leader's key, if there is a leader, as of this revision.
     Known { leader: Option<Bytes>, at: Revision },
 }
 
 impl Observer<'_> {
-    async fn new<'a>(api: &'a Api, caller: &Caller, request: rpc::LeaderRequest) -> ApiResult<Observer<'a>> {
+    async fn new<'a>(
+        api: &'a Api,
+        caller: &Caller,
+        request: rpc::LeaderRequest,
+    ) -> ApiResult<Observer<'a>> {
         api.authorize_with(caller, &|| UnaryHandler::needs(&request)).await?;
         api.member.wait_replayed().await;
         let (name, stream) = (request.name, api.member.watch_stream());
@@ -183,7 +212,8 @@ impl Observer<'_> {
 
     /// Starts the watch. Call it before looking up the leader, so that no later change is missed.
     fn watch(&mut self) -> Result<(), Error> {
-        let request = WatchRequest { range: recipes::queue_range(&self.name), ..WatchRequest::default() };
+        let request =
+            WatchRequest { range: recipes::queue_range(&self.name), ..WatchRequest::default() };
         self.stream.create(CANDIDATES_WATCH, request)
     }
 
@@ -195,8 +225,10 @@ impl Observer<'_> {
             }
             if let LeaderState::Unknown { is_local } = self.state {
                 let (leader, at) = recipes::leader(&self.api.member, &self.name, is_local).await?;
-                self.state =
-                    LeaderState::Known { leader: leader.as_ref().map(|leader| leader.key.clone()), at };
+                self.state = LeaderState::Known {
+                    leader: leader.as_ref().map(|leader| leader.key.clone()),
+                    at,
+                };
                 self.pending.extend(leader.map(|leader| (leader, at)));
                 continue;
             }
@@ -205,7 +237,10 @@ impl Observer<'_> {
         }
     }
 
-    fn apply_message(&mut self, WatchMessage { revision, payload, .. }: WatchMessage) -> Result<(), Error> {
+    fn apply_message(
+        &mut self,
+        WatchMessage { revision, payload, .. }: WatchMessage,
+    ) -> Result<(), Error> {
         let Some(events) = into_events(payload) else {
             self.state = LeaderState::Unknown { is_local: false };
             return self.watch();
@@ -216,8 +251,9 @@ impl Observer<'_> {
         Ok(())
     }
 
-    /// Applies one change to a candidate's key. It ignores changes that the last lookup already included, and changes
-    /// to candidates other than the leader. A deletion of the leader's key causes a new lookup, and a put is sent.
+    /// Applies one change to a candidate's key. It ignores changes that the last lookup already
+    /// included, and changes to candidates other than the leader. A deletion of the leader's key
+    /// causes a new lookup, and a put is sent.
     fn apply_record(&mut self, record: &RevRecord, revision: Revision) {
         let LeaderState::Known { leader, at } = &mut self.state else { return };
         let has_other_leader = leader.as_ref().is_some_and(|leader| *leader != record.key);

@@ -1,11 +1,11 @@
-//! The standard gRPC health service, for load balancers and probes. As in etcd, a server that responds counts as
-//! healthy. `/readyz` runs more thorough checks.
+//! The standard gRPC health service, for load balancers and probes. As in etcd, a server that
+//! responds counts as healthy. `/readyz` runs more thorough checks.
 
 use solder_client::rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 
 use super::{
-    Api, ApiError, Caller, Code, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler,
-    UserRule,
+    Api, ApiError, Caller, Code, HandlerResult, Need, Needs, StreamHandler, StreamingCall,
+    UnaryHandler, UserRule,
 };
 
 /// The empty service name means the whole server. No other name is known.
@@ -20,7 +20,9 @@ impl UnaryHandler for HealthCheckRequest {
 
     async fn serve(self, _: &Api, _: &Caller) -> HandlerResult<HealthCheckResponse> {
         match status(&self) {
-            ServingStatus::ServiceUnknown => Err(ApiError::new(Code::NotFound, "unknown service").into()),
+            ServingStatus::ServiceUnknown => {
+                Err(ApiError::new(Code::NotFound, "unknown service").into())
+            }
             status => Ok(HealthCheckResponse { status }),
         }
     }

@@ -9,12 +9,16 @@ use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler}
 impl UnaryHandler for rpc::InviteRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
-            let reason = "invalid TTL. Give a number of seconds, or 0 for an invitation that never expires";
+            let reason =
+                "invalid TTL. Give a number of seconds, or 0 for an invitation that never expires";
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
         let role = if self.replica { JoinRole::Replica } else { JoinRole::Auto };
-        let invited =
-            api.member.joining().invite(InvitationOptions { ttl_s: self.ttl, uses: self.uses, role }).await?;
+        let invited = api
+            .member
+            .joining()
+            .invite(InvitationOptions { ttl_s: self.ttl, uses: self.uses, role })
+            .await?;
         Ok(rpc::InviteResponse {
             header: Some(api.header()),
             url: invited.url,
@@ -27,7 +31,8 @@ impl UnaryHandler for rpc::InviteRequest {
 
 impl UnaryHandler for rpc::InviteListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteListResponse> {
-        let invites = api.member.joining().invitations().await?.into_iter().map(to_status).collect();
+        let invites =
+            api.member.joining().invitations().await?.into_iter().map(to_status).collect();
         Ok(rpc::InviteListResponse { header: Some(api.header()), invites })
     }
 }
@@ -55,5 +60,11 @@ pub(crate) async fn revoke_all(api: &Api, reason: &str) -> ApiResult<Vec<String>
 
 fn to_status(invitee: InvitationInfo) -> rpc::InviteStatus {
     let InvitationInfo { id, role, uses, used, remaining_s } = invitee;
-    rpc::InviteStatus { id, replica: role == JoinRole::Replica, uses, used, ttl: remaining_s.unwrap_or(-1) }
+    rpc::InviteStatus {
+        id,
+        replica: role == JoinRole::Replica,
+        uses,
+        used,
+        ttl: remaining_s.unwrap_or(-1),
+    }
 }

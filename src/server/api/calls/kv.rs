@@ -1,9 +1,11 @@
 //! RPC handlers for etcd's KV service: range, put, delete range, transaction and compaction.
 //!
-//! A response can be as large as the store, so it is never held in memory whole. The handlers read rows in slices and
-//! send each slice as it arrives.
+//! A response can be as large as the store, so it is never held in memory whole. The handlers read
+//! rows in slices and send each slice as it arrives.
 
-use solder_base::types::{Command, Error, KeyRange, OpOutcome, Outcome, Revision, TxnOp, TxnRequest};
+use solder_base::types::{
+    Command, Error, KeyRange, OpOutcome, Outcome, Revision, TxnOp, TxnRequest,
+};
 use solder_client::rpc::{self, RequestOp};
 use solder_core::store;
 
@@ -19,7 +21,12 @@ impl RawUnaryHandler for rpc::RangeRequest {
         Needs::read(&self.key, &self.range_end)
     }
 
-    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    async fn serve(
+        self,
+        api: &Api,
+        _: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         let serializable = self.serializable;
         if api.member.rejects_clients() && !serializable {
             return Err(Error::IsLearner.into());
@@ -39,13 +46,19 @@ impl RawUnaryHandler for rpc::PutRequest {
         if self.prev_kv { needs.and(Need::Read(KeyRange::single(self.key.clone()))) } else { needs }
     }
 
-    async fn serve(self, api: &Api, caller: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    async fn serve(
+        self,
+        api: &Api,
+        caller: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         let put = convert::put(self);
         let command = match key_rules::companion_op(api, caller, &put) {
             None => Command::Put(put),
-            Some(op) => {
-                Command::Txn(TxnRequest { success: vec![op, TxnOp::Put(put)], ..TxnRequest::default() })
-            }
+            Some(op) => Command::Txn(TxnRequest {
+                success: vec![op, TxnOp::Put(put)],
+                ..TxnRequest::default()
+            }),
         };
         let applied = api.propose(command).await?;
         let put = match &applied.outcome {
@@ -75,21 +88,29 @@ impl RawUnaryHandler for rpc::DeleteRangeRequest {
         if self.prev_kv { needs.and(Need::Read(range)) } else { needs }
     }
 
-    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    async fn serve(
+        self,
+        api: &Api,
+        _: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         let applied = api.propose(Command::DeleteRange(convert::delete_range(self))).await?;
         let Outcome::Delete(delete) = &applied.outcome else {
             panic!("unexpected result of a delete: {:?}", applied.outcome)
         };
         let header = api.header_at(delete.revision);
-        respond(api, header, ResponseBody::Delete(delete), responder).await.map_err(HandlerError::after_write)
+        respond(api, header, ResponseBody::Delete(delete), responder)
+            .await
+            .map_err(HandlerError::after_write)
     }
 }
 
 impl RawUnaryHandler for rpc::TxnRequest {
-    /// Requires the permissions for both branches, whatever the comparisons yield. An empty transaction still needs a
-    /// valid credential, because its response reveals the revision.
+    /// Requires the permissions for both branches, whatever the comparisons yield. An empty
+    /// transaction still needs a valid credential, because its response reveals the revision.
     fn needs(&self) -> Needs {
-        let compared = self.compare.iter().map(|compare| Needs::read(&compare.key, &compare.range_end));
+        let compared =
+            self.compare.iter().map(|compare| Needs::read(&compare.key, &compare.range_end));
         let operations = self.success.iter().chain(&self.failure).map(|op| match op {
             RequestOp::None => Needs::default(),
             RequestOp::Range(range) => range.needs(),
@@ -100,7 +121,12 @@ impl RawUnaryHandler for rpc::TxnRequest {
         compared.chain(operations).fold(Needs::of(Need::Authenticated), Needs::merge)
     }
 
-    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    async fn serve(
+        self,
+        api: &Api,
+        _: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         let txn = convert::txn(self, api.options.txn_ops_max)?;
         let writes = txn.has_write();
         let applied = api.propose(Command::Txn(txn)).await?;

@@ -1,8 +1,8 @@
 //! RPC handlers for etcd's lease service: grant, revoke, keep-alive, time to live and list.
 //!
-//! `Need::Mutate` is the permission to change something other than a key. `with_lease(id, true)` also requires write
-//! permission for the lease's keys, because the call affects when they are deleted. With `false`, it requires read
-//! permission.
+//! `Need::Mutate` is the permission to change something other than a key. `with_lease(id, true)`
+//! also requires write permission for the lease's keys, because the call affects when they are
+//! deleted. With `false`, it requires read permission.
 
 use futures_lite::future;
 use solder_base::signal::returning;
@@ -10,8 +10,8 @@ use solder_base::types::{Error, KeyRange, LeaseId, limits};
 use solder_client::rpc;
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Closed, HandlerResult, Need, Needs, StreamHandler, StreamingCall,
-    UnaryHandler, UserRule,
+    Api, ApiError, ApiResult, Caller, Closed, HandlerResult, Need, Needs, StreamHandler,
+    StreamingCall, UnaryHandler, UserRule,
 };
 
 impl UnaryHandler for rpc::LeaseGrantRequest {
@@ -25,7 +25,12 @@ impl UnaryHandler for rpc::LeaseGrantRequest {
         }
         let granted = api.member.leases().grant(LeaseId(self.id), self.ttl).await;
         let (id, ttl) = granted.map_err(ApiError::from_write)?;
-        Ok(rpc::LeaseGrantResponse { header: Some(api.header()), id: id.0, ttl, error: String::new() })
+        Ok(rpc::LeaseGrantResponse {
+            header: Some(api.header()),
+            id: id.0,
+            ttl,
+            error: String::new(),
+        })
     }
 }
 
@@ -49,9 +54,15 @@ impl UnaryHandler for rpc::LeaseTimeToLiveRequest {
     /// The remaining time of an unknown lease is -1.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
         let found = api.member.leases().time_to_live(LeaseId(self.id), self.keys).await?;
-        let (ttl, granted_ttl, keys) =
-            found.map_or((-1, 0, Vec::new()), |found| (found.ttl_s, found.granted_ttl_s, found.keys));
-        Ok(rpc::LeaseTimeToLiveResponse { header: Some(api.header()), id: self.id, ttl, granted_ttl, keys })
+        let (ttl, granted_ttl, keys) = found
+            .map_or((-1, 0, Vec::new()), |found| (found.ttl_s, found.granted_ttl_s, found.keys));
+        Ok(rpc::LeaseTimeToLiveResponse {
+            header: Some(api.header()),
+            id: self.id,
+            ttl,
+            granted_ttl,
+            keys,
+        })
     }
 }
 
@@ -80,7 +91,11 @@ impl StreamHandler for rpc::LeaseKeepAliveRequest {
     }
 }
 
-async fn keep_alive(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> Result<(), Closed> {
+async fn keep_alive(
+    api: &Api,
+    caller: &Caller,
+    call: &mut StreamingCall<'_, '_>,
+) -> Result<(), Closed> {
     let mut is_first = true;
     loop {
         while let Some(request) = call.next_request() {

@@ -4,7 +4,8 @@ use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, Outcome};
 use solder_client::rpc;
 
 use super::{
-    Api, ApiError, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, UnaryHandler, queue,
+    Api, ApiError, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, UnaryHandler,
+    queue,
 };
 
 impl RawUnaryHandler for rpc::LockRequest {
@@ -13,7 +14,12 @@ impl RawUnaryHandler for rpc::LockRequest {
     }
 
     /// Responds when the client has acquired the lock.
-    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    async fn serve(
+        self,
+        api: &Api,
+        _: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         responder.hold_share(None);
         // Boxed, so that this future's memory is freed before the wait.
         let entry = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;

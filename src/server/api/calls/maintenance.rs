@@ -1,6 +1,8 @@
-//! RPC handlers for etcd's maintenance service: status, alarms, hashes, defragmentation and snapshots.
+//! RPC handlers for etcd's maintenance service: status, alarms, hashes, defragmentation and
+//! snapshots.
 
-use std::{cell::RefCell, collections::VecDeque};
+use std::cell::RefCell;
+use std::collections::VecDeque;
 
 use ring::digest::{Context, SHA256};
 use solder_base::types::{AlarmAction, AlarmRequest, Error, KeyRange, NodeId, Revision};
@@ -10,10 +12,11 @@ use solder_core::store::RevisionHash;
 use solder_node::member::{SnapshotScope, Status};
 
 use super::{
-    Api, ApiError, Caller, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler, UserRule,
-    convert,
+    Api, ApiError, Caller, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler,
+    UserRule, convert,
 };
-use crate::api::{CLUSTER_VERSION, SERVER_VERSION, codec::text::bad_request};
+use crate::api::codec::text::bad_request;
+use crate::api::{CLUSTER_VERSION, SERVER_VERSION};
 
 impl UnaryHandler for rpc::StatusRequest {
     fn needs(&self) -> Needs {
@@ -23,9 +26,12 @@ impl UnaryHandler for rpc::StatusRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
         let status = api.member.maintenance().status();
         let conditions = api.member.health().conditions();
-        // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in `notes`.
+        // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in
+        // `notes`.
         let is_alarm = |item: &rpc::Condition| item.is(ALARM_NOSPACE) || item.is(ALARM_CORRUPT);
-        let notes = conditions.iter().filter(|item| !(is_alarm(item) && api.member.membership().is_alone()));
+        let notes = conditions
+            .iter()
+            .filter(|item| !(is_alarm(item) && api.member.membership().is_alone()));
         Ok(rpc::StatusResponse {
             header: Some(api.header()),
             version: SERVER_VERSION.to_owned(),
@@ -53,7 +59,8 @@ impl UnaryHandler for rpc::ConditionsRequest {
     }
 }
 
-/// Formats the alarms exactly as etcd does, including the trailing space, because tools search for this text.
+/// Formats the alarms exactly as etcd does, including the trailing space, because tools search for
+/// this text.
 fn alarm_errors(status: &Status) -> Vec<String> {
     let no_leader = status.leader.is_none().then(|| Error::NoLeader.to_string());
     let alarms = status.alarms.iter().map(|&(member, kind)| {
@@ -65,29 +72,41 @@ fn alarm_errors(status: &Status) -> Vec<String> {
 
 impl UnaryHandler for rpc::AlarmRequest {
     fn needs(&self) -> Needs {
-        Needs::of(if self.action == rpc::AlarmAction::Get { Need::Authenticated } else { Need::Admin })
+        Needs::of(if self.action == rpc::AlarmAction::Get {
+            Need::Authenticated
+        } else {
+            Need::Admin
+        })
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AlarmResponse> {
         let (member, kind) = (NodeId(self.member_id), convert::alarm_kind(self.alarm));
         // Returns the alarm if the request changed it.
         let change = async |action, kind| {
-            let changed = api.member.maintenance().change_alarm(AlarmRequest { action, member, kind }).await;
+            let changed =
+                api.member.maintenance().change_alarm(AlarmRequest { action, member, kind }).await;
             let changed = changed.map_err(ApiError::from_write)?;
             Ok::<_, ApiError>(changed.into_iter().map(|alarm| (alarm.member, alarm.kind)).collect())
         };
         let alarms = match (self.action, kind) {
             (rpc::AlarmAction::Get, kind) => {
-                let alarms = api.member.maintenance().alarms().await.map_err(ApiError::from_write)?;
-                alarms.into_iter().filter(|&(_, raised)| kind.is_none_or(|kind| kind == raised)).collect()
+                let alarms =
+                    api.member.maintenance().alarms().await.map_err(ApiError::from_write)?;
+                alarms
+                    .into_iter()
+                    .filter(|&(_, raised)| kind.is_none_or(|kind| kind == raised))
+                    .collect()
             }
             (rpc::AlarmAction::Activate, Some(kind)) => change(AlarmAction::Activate, kind).await?,
-            (rpc::AlarmAction::Deactivate, Some(kind)) => change(AlarmAction::Deactivate, kind).await?,
+            (rpc::AlarmAction::Deactivate, Some(kind)) => {
+                change(AlarmAction::Deactivate, kind).await?
+            }
             _ => Vec::new(),
         };
-        let alarms = alarms
-            .into_iter()
-            .map(|(member, kind)| rpc::AlarmMember { member_id: member.0, alarm: convert::alarm_type(kind) });
+        let alarms = alarms.into_iter().map(|(member, kind)| rpc::AlarmMember {
+            member_id: member.0,
+            alarm: convert::alarm_type(kind),
+        });
         Ok(rpc::AlarmResponse { header: Some(api.header()), alarms: alarms.collect() })
     }
 }
@@ -122,7 +141,9 @@ impl UnaryHandler for rpc::HashKVRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::HashKVResponse> {
         let found = match api.hash_cache.find(Revision(self.revision)) {
             Some(cached) => cached,
-            None => api.hash_cache.insert(api.member.maintenance().hash_kv(Revision(self.revision)).await?),
+            None => api
+                .hash_cache
+                .insert(api.member.maintenance().hash_kv(Revision(self.revision)).await?),
         };
         Ok(rpc::HashKVResponse {
             header: Some(api.header()),
@@ -132,15 +153,16 @@ impl UnaryHandler for rpc::HashKVRequest {
     }
 }
 
-/// Returns the hash to report to clients. For an empty store, etcd reports the CRC-32C of its table name, "key".
-/// Solder's members use 0 among themselves, but the JSON encoding would omit a 0.
+/// Returns the hash to report to clients. For an empty store, etcd reports the CRC-32C of its table
+/// name, "key". Solder's members use 0 among themselves, but the JSON encoding would omit a 0.
 fn client_hash(hash: u32) -> u32 {
     const EMPTY_STORE_HASH: u32 = 1_084_519_789;
     if hash == 0 { EMPTY_STORE_HASH } else { hash }
 }
 
-/// A cache of the most recently requested hashes, the same size as etcd's. The hash of a revision never changes, so a
-/// client that compares members still gets the hash from a member that has compacted in the meantime.
+/// A cache of the most recently requested hashes, the same size as etcd's. The hash of a revision
+/// never changes, so a client that compares members still gets the hash from a member that has
+/// compacted in the meantime.
 #[derive(Default)]
 pub(crate) struct HashCache(RefCell<VecDeque<RevisionHash>>);
 
@@ -169,19 +191,24 @@ impl UnaryHandler for rpc::MoveLeaderRequest {
     }
 }
 
-/// Validates the request as etcd does, but never downgrades: there is no older data format to return to.
+/// Validates the request as etcd does, but never downgrades: there is no older data format to
+/// return to.
 impl UnaryHandler for rpc::DowngradeRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DowngradeResponse> {
         if self.action == DowngradeAction::Cancel {
             return Err(ApiError::downgrade_none().into());
         }
-        let parts: Option<Vec<u32>> = self.version.split('.').map(|part| part.parse().ok()).collect();
+        let parts: Option<Vec<u32>> =
+            self.version.split('.').map(|part| part.parse().ok()).collect();
         match (parts.as_deref(), self.action) {
-            (Some([3, 4, _]), DowngradeAction::Validate) => {
-                Ok(rpc::DowngradeResponse { header: Some(api.header()), version: CLUSTER_VERSION.to_owned() })
-            }
+            (Some([3, 4, _]), DowngradeAction::Validate) => Ok(rpc::DowngradeResponse {
+                header: Some(api.header()),
+                version: CLUSTER_VERSION.to_owned(),
+            }),
             (Some([3, 4, _]), _) => Err(ApiError::unimplemented().into()),
-            (Some([_, _, _]), _) => Err(bad_request("etcdserver: invalid downgrade target version").into()),
+            (Some([_, _, _]), _) => {
+                Err(bad_request("etcdserver: invalid downgrade target version").into())
+            }
             _ => Err(bad_request("etcdserver: wrong downgrade target version format").into()),
         }
     }
@@ -205,7 +232,8 @@ impl StreamHandler for rpc::FullSnapshotRequest {
                 None => return Err(ApiError::no_ca_key().into()),
             }
         };
-        let chunk = |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };
+        let chunk =
+            |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };
         let mut reader = api.member.maintenance().snapshot(content).await?;
         let mut digest = Context::new(&SHA256);
         while let Some(blob) = reader.next().await? {
@@ -225,8 +253,11 @@ mod tests {
     #[test]
     fn the_last_hashes_are_known() {
         let hashes = HashCache::default();
-        let at =
-            |revision| RevisionHash { hash: 7, revision: Revision(revision), compact_revision: Revision(-1) };
+        let at = |revision| RevisionHash {
+            hash: 7,
+            revision: Revision(revision),
+            compact_revision: Revision(-1),
+        };
         for revision in 1..=11 {
             hashes.insert(at(revision));
         }

@@ -1,4 +1,5 @@
-//! The RPCs ("calls"): etcd's v3 API, and Solder's extensions in the same style. Each call is declared in three parts:
+//! The RPCs ("calls"): etcd's v3 API, and Solder's extensions in the same style. Each call is
+//! declared in three parts:
 //!
 //! ```text
 //!   rpc::calls!    the path, etcd's service and method names, the request and response types; shared with clients
@@ -28,6 +29,10 @@ mod watch;
 
 use std::pin::Pin;
 
+use solder_client::rpc::schema::Schema;
+use solder_client::rpc::{self, Call, StreamCall, Target, Value};
+use solder_node::auth::Need;
+
 pub(crate) use self::convert::{alarm_type, header};
 pub(crate) use self::counters::CallCounters;
 pub(crate) use self::maintenance::HashCache;
@@ -36,10 +41,10 @@ pub(crate) use self::size::check as check_size;
 pub(crate) use self::watch::{next_message, next_while_connected};
 use crate::api::Api;
 use crate::api::auth::{Caller, Needs, UserRule};
-use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, Responder, StreamingCall};
+use crate::api::codec::{
+    ApiError, ApiResult, Code, HandlerError, HandlerResult, Responder, StreamingCall,
+};
 use crate::http::Closed;
-use solder_client::rpc::{self, Call, StreamCall, Target, Value, schema::Schema};
-use solder_node::auth::Need;
 
 /// The handler of a unary call.
 trait UnaryHandler: Call {
@@ -51,11 +56,17 @@ trait UnaryHandler: Call {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<Self::Response>;
 }
 
-/// The handler of a unary call that writes its own response, because the response is large or involves a long wait.
+/// The handler of a unary call that writes its own response, because the response is large or
+/// involves a long wait.
 trait RawUnaryHandler: Call {
     fn needs(&self) -> Needs;
 
-    async fn serve(self, api: &Api, caller: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult;
+    async fn serve(
+        self,
+        api: &Api,
+        caller: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult;
 }
 
 impl<C: UnaryHandler> RawUnaryHandler for C {
@@ -63,7 +74,12 @@ impl<C: UnaryHandler> RawUnaryHandler for C {
         UnaryHandler::needs(self)
     }
 
-    async fn serve(self, api: &Api, caller: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+    async fn serve(
+        self,
+        api: &Api,
+        caller: &Caller,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
         responder.write_message(&UnaryHandler::serve(self, api, caller).await?);
         Ok(())
     }
@@ -87,10 +103,11 @@ pub(crate) struct Endpoint {
     needs: fn() -> Needs,
     /// A learner also serves this call, although its data may be stale.
     serves_on_learners: bool,
-    /// Permissions are checked once at the start, not for as long as the call runs. Writes are checked again on apply.
+    /// Permissions are checked once at the start, not for as long as the call runs. Writes are
+    /// checked again on apply.
     is_authorized_once: bool,
-    /// The call waits in a lock or election queue and handles its own timeout. It has to leave the queue, so that the
-    /// next waiter is not blocked by a client that has given up.
+    /// The call waits in a lock or election queue and handles its own timeout. It has to leave the
+    /// queue, so that the next waiter is not blocked by a client that has given up.
     is_queued: bool,
 }
 
@@ -104,7 +121,8 @@ enum HandlerFn {
 type UnaryFn = fn() -> Box<dyn serve::UnaryRequest>;
 type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
 
-/// Boxed, so that each call allocates only as much as its future needs and small calls use little memory.
+/// Boxed, so that each call allocates only as much as its future needs and small calls use little
+/// memory.
 type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
 const fn unary<C: RawUnaryHandler + 'static>() -> Endpoint {
@@ -161,8 +179,8 @@ impl Endpoint {
     }
 }
 
-/// Declares `CALLS`, and `SCHEMAS` with the request and response schemas of the same rows. The schemas are not part of
-/// `Endpoint`, so that the linker can omit them from the binary.
+/// Declares `CALLS`, and `SCHEMAS` with the request and response schemas of the same rows. The
+/// schemas are not part of `Endpoint`, so that the linker can omit them from the binary.
 macro_rules! call_table {
     ($($kind:ident::<$Request:ty>() $(.$option:ident($($argument:expr)?))*,)*) => {
         static CALLS: &[Endpoint] = &[$($kind::<$Request>()$(.$option($($argument)?))*,)*];
@@ -247,7 +265,9 @@ pub(crate) fn find(path: &str) -> Option<&'static Endpoint> {
 /// Finds a call by its gRPC path, such as `/etcdserverpb.KV/Range`.
 pub(crate) fn find_method(path: &str) -> Option<&'static Endpoint> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
-    CALLS.iter().find(|endpoint| endpoint.target.method == method && endpoint.target.service == service)
+    CALLS
+        .iter()
+        .find(|endpoint| endpoint.target.method == method && endpoint.target.service == service)
 }
 
 /// Describes a call, for tests and documentation.

@@ -1,5 +1,5 @@
-//! The code that `Lock` and `Campaign` share: join a queue of keys, wait to reach its front (the client's "turn"), and
-//! clean up if the client gives up.
+//! The code that `Lock` and `Campaign` share: join a queue of keys, wait to reach its front (the
+//! client's "turn"), and clean up if the client gives up.
 
 use futures_lite::future::or;
 use smol::lock::Semaphore;
@@ -10,11 +10,13 @@ use solder_node::recipes::{self, AcquireError, Contender};
 use super::{Api, ApiError, ApiResult, HandlerError, HandlerResult, Need, Needs, Responder};
 use crate::api::codec::Interruption;
 
-/// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does not renew it.
+/// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does
+/// not renew it.
 const DEFAULT_TTL_S: i64 = 60;
 
-/// The maximum number of waiting calls. Each one holds a connection, two watches and its own state: 5 KB. Every
-/// handover also reads the rows of the queue, which is slow on a small board if the queue is long.
+/// The maximum number of waiting calls. Each one holds a connection, two watches and its own state:
+/// 5 KB. Every handover also reads the rows of the queue, which is slow on a small board if the
+/// queue is long.
 const WAITERS_MAX: usize = 1024;
 
 /// Limits the number of calls that are waiting for a lock or an election.
@@ -26,11 +28,15 @@ impl Default for WaiterLimit {
     }
 }
 
-/// Returns the permissions needed to join a queue: its keys are compared, and one of them is written.
+/// Returns the permissions needed to join a queue: its keys are compared, and one of them is
+/// written.
 pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
     let keys = recipes::queue_range(name);
     let writes = true;
-    Needs::of(Need::Read(keys.clone())).and(Need::Write(keys)).with_lease(lease, writes).using_quota()
+    Needs::of(Need::Read(keys.clone()))
+        .and(Need::Write(keys))
+        .with_lease(lease, writes)
+        .using_quota()
 }
 
 /// A client's entry in a lock or election queue.
@@ -38,7 +44,8 @@ pub(crate) struct QueueEntry<'a> {
     api: &'a Api,
     pub(crate) position: Contender,
     pub(crate) lease: LeaseId,
-    /// The server granted the lease. If the call fails, the client never learns its ID, so the server revokes it.
+    /// The server granted the lease. If the call fails, the client never learns its ID, so the
+    /// server revokes it.
     is_implicit_lease: bool,
 }
 
@@ -52,9 +59,15 @@ enum WaitOutcome {
 
 impl Api {
     /// Joins the queue of `name`. If `lease` is 0, grants a new lease for the entry.
-    pub(crate) async fn enqueue(&self, name: &[u8], lease: i64, value: Bytes) -> ApiResult<QueueEntry<'_>> {
+    pub(crate) async fn enqueue(
+        &self,
+        name: &[u8],
+        lease: i64,
+        value: Bytes,
+    ) -> ApiResult<QueueEntry<'_>> {
         let is_implicit_lease = lease == 0;
-        let lease = if is_implicit_lease { self.grant_lease(DEFAULT_TTL_S).await? } else { LeaseId(lease) };
+        let lease =
+            if is_implicit_lease { self.grant_lease(DEFAULT_TTL_S).await? } else { LeaseId(lease) };
         match Contender::enqueue(&self.member, name, lease, value).await {
             Ok(position) => Ok(QueueEntry { api: self, position, lease, is_implicit_lease }),
             Err(error) => {
@@ -76,8 +89,8 @@ impl Api {
 }
 
 impl QueueEntry<'_> {
-    /// Waits until this entry is first in the queue, and returns the revision for the response header.
-    /// `deleted_error` is the error to return if the entry's key is deleted before then.
+    /// Waits until this entry is first in the queue, and returns the revision for the response
+    /// header. `deleted_error` is the error to return if the entry's key is deleted before then.
     pub(crate) async fn wait(
         &self,
         deleted_error: ApiError,
@@ -109,7 +122,8 @@ impl QueueEntry<'_> {
             WaitOutcome::First(Ok(revision)) => Ok(revision),
             WaitOutcome::First(Err(AcquireError::KeyDeleted)) => Err(deleted_error.into()),
             WaitOutcome::First(Err(AcquireError::Error(error))) => Err(error.into()),
-            // Keep the entry, so that the client can retry on another member with the same lease and keep its position.
+            // Keep the entry, so that the client can retry on another member with the same lease
+            // and keep its position.
             WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::stopped().into()),
             WaitOutcome::Expired(error) => {
                 // Leaving the queue is a write, which needs a leader.

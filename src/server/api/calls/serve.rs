@@ -1,5 +1,5 @@
-//! The steps that all RPCs share on every transport: read and decode the request, authorize it, run the handler,
-//! count the result, and send the response or error.
+//! The steps that all RPCs share on every transport: read and decode the request, authorize it, run
+//! the handler, count the result, and send the response or error.
 
 use futures_lite::future;
 use solder_base::types::Error;
@@ -7,8 +7,9 @@ use solder_client::rpc::service;
 
 use super::counters::CallGuard;
 use super::{
-    Api, ApiError, ApiResult, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn, HandlerFuture,
-    HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
+    Api, ApiError, ApiResult, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn,
+    HandlerFuture, HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall,
+    UnaryFn,
 };
 #[cfg(feature = "grpc")]
 use crate::api::codec::GrpcCall;
@@ -19,8 +20,11 @@ use crate::http::{BodyError, Exchange};
 pub(super) trait UnaryRequest: Decode {
     fn needs(&self) -> Needs;
 
-    fn serve<'a>(self: Box<Self>, call: &PendingCall<'a>, to: &'a mut Responder<'_, '_>)
-    -> HandlerFuture<'a>;
+    fn serve<'a>(
+        self: Box<Self>,
+        call: &PendingCall<'a>,
+        to: &'a mut Responder<'_, '_>,
+    ) -> HandlerFuture<'a>;
 }
 
 impl<C: RawUnaryHandler + 'static> UnaryRequest for C {
@@ -28,7 +32,11 @@ impl<C: RawUnaryHandler + 'static> UnaryRequest for C {
         RawUnaryHandler::needs(self)
     }
 
-    fn serve<'a>(self: Box<C>, call: &PendingCall<'a>, to: &'a mut Responder<'_, '_>) -> HandlerFuture<'a> {
+    fn serve<'a>(
+        self: Box<C>,
+        call: &PendingCall<'a>,
+        to: &'a mut Responder<'_, '_>,
+    ) -> HandlerFuture<'a> {
         Box::pin(RawUnaryHandler::serve(*self, call.api, call.caller, to))
     }
 }
@@ -95,16 +103,21 @@ impl Api {
         }
     }
 
-    /// Reads the request body. The outer error means that the connection is closed. The inner error is for the client.
+    /// Reads the request body. The outer error means that the connection is closed. The inner error
+    /// is for the client.
     async fn read_body(&self, exchange: &mut Exchange<'_>) -> Result<ApiResult<Vec<u8>>, Closed> {
         match exchange.body(self.options.body_bytes_max()).await {
             Ok(body) => Ok(Ok(body)),
             Err(BodyError::Closed) => Err(Closed),
             Err(BodyError::TooLarge { bytes_max }) => {
-                let length =
-                    exchange.header("content-length").and_then(|text| std::str::from_utf8(text).ok());
-                let bytes = length.and_then(|text| text.parse().ok()).unwrap_or(bytes_max.saturating_add(1));
-                // Report the size without base64, which encodes 3 bytes as 4, as etcd would count it.
+                let length = exchange
+                    .header("content-length")
+                    .and_then(|text| std::str::from_utf8(text).ok());
+                let bytes = length
+                    .and_then(|text| text.parse().ok())
+                    .unwrap_or(bytes_max.saturating_add(1));
+                // Report the size without base64, which encodes 3 bytes as 4, as etcd would count
+                // it.
                 Ok(Err(ApiError::too_large(bytes / 4 * 3, self.options.message_bytes_max())))
             }
             Err(BodyError::Malformed) => Ok(Err(ApiError::malformed_body())),
@@ -124,7 +137,8 @@ impl PendingCall<'_> {
                 self.run_unary(empty, body, Responder::http(exchange)).await
             }
             (HandlerFn::Stream(serve), Ok(body)) => {
-                // Release the body's memory share: the requests are decoded soon, but the stream may last forever.
+                // Release the body's memory share: the requests are decoded soon, but the stream
+                // may last forever.
                 exchange.hold_memory(None);
                 self.run_stream(serve, StreamingCall::http(exchange, body)).await
             }
@@ -132,7 +146,9 @@ impl PendingCall<'_> {
                 self.guard.finish(error.code);
                 match handler {
                     HandlerFn::Unary(_) => send_error(exchange, &error).await,
-                    HandlerFn::Stream(_) => StreamingCall::http(exchange, Vec::new()).fail(&error).await,
+                    HandlerFn::Stream(_) => {
+                        StreamingCall::http(exchange, Vec::new()).fail(&error).await
+                    }
                 }
             }
         }
@@ -147,8 +163,12 @@ impl PendingCall<'_> {
         }
         let Some(body) = socket.receive().await? else { return socket.close().await };
         match self.endpoint.handler {
-            HandlerFn::Unary(empty) => self.run_unary(empty, body, Responder::socket(&mut socket)).await,
-            HandlerFn::Stream(serve) => self.run_stream(serve, StreamingCall::socket(socket, body)).await,
+            HandlerFn::Unary(empty) => {
+                self.run_unary(empty, body, Responder::socket(&mut socket)).await
+            }
+            HandlerFn::Stream(serve) => {
+                self.run_stream(serve, StreamingCall::socket(socket, body)).await
+            }
         }
     }
 
@@ -157,7 +177,9 @@ impl PendingCall<'_> {
         match grpc.receive().await {
             Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&ApiError::stopped(), grpc),
             // Treat a missing message as an empty request.
-            Ok(body) => self.run_unary(empty, body.unwrap_or_default(), Responder::grpc(grpc)).await,
+            Ok(body) => {
+                self.run_unary(empty, body.unwrap_or_default(), Responder::grpc(grpc)).await
+            }
             Err(HandlerError::Api(error)) => self.reject_grpc(&error, grpc),
             Err(HandlerError::Closed) => Err(Closed),
         }
@@ -169,8 +191,8 @@ impl PendingCall<'_> {
         grpc.finish(Err(error))
     }
 
-    /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.
-    /// A member is current if it receives and applies the cluster's changes.
+    /// Rejects a client that requires a leader unless this member is current, so that the client
+    /// tries another member. A member is current if it receives and applies the cluster's changes.
     fn check_leader(&self) -> ApiResult {
         if self.deadline.requires_leader && !self.api.member.health().is_current() {
             Err(self.api.explain(Error::NoLeader.into()))
@@ -179,7 +201,8 @@ impl PendingCall<'_> {
         }
     }
 
-    /// Rejects calls that a learner does not serve. Its data may be stale, so clients should not depend on it.
+    /// Rejects calls that a learner does not serve. Its data may be stale, so clients should not
+    /// depend on it.
     fn check_learner(&self) -> Result<(), Error> {
         let is_rejected = !self.endpoint.serves_on_learners && self.api.member.rejects_clients();
         if is_rejected { Err(Error::IsLearner) } else { Ok(()) }
@@ -218,7 +241,8 @@ impl PendingCall<'_> {
             Err(error) => Err(error.into()),
             Ok(()) => {
                 let serving = self.handle(empty, body, &mut responder);
-                // A queued call (a lock or a campaign) handles its own timeout, because it has to leave its queue.
+                // A queued call (a lock or a campaign) handles its own timeout, because it has to
+                // leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
                     // Boxed, because few requests have a timeout.
                     let timeout = async { Err(self.deadline.timeout().await.into()) };
@@ -237,7 +261,11 @@ impl PendingCall<'_> {
         responder.finish(result).await
     }
 
-    async fn run_stream(self, serve: StreamFn, mut call: StreamingCall<'_, '_>) -> Result<(), Closed> {
+    async fn run_stream(
+        self,
+        serve: StreamFn,
+        mut call: StreamingCall<'_, '_>,
+    ) -> Result<(), Closed> {
         call.deadline = self.deadline;
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),

@@ -1,4 +1,5 @@
-//! Enforces the request size limit the way etcd does: on the protobuf size, without the overhead of JSON and base64.
+//! Enforces the request size limit the way etcd does: on the protobuf size, without the overhead of
+//! JSON and base64.
 
 use solder_base::types::{Command, CompareValue, Error, PutRequest, TxnOp, TxnRequest};
 
@@ -7,7 +8,11 @@ const OVERHEAD_BYTES: usize = 16;
 
 /// Returns `RequestTooLarge` for a command that etcd would not propose.
 pub(crate) fn check(command: &Command, bytes_max: usize) -> Result<(), Error> {
-    if OVERHEAD_BYTES + command_bytes(command) > bytes_max { Err(Error::RequestTooLarge) } else { Ok(()) }
+    if OVERHEAD_BYTES + command_bytes(command) > bytes_max {
+        Err(Error::RequestTooLarge)
+    } else {
+        Ok(())
+    }
 }
 
 fn command_bytes(command: &Command) -> usize {
@@ -34,7 +39,9 @@ fn txn_bytes(txn: &TxnRequest) -> usize {
     let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
         TxnOp::Range(range) => OVERHEAD_BYTES + range.range.key.len() + range.range.range_end.len(),
         TxnOp::Put(put) => put_bytes(put),
-        TxnOp::DeleteRange(delete) => OVERHEAD_BYTES + delete.range.key.len() + delete.range.range_end.len(),
+        TxnOp::DeleteRange(delete) => {
+            OVERHEAD_BYTES + delete.range.key.len() + delete.range.range_end.len()
+        }
         TxnOp::Txn(txn) => OVERHEAD_BYTES + txn_bytes(txn),
     });
     compares.chain(ops).sum()
@@ -42,8 +49,9 @@ fn txn_bytes(txn: &TxnRequest) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::limits::COMMAND_BYTES_MAX;
+
+    use super::*;
 
     #[test]
     fn the_limit_of_etcd() {
@@ -53,9 +61,13 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(check(&Command::Put(put(1_572_600)), COMMAND_BYTES_MAX), Ok(()));
-        assert_eq!(check(&Command::Put(put(1_572_864)), COMMAND_BYTES_MAX), Err(Error::RequestTooLarge));
+        assert_eq!(
+            check(&Command::Put(put(1_572_864)), COMMAND_BYTES_MAX),
+            Err(Error::RequestTooLarge)
+        );
         let inner = TxnRequest { failure: vec![TxnOp::Put(put(800_000))], ..Default::default() };
-        let both = |op| TxnRequest { success: vec![TxnOp::Put(put(800_000)), op], ..Default::default() };
+        let both =
+            |op| TxnRequest { success: vec![TxnOp::Put(put(800_000)), op], ..Default::default() };
         let nested = Command::Txn(both(TxnOp::Txn(Box::new(inner))));
         assert_eq!(check(&nested, COMMAND_BYTES_MAX), Err(Error::RequestTooLarge));
         assert_eq!(check(&nested, 2 * COMMAND_BYTES_MAX), Ok(()));

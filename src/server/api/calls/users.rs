@@ -1,11 +1,12 @@
 //! RPC handlers for users, roles and logins, under `/v3/auth/`.
 //!
-//! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be used to add a board,
-//! and every board holds all data.
+//! Enabling authentication revokes all existing invitations. Otherwise their URLs could still be
+//! used to add a board, and every board holds all data.
 
 use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
 use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
-use solder_node::{auth::Credential, member::Login};
+use solder_node::auth::Credential;
+use solder_node::member::Login;
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
 
@@ -23,7 +24,8 @@ async fn apply_change<C: Call>(
 impl UnaryHandler for rpc::AuthEnableRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<AuthChangeResponse> {
         let users = api.member.auth().users_linearizable().await?;
-        // Try the change on a copy first, so that a rejected request does not revoke the invitations.
+        // Try the change on a copy first, so that a rejected request does not revoke the
+        // invitations.
         let is_changed = AuthState::clone(&users).apply(&AuthChange::Enable)?;
         if is_changed {
             invite::revoke_all(api, "authentication is enabled").await?;
@@ -65,11 +67,12 @@ impl UnaryHandler for rpc::AuthenticateRequest {
         Needs::of(Need::Authenticated).for_users(UserRule::NoLogin)
     }
 
-    /// Also accepts the name and secret of an access token, and returns them joined as the token. An access token needs
-    /// no login, but etcd clients have no other way to pass a credential.
+    /// Also accepts the name and secret of an access token, and returns them joined as the token.
+    /// An access token needs no login, but etcd clients have no other way to pass a credential.
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
         let credential = Credential::from_parts(self.name.clone(), &self.password);
-        let credential = credential.filter(|credential| api.access_caller(credential.clone()).is_some());
+        let credential =
+            credential.filter(|credential| api.access_caller(credential.clone()).is_some());
         if let Some(token) = credential.map(|credential| credential.to_token()) {
             return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token });
         }
@@ -92,7 +95,8 @@ impl UnaryHandler for rpc::AuthUserAddRequest {
             return Err(AuthError::UserExists.into());
         }
         let is_passwordless = self.options.is_some_and(|options| options.no_password);
-        let password = if is_passwordless { None } else { Some(api.passwords.hash(self.password).await?) };
+        let password =
+            if is_passwordless { None } else { Some(api.passwords.hash(self.password).await?) };
         apply_change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
     }
 }
@@ -129,19 +133,30 @@ impl UnaryHandler for rpc::AuthUserChangePasswordRequest {
             return Err(AuthError::UserNotFound.into());
         }
         let password = api.passwords.hash(self.password).await?;
-        apply_change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password }).await
+        apply_change::<Self>(api, caller, AuthChange::SetPassword { name: self.name, password })
+            .await
     }
 }
 
 impl UnaryHandler for rpc::AuthUserGrantRoleRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        apply_change::<Self>(api, caller, AuthChange::GrantRole { user: self.user, role: self.role }).await
+        apply_change::<Self>(
+            api,
+            caller,
+            AuthChange::GrantRole { user: self.user, role: self.role },
+        )
+        .await
     }
 }
 
 impl UnaryHandler for rpc::AuthUserRevokeRoleRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        apply_change::<Self>(api, caller, AuthChange::RevokeRole { user: self.name, role: self.role }).await
+        apply_change::<Self>(
+            api,
+            caller,
+            AuthChange::RevokeRole { user: self.name, role: self.role },
+        )
+        .await
     }
 }
 
@@ -180,14 +195,20 @@ impl UnaryHandler for rpc::AuthRoleDeleteRequest {
 impl UnaryHandler for rpc::AuthRoleGrantPermissionRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         let permission = from_rpc_permission(self.perm.ok_or(AuthError::PermissionNotGiven)?);
-        apply_change::<Self>(api, caller, AuthChange::GrantPermission { role: self.name, permission }).await
+        apply_change::<Self>(
+            api,
+            caller,
+            AuthChange::GrantPermission { role: self.name, permission },
+        )
+        .await
     }
 }
 
 impl UnaryHandler for rpc::AuthRoleRevokePermissionRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         let range = KeyRange { key: self.key, range_end: self.range_end };
-        apply_change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range }).await
+        apply_change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range })
+            .await
     }
 }
 
@@ -195,7 +216,11 @@ impl UnaryHandler for rpc::AuthRoleRevokePermissionRequest {
 fn from_rpc_permission(requested: rpc::Permission) -> Permission {
     let reads = matches!(requested.perm_type, PermissionType::Read | PermissionType::ReadWrite);
     let writes = matches!(requested.perm_type, PermissionType::Write | PermissionType::ReadWrite);
-    Permission { range: KeyRange { key: requested.key, range_end: requested.range_end }, reads, writes }
+    Permission {
+        range: KeyRange { key: requested.key, range_end: requested.range_end },
+        reads,
+        writes,
+    }
 }
 
 fn to_rpc_permission(permission: &Permission) -> rpc::Permission {

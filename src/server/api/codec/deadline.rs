@@ -1,5 +1,5 @@
-//! The request headers that make the server end a request while the client is still waiting. `Grpc-Timeout` sets a
-//! deadline. `Grpc-Metadata-hasleader` ends a stream when there is no leader.
+//! The request headers that make the server end a request while the client is still waiting.
+//! `Grpc-Timeout` sets a deadline. `Grpc-Metadata-hasleader` ends a stream when there is no leader.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use solder_base::types::Error;
 
 use super::errors::{ApiError, ApiResult};
 use super::text::bad_request;
-use crate::{api::Api, http::Requester};
+use crate::api::Api;
+use crate::http::Requester;
 
 /// The deadline and the leader requirement from a request's headers.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,7 +24,8 @@ pub(crate) struct Deadline {
 impl Deadline {
     pub(crate) fn from_headers(requester: &Requester<'_>) -> ApiResult<Deadline> {
         let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
-        let invalid = |text| bad_request(format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text)));
+        let invalid =
+            |text| bad_request(format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text)));
         let timeout = timeout.map(|text| parse_timeout(text).ok_or_else(|| invalid(text)));
         let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
         // etcd clients send this metadata to require a leader.
@@ -47,8 +49,8 @@ impl Deadline {
         ApiError::from_write(Error::Timeout)
     }
 
-    /// Returns a future that completes when a stream or a waiting call has to end. Returns `None` if the request has
-    /// neither header, so that it needs no allocation.
+    /// Returns a future that completes when a stream or a waiting call has to end. Returns `None`
+    /// if the request has neither header, so that it needs no allocation.
     pub(crate) fn expiry(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = ApiError> + '_>>> {
         let leader_lost = async move {
             if self.requires_leader {
@@ -59,7 +61,8 @@ impl Deadline {
             ApiError::from(Error::NoLeader)
         };
         (self.requires_leader || self.has_timeout()).then(|| {
-            Box::pin(or(leader_lost, self.timeout())) as Pin<Box<dyn Future<Output = ApiError> + '_>>
+            Box::pin(or(leader_lost, self.timeout()))
+                as Pin<Box<dyn Future<Output = ApiError> + '_>>
         })
     }
 }
@@ -90,11 +93,21 @@ mod tests {
 
     #[test]
     fn times_as_in_grpc() {
-        let good = [("5S", 5000), ("100m", 100), ("2M", 120_000), ("1H", 3_600_000), ("7000u", 7), ("0m", 0)];
+        let good = [
+            ("5S", 5000),
+            ("100m", 100),
+            ("2M", 120_000),
+            ("1H", 3_600_000),
+            ("7000u", 7),
+            ("0m", 0),
+        ];
         for (text, ms) in good {
             assert_eq!(parse_timeout(text.as_bytes()), Some(Duration::from_millis(ms)), "{text}");
         }
-        assert!(parse_timeout(b"99999999999999H").is_some_and(|time| time > Duration::from_secs(1 << 30)));
+        assert!(
+            parse_timeout(b"99999999999999H")
+                .is_some_and(|time| time > Duration::from_secs(1 << 30))
+        );
         assert_eq!(parse_timeout(b"-5S"), Some(Duration::from_nanos(1)));
         for bad in ["", "S", "5", "5s", "5 S", "1.5S", "99999999999999999999S"] {
             assert_eq!(parse_timeout(bad.as_bytes()), None, "{bad}");

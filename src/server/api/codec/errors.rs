@@ -1,7 +1,8 @@
-//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message. No other file contains
-//! numeric status codes.
+//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message. No
+//! other file contains numeric status codes.
 
-use std::{borrow::Cow, time::Duration};
+use std::borrow::Cow;
+use std::time::Duration;
 
 use solder_base::types::{AuthError, Error, append_reason, limits};
 use solder_client::rpc::{self, ParseError};
@@ -54,7 +55,9 @@ impl Code {
             Code::Ok => status::OK,
             Code::Canceled => 499,
             Code::Unknown | Code::Internal | Code::DataLoss => 500,
-            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => status::BAD_REQUEST,
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+                status::BAD_REQUEST
+            }
             Code::DeadlineExceeded => 504,
             Code::NotFound => status::NOT_FOUND,
             Code::PermissionDenied => status::FORBIDDEN,
@@ -78,7 +81,8 @@ pub(crate) struct Details {
     pub(crate) code: Code,
     /// etcd's message, if etcd has one for this error. Clients match on it.
     pub(crate) message: Cow<'static, str>,
-    /// The cause and the fix, for people. It is sent in a separate field, which etcd clients ignore.
+    /// The cause and the fix, for people. It is sent in a separate field, which etcd clients
+    /// ignore.
     pub(crate) explanation: Option<String>,
     /// The time after which the same request may succeed, where it is known.
     pub(crate) retry_after_s: Option<u64>,
@@ -137,7 +141,13 @@ fixed_errors! {
 impl ApiError {
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
         let message = message.into();
-        ApiError(Box::new(Details { code, message, explanation: None, retry_after_s: None, cause: None }))
+        ApiError(Box::new(Details {
+            code,
+            message,
+            explanation: None,
+            retry_after_s: None,
+            cause: None,
+        }))
     }
 
     pub(crate) fn with_code(mut self, code: Code) -> ApiError {
@@ -158,17 +168,20 @@ impl ApiError {
     /// The limit on tokens is reached.
     pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
         let days = limits::DISCOVERY_TTL_S / 86_400;
-        let message =
-            format!("the limit of {limit} discovery tokens is reached. Each token expires after {days} days");
+        let message = format!(
+            "the limit of {limit} discovery tokens is reached. Each token expires after {days} days"
+        );
         ApiError::new(Code::Unavailable, message)
     }
 
-    /// A remote client has reached its rate limit for discovery tokens. It may create the next token after `wait`.
+    /// A remote client has reached its rate limit for discovery tokens. It may create the next
+    /// token after `wait`.
     pub(crate) fn token_rate_limited(wait: Duration) -> ApiError {
         let seconds = (wait + Duration::from_millis(999)).as_secs();
         let (limit, minutes) = (limits::DISCOVERY_BURST_MAX, seconds.div_ceil(60));
-        let message =
-            format!("this address has created {limit} discovery tokens. Try again in {minutes} minutes");
+        let message = format!(
+            "this address has created {limit} discovery tokens. Try again in {minutes} minutes"
+        );
         ApiError::new(Code::ResourceExhausted, message).with_retry_after(seconds)
     }
 
@@ -189,8 +202,8 @@ impl ApiError {
         ApiError::new(Code::InvalidArgument, message)
     }
 
-    /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map these errors to
-    /// gRPC codes in locks, elections and some operator calls.
+    /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map
+    /// these errors to gRPC codes in locks, elections and some operator calls.
     pub(crate) fn unmapped(mut self, prefix: &str) -> ApiError {
         let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
         self.message = format!("{prefix}: {rest}").into();
@@ -212,8 +225,8 @@ impl ApiError {
         ApiError::new(Code::Unknown, message)
     }
 
-    /// Converts the error of a write. Unlike a read, a write that timed out may still take effect, so etcd reports
-    /// the two timeouts differently.
+    /// Converts the error of a write. Unlike a read, a write that timed out may still take effect,
+    /// so etcd reports the two timeouts differently.
     pub(crate) fn from_write(error: Error) -> ApiError {
         match error {
             Error::Timeout => ApiError::new(Code::DeadlineExceeded, "context deadline exceeded"),
@@ -221,15 +234,16 @@ impl ApiError {
         }
     }
 
-    /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
-    /// report that the candidate has won.
+    /// The candidate's key was deleted, or its lease expired or was revoked, before it became the
+    /// leader. etcd would report that the candidate has won.
     pub(crate) fn candidate_deleted() -> ApiError {
-        ApiError::not_leader()
-            .because("the candidate's key was deleted, because its lease ended or the candidate resigned")
+        ApiError::not_leader().because(
+            "the candidate's key was deleted, because its lease ended or the candidate resigned",
+        )
     }
 
-    /// Converts an error for the lock and election services. There, etcd passes on the message but not the code.
-    /// Solder keeps the codes that make clients retry on another member.
+    /// Converts an error for the lock and election services. There, etcd passes on the message but
+    /// not the code. Solder keeps the codes that make clients retry on another member.
     pub(crate) fn for_lock_service(self) -> ApiError {
         match self.code {
             Code::Unavailable | Code::DeadlineExceeded => self,
@@ -267,7 +281,8 @@ impl ApiError {
 
     /// `error` repeats the message in the field where older clients look for it.
     fn json(&self, error: String) -> Vec<u8> {
-        let failure = rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
+        let failure =
+            rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
         let mut json = rpc::encode(&failure);
         if let Some(reason) = &self.explanation {
             json.pop();
@@ -386,7 +401,8 @@ impl From<ParseError> for ApiError {
     }
 }
 
-/// Why a handler failed: an API error to send to the client, or a connection that is closed or has to be closed.
+/// Why a handler failed: an API error to send to the client, or a connection that is closed or has
+/// to be closed.
 #[derive(Debug)]
 pub(crate) enum HandlerError {
     Api(ApiError),
@@ -397,11 +413,12 @@ pub(crate) type ApiResult<T = ()> = Result<T, ApiError>;
 pub(crate) type HandlerResult<T = ()> = Result<T, HandlerError>;
 
 impl HandlerError {
-    /// Converts a failure to read the response of a write that was already applied. The code becomes `Unknown`, because
-    /// the usual codes would make clients repeat the write.
+    /// Converts a failure to read the response of a write that was already applied. The code
+    /// becomes `Unknown`, because the usual codes would make clients repeat the write.
     pub(crate) fn after_write(self) -> HandlerError {
         let HandlerError::Api(error) = self else { return self };
-        let message = format!("the write was applied, but its response could not be read: {}", error.message);
+        let message =
+            format!("the write was applied, but its response could not be read: {}", error.message);
         ApiError::unknown(message).into()
     }
 
@@ -463,7 +480,12 @@ mod tests {
             (Error::LeaseExists.into(), 9, 400, "etcdserver: lease already exists"),
             (Error::Timeout.into(), 14, 503, "etcdserver: request timed out"),
             (ApiError::from_write(Error::Timeout), 4, 504, "context deadline exceeded"),
-            (ApiError::from_write(Error::NoSpace), 8, 429, "etcdserver: mvcc: database space exceeded"),
+            (
+                ApiError::from_write(Error::NoSpace),
+                8,
+                429,
+                "etcdserver: mvcc: database space exceeded",
+            ),
             (ApiError::method_not_allowed(), 12, 501, "Method Not Allowed"),
             (
                 ApiError::too_large(2200017, 2097152),
@@ -488,11 +510,13 @@ mod tests {
         assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
         // The explanation follows the fields that clients match on.
         let error = error.because("1 of 3 \"voters\"");
-        let body =
-            format!(r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#);
+        let body = format!(
+            r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#
+        );
         assert_eq!(String::from_utf8(error.body()), Ok(body));
-        let line =
-            format!(r#"{{"error":{{"code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}}}"#);
+        let line = format!(
+            r#"{{"error":{{"code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}}}"#
+        );
         assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
         assert_eq!(error.text(), format!("{text}: 1 of 3 \"voters\""));
     }

@@ -1,5 +1,5 @@
-//! gRPC framing. A call is an HTTP/2 stream that carries length-prefixed messages in both directions. The status
-//! follows the last message, in the trailers.
+//! gRPC framing. A call is an HTTP/2 stream that carries length-prefixed messages in both
+//! directions. The status follows the last message, in the trailers.
 //!
 //! ```text
 //!   POST /etcdserverpb.KV/Put          :status 200, content-type: application/grpc
@@ -7,12 +7,16 @@
 //!                                      grpc-status: 0
 //! ```
 
-use std::{borrow::Cow, fmt::Write, io::Read as _, rc::Rc};
+use std::borrow::Cow;
+use std::fmt::Write;
+use std::io::Read as _;
+use std::rc::Rc;
 
 use bytes::{Buf, Bytes};
 use flate2::bufread::MultiGzDecoder;
 use solder_base::budget::BudgetPermit;
-use solder_client::rpc::{Message, proto::Writer};
+use solder_client::rpc::Message;
+use solder_client::rpc::proto::Writer;
 
 use super::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 use crate::http::{Closed, MessageProgress, Stream};
@@ -44,8 +48,10 @@ pub(crate) struct GrpcCall<'s> {
 impl<'s> GrpcCall<'s> {
     pub(crate) fn new(stream: &'s mut Stream, bytes_max: usize) -> GrpcCall<'s> {
         let (unparsed, prefix, length, message, pace) = Default::default();
-        let encoding = stream.requester().header("grpc-encoding").filter(|name| *name != b"identity");
-        let encoding = encoding.map(|name| String::from_utf8_lossy(&name[..name.len().min(40)]).into());
+        let encoding =
+            stream.requester().header("grpc-encoding").filter(|name| *name != b"identity");
+        let encoding =
+            encoding.map(|name| String::from_utf8_lossy(&name[..name.len().min(40)]).into());
         GrpcCall { stream, bytes_max, encoding, unparsed, prefix, length, message, pace }
     }
 
@@ -55,13 +61,17 @@ impl<'s> GrpcCall<'s> {
 
     /// See [`Stream::check_limits`].
     pub(crate) fn check_limits(&self, is_long: bool) -> ApiResult {
-        self.stream.check_limits(is_long).map_err(|reason| ApiError::new(Code::ResourceExhausted, reason))
+        self.stream
+            .check_limits(is_long)
+            .map_err(|reason| ApiError::new(Code::ResourceExhausted, reason))
     }
 
     /// Receives the next message. Returns `None` if the client sends no more. Cancel-safe.
     pub(crate) async fn receive(&mut self) -> HandlerResult<Option<Vec<u8>>> {
         loop {
-            if self.length.is_none() && move_bytes(&mut self.unparsed, &mut self.prefix, PREFIX_BYTES) {
+            if self.length.is_none()
+                && move_bytes(&mut self.unparsed, &mut self.prefix, PREFIX_BYTES)
+            {
                 // Boxed, because most streams only wait for a message to begin.
                 let length = Box::pin(self.parse_prefix()).await?;
                 (self.length, self.pace) = (Some(length), MessageProgress::default());
@@ -71,7 +81,8 @@ impl<'s> GrpcCall<'s> {
                 && move_bytes(&mut self.unparsed, &mut self.message, length)
             {
                 (self.length, self.pace) = (None, MessageProgress::default());
-                let (prefix, message) = (std::mem::take(&mut self.prefix), std::mem::take(&mut self.message));
+                let (prefix, message) =
+                    (std::mem::take(&mut self.prefix), std::mem::take(&mut self.message));
                 // An empty slice would keep h2's read buffer alive while the stream is idle.
                 if self.unparsed.is_empty() {
                     self.unparsed = Bytes::new();
@@ -96,13 +107,15 @@ impl<'s> GrpcCall<'s> {
 
     /// Parses the prefix, waits until there is memory for the message, and returns its length.
     async fn parse_prefix(&mut self) -> HandlerResult<usize> {
-        let length = self.prefix[1..].iter().fold(0, |length, &byte| length << 8 | usize::from(byte));
+        let length =
+            self.prefix[1..].iter().fold(0, |length, &byte| length << 8 | usize::from(byte));
         let memory = match (self.prefix[0], self.encoding.as_deref()) {
             _ if length > self.bytes_max => Err(ApiError::too_large(length, self.bytes_max)),
             (0, _) => Ok(length),
             (_, Some("gzip")) => Ok(length.saturating_mul(GZIP_RATIO_MAX).min(self.bytes_max)),
             (_, Some(name)) => {
-                let message = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
+                let message =
+                    format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
                 Err(ApiError::new(Code::Unimplemented, message))
             }
             (_, None) => Err(ApiError::new(
@@ -116,13 +129,16 @@ impl<'s> GrpcCall<'s> {
 
     fn inflate(&self, gzip: &[u8]) -> ApiResult<Vec<u8>> {
         let (mut message, max) = (Vec::new(), self.bytes_max);
-        if let Err(error) = MultiGzDecoder::new(gzip).take(max as u64 + 1).read_to_end(&mut message) {
+        if let Err(error) = MultiGzDecoder::new(gzip).take(max as u64 + 1).read_to_end(&mut message)
+        {
             let text = format!("grpc: failed to decompress the received message: {error}");
             return Err(ApiError::new(Code::Internal, text));
         }
         if message.len() > max {
-            let text =
-                format!("grpc: received message after decompression larger than max ({} vs. {max})", max + 1);
+            let text = format!(
+                "grpc: received message after decompression larger than max ({} vs. {max})",
+                max + 1
+            );
             return Err(ApiError::new(Code::ResourceExhausted, text));
         }
         self.stream.shrink_body(message.len());

@@ -1,4 +1,5 @@
-//! Wire formats: decodes requests, and encodes responses as JSON objects, message streams, plain text or errors.
+//! Wire formats: decodes requests, and encodes responses as JSON objects, message streams, plain
+//! text or errors.
 
 mod deadline;
 mod errors;

@@ -55,17 +55,23 @@ impl MetricsWriter {
         histogram: &Histogram<FIRST_US, BUCKETS>,
     ) {
         for (bound, count) in histogram.buckets() {
-            writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound)).expect(INFALLIBLE);
+            writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound))
+                .expect(INFALLIBLE);
         }
         let (count, sum) = (histogram.count(), seconds(histogram.sum()));
-        let labels = label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
+        let labels =
+            label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
         let infinite = format!("{name}_bucket{{{label}le=\"+Inf\"}} {count}");
         writeln!(self.0, "{infinite}\n{name}_sum{labels} {sum}\n{name}_count{labels} {count}")
             .expect(INFALLIBLE);
     }
 
     /// Values of one metric, each with its labels.
-    pub(crate) fn samples(&mut self, name: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
+    pub(crate) fn samples(
+        &mut self,
+        name: &str,
+        values: impl IntoIterator<Item = (String, impl Display)>,
+    ) {
         for (labels, value) in values {
             writeln!(self.0, "{name}{{{labels}}} {value}").expect(INFALLIBLE);
         }

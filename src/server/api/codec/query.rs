@@ -17,13 +17,15 @@ impl Query {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or `no`.
-    /// Fails if the value is not a boolean.
+    /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or
+    /// `no`. Fails if the value is not a boolean.
     pub(crate) fn flag(&self, name: &str) -> ApiResult<bool> {
         match self.first(name) {
             None => Ok(false),
             Some("") => Ok(true),
-            Some(value) => input::parse_bool(value).ok_or_else(|| ApiError::bad_boolean(name, value)),
+            Some(value) => {
+                input::parse_bool(value).ok_or_else(|| ApiError::bad_boolean(name, value))
+            }
         }
     }
 }
@@ -33,8 +35,8 @@ pub(crate) fn parse_lenient(query: Option<&str>) -> Query {
     Query(query.and_then(|query| decode_query(query).ok()).unwrap_or_default())
 }
 
-/// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the typo `?tll=10s` were
-/// ignored, the value would never expire.
+/// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the
+/// typo `?tll=10s` were ignored, the value would never expire.
 pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
     let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::bad_escape())?;
     match pairs.iter().find(|(key, _)| !allowed.contains(&&**key)) {
@@ -54,7 +56,10 @@ mod tests {
         let query = parse_lenient(Some("exclude=A&verbose&exclude=B+C&f=No&g=perhaps"));
         assert_eq!(query.all("exclude").collect::<Vec<_>>(), ["A", "B C"]);
         assert_eq!((query.first("verbose"), query.first("none")), (Some(""), None));
-        assert_eq!(["verbose", "f", "none"].map(|name| query.flag(name)), [Ok(true), Ok(false), Ok(false)]);
+        assert_eq!(
+            ["verbose", "f", "none"].map(|name| query.flag(name)),
+            [Ok(true), Ok(false), Ok(false)]
+        );
         let error = query.flag("g").unwrap_err();
         assert_eq!(error.message, "g must be true or false, not \"perhaps\"");
         assert!(parse_strict(None, &[]).is_ok());

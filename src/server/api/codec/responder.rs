@@ -1,11 +1,12 @@
 //! Writes the response to a unary call. Over HTTP and WebSocket it is one JSON object.
 //!
-//! A response that fits in one slice is sent with its length. The length of a larger response is unknown until the end,
-//! so it is sent in HTTP chunks, or as fragments of one WebSocket message. After the first bytes are sent, the response
-//! can no longer become an error. If it cannot be finished, the connection is closed, so that the client does not
-//! mistake it for complete.
+//! A response that fits in one slice is sent with its length. The length of a larger response is
+//! unknown until the end, so it is sent in HTTP chunks, or as fragments of one WebSocket message.
+//! After the first bytes are sent, the response can no longer become an error. If it cannot be
+//! finished, the connection is closed, so that the client does not mistake it for complete.
 
-use solder_base::{budget::BudgetPermit, types::Error};
+use solder_base::budget::BudgetPermit;
+use solder_base::types::Error;
 use solder_client::rpc::{self, Message, Value};
 
 use super::deadline::Deadline;
@@ -18,7 +19,8 @@ use crate::http::{Closed, Exchange, ResponseHead, WebSocket};
 /// The number of bytes to buffer before sending. The store's slices have the same size.
 const SLICE_BYTES: usize = 64 << 10;
 
-/// The limit on the total number of list items in a request. A full transaction has 384. Only nested ones have more.
+/// The limit on the total number of list items in a request. A full transaction has 384. Only
+/// nested ones have more.
 const ITEMS_MAX: usize = 16_384;
 
 /// Enough for the response to a get of a short value.
@@ -75,7 +77,8 @@ impl<'w, 'x> Responder<'w, 'x> {
         Self::new(UnaryTransport::Grpc(grpc), 0)
     }
 
-    /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
+    /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write
+    /// protobuf.
     #[cfg(feature = "grpc")]
     pub(crate) fn as_grpc(&mut self) -> Option<&mut GrpcCall<'x>> {
         match &mut self.transport {
@@ -87,7 +90,9 @@ impl<'w, 'x> Responder<'w, 'x> {
     /// Decodes the request as JSON or protobuf, depending on the transport.
     pub(crate) fn decode_request(&self, request: &mut dyn Decode, body: &[u8]) -> ApiResult {
         match &self.transport {
-            UnaryTransport::Http(_) | UnaryTransport::Socket(_) => decode_bounded(|| request.json(body)),
+            UnaryTransport::Http(_) | UnaryTransport::Socket(_) => {
+                decode_bounded(|| request.json(body))
+            }
             #[cfg(feature = "grpc")]
             UnaryTransport::Grpc(_) => decode_bounded(|| request.protobuf(body)),
         }
@@ -115,13 +120,16 @@ impl<'w, 'x> Responder<'w, 'x> {
 
     pub(crate) fn write_message(&mut self, message: &(impl Message + Value)) {
         match &self.transport {
-            UnaryTransport::Http(_) | UnaryTransport::Socket(_) => rpc::encode_into(message, &mut self.out),
+            UnaryTransport::Http(_) | UnaryTransport::Socket(_) => {
+                rpc::encode_into(message, &mut self.out)
+            }
             #[cfg(feature = "grpc")]
             UnaryTransport::Grpc(_) => self.out = GrpcCall::message(message),
         }
     }
 
-    /// Sends the buffer if it holds at least one slice. Call this regularly while writing a large response.
+    /// Sends the buffer if it holds at least one slice. Call this regularly while writing a large
+    /// response.
     pub(crate) async fn flush_if_full(&mut self) -> HandlerResult {
         if self.out.len() < SLICE_BYTES {
             return Ok(());
@@ -131,7 +139,9 @@ impl<'w, 'x> Responder<'w, 'x> {
             UnaryTransport::Http(exchange) => exchange,
             UnaryTransport::Socket(socket) => {
                 let (is_first, is_last) = (!was_started, false);
-                return Ok(socket.send_fragment(std::mem::take(&mut self.out), is_first, is_last).await?);
+                return Ok(socket
+                    .send_fragment(std::mem::take(&mut self.out), is_first, is_last)
+                    .await?);
             }
             #[cfg(feature = "grpc")]
             UnaryTransport::Grpc(_) => {
@@ -139,7 +149,8 @@ impl<'w, 'x> Responder<'w, 'x> {
             }
         };
         exchange.ensure_started(JSON_HEAD).await?;
-        // Waiting for buffer space also triggers the closing of slow connections, so wait before sending too.
+        // Waiting for buffer space also triggers the closing of slow connections, so wait before
+        // sending too.
         exchange.backpressure().wait().await;
         exchange.chunk(&self.out).await?;
         self.out.clear();
@@ -161,8 +172,9 @@ impl<'w, 'x> Responder<'w, 'x> {
         Ok(())
     }
 
-    /// Holds the memory share of the data that is being written. Call this with `None` before reading more.
-    /// A share is a reservation in the server's memory budget for large requests and responses.
+    /// Holds the memory share of the data that is being written. Call this with `None` before
+    /// reading more. A share is a reservation in the server's memory budget for large requests and
+    /// responses.
     pub(crate) fn hold_share(&self, share: Option<BudgetPermit>) {
         match &self.transport {
             UnaryTransport::Http(exchange) => exchange.hold_memory(share),
@@ -178,7 +190,9 @@ impl<'w, 'x> Responder<'w, 'x> {
             UnaryTransport::Http(exchange) => exchange,
             UnaryTransport::Socket(socket) => {
                 match result {
-                    Ok(()) if self.is_started => socket.send_fragment(self.out, false, true).await?,
+                    Ok(()) if self.is_started => {
+                        socket.send_fragment(self.out, false, true).await?
+                    }
                     Ok(()) => socket.send(as_text(&self.out)).await?,
                     Err(HandlerError::Api(error)) if !self.is_started => {
                         socket.send(as_text(&error.body())).await?;
@@ -194,7 +208,9 @@ impl<'w, 'x> Responder<'w, 'x> {
                         grpc.send(self.out).await?;
                         grpc.finish(Ok(()))
                     }
-                    Err(HandlerError::Api(error)) if !grpc.stream.is_started() => grpc.finish(Err(&error)),
+                    Err(HandlerError::Api(error)) if !grpc.stream.is_started() => {
+                        grpc.finish(Err(&error))
+                    }
                     Err(HandlerError::Api(_) | HandlerError::Closed) => Err(Closed),
                 };
             }
@@ -206,14 +222,19 @@ impl<'w, 'x> Responder<'w, 'x> {
             }
             Ok(()) => exchange.reply(JSON_HEAD, &self.out).await,
             // Boxed, because most calls succeed.
-            Err(HandlerError::Api(error)) if !self.is_started => Box::pin(send_error(exchange, &error)).await,
+            Err(HandlerError::Api(error)) if !self.is_started => {
+                Box::pin(send_error(exchange, &error)).await
+            }
             Err(HandlerError::Api(_) | HandlerError::Closed) => Err(Closed),
         }
     }
 }
 
-/// Decodes a request, and stops as soon as it has too many list items. A two-byte item can take 100 bytes in memory.
-pub(super) fn decode_bounded<M, E: Into<ApiError>>(decode: impl FnOnce() -> Result<M, E>) -> ApiResult<M> {
+/// Decodes a request, and stops as soon as it has too many list items. A two-byte item can take 100
+/// bytes in memory.
+pub(super) fn decode_bounded<M, E: Into<ApiError>>(
+    decode: impl FnOnce() -> Result<M, E>,
+) -> ApiResult<M> {
     rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
 }
 
@@ -237,14 +258,18 @@ impl<M: Message + Value> Decode for M {
 }
 
 /// Sends the JSON error response of a unary call.
-pub(crate) async fn send_error(exchange: &mut Exchange<'_>, error: &ApiError) -> Result<(), Closed> {
+pub(crate) async fn send_error(
+    exchange: &mut Exchange<'_>,
+    error: &ApiError,
+) -> Result<(), Closed> {
     // As in etcd's gateway.
     let challenge = [("WWW-Authenticate", &*error.message)];
     let headers = if error.code == Code::Unauthenticated { &challenge[..] } else { &[] };
     send_error_with(exchange, error, ResponseHead { headers, ..JSON_HEAD }, &error.body()).await
 }
 
-/// Sends an error response with the route's own `head` and `body`. The status and `Retry-After` come from `error`.
+/// Sends an error response with the route's own `head` and `body`. The status and `Retry-After`
+/// come from `error`.
 pub(crate) async fn send_error_with(
     exchange: &mut Exchange<'_>,
     error: &ApiError,

@@ -1,7 +1,8 @@
 //! The transport of streaming calls: a stream of requests and a stream of responses.
 //!
-//! Over HTTP, the requests are in the body and each response is one line of JSON. Over a WebSocket, each message is a
-//! text frame. Over gRPC, both are gRPC messages. An idle stream holds no buffers.
+//! Over HTTP, the requests are in the body and each response is one line of JSON. Over a WebSocket,
+//! each message is a text frame. Over gRPC, both are gRPC messages. An idle stream holds no
+//! buffers.
 
 use solder_client::rpc::{self, Documents, Message, StreamMessage, Value};
 
@@ -27,8 +28,10 @@ const NOT_JSON: &str = "a gRPC client never receives JSON";
 /// Stops nginx from buffering the messages.
 pub(crate) const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");
 
-const STREAM_HEAD: ResponseHead<'static> =
-    ResponseHead { headers: &[("Grpc-Metadata-Content-Type", "application/grpc"), UNBUFFERED], ..JSON_HEAD };
+const STREAM_HEAD: ResponseHead<'static> = ResponseHead {
+    headers: &[("Grpc-Metadata-Content-Type", "application/grpc"), UNBUFFERED],
+    ..JSON_HEAD
+};
 
 /// The position of a part within its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +45,8 @@ impl PartPosition {
     pub(crate) const WHOLE: PartPosition = PartPosition { is_first: true, is_last: true };
 }
 
-/// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk, as clients of
-/// etcd's gateway expect.
+/// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk,
+/// as clients of etcd's gateway expect.
 pub(crate) struct PartWriter<'l, 'w, 'x> {
     call: &'l mut StreamingCall<'w, 'x>,
     position: PartPosition,
@@ -52,8 +55,8 @@ pub(crate) struct PartWriter<'l, 'w, 'x> {
     out: Vec<u8>,
 }
 
-/// The number of bytes of a `PartWriter` to buffer before sending. This is the memory cost of a client that stops
-/// reading.
+/// The number of bytes of a `PartWriter` to buffer before sending. This is the memory cost of a
+/// client that stops reading.
 const CHUNK_BYTES: usize = 16 << 10;
 
 enum StreamTransport<'w, 'x> {
@@ -84,7 +87,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         Self::new(StreamTransport::Grpc(grpc, None), Vec::new())
     }
 
-    /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
+    /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write
+    /// protobuf.
     #[cfg(feature = "grpc")]
     pub(crate) fn as_grpc(&mut self) -> Option<&mut GrpcCall<'x>> {
         match &mut self.transport {
@@ -100,7 +104,9 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             let message = received.take()?;
             // Release the memory share, because the stream may stay open for a long time.
             grpc.hold_share(None);
-            return Some(message.and_then(|message| decode_bounded(|| rpc::proto::decode(&message))));
+            return Some(
+                message.and_then(|message| decode_bounded(|| rpc::proto::decode(&message))),
+            );
         }
         let mut documents = Documents::new(&self.received[self.decoded_bytes..]);
         let request = decode_bounded(|| documents.next().transpose()).transpose();
@@ -144,8 +150,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         self.send_part(json, PartPosition::WHOLE).await
     }
 
-    /// Sends a part of a message. The part must end on a character boundary, and no other message may come between
-    /// the parts.
+    /// Sends a part of a message. The part must end on a character boundary, and no other message
+    /// may come between the parts.
     pub(crate) async fn send_part(
         &mut self,
         mut bytes: Vec<u8>,
@@ -191,8 +197,9 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         }
     }
 
-    /// Waits for more requests, and returns false when the stream is over. Over HTTP the whole request precedes the
-    /// response, so this returns only when the client disconnects or the server stops. Cancel-safe.
+    /// Waits for more requests, and returns false when the stream is over. Over HTTP the whole
+    /// request precedes the response, so this returns only when the client disconnects or the
+    /// server stops. Cancel-safe.
     pub(crate) async fn receive(&mut self) -> Result<bool, Closed> {
         match &mut self.transport {
             StreamTransport::Http(exchange) => {
@@ -214,7 +221,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         }
     }
 
-    /// Like `receive`, but returns false as soon as the client has finished sending, even if it is still connected.
+    /// Like `receive`, but returns false as soon as the client has finished sending, even if it is
+    /// still connected.
     pub(crate) async fn receive_more(&mut self) -> Result<bool, Closed> {
         let received = match &mut self.transport {
             StreamTransport::Http(_) => None,
@@ -252,7 +260,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         }
     }
 
-    /// Ends the stream with an error. It is the whole response if nothing was sent yet, or else the last message.
+    /// Ends the stream with an error. It is the whole response if nothing was sent yet, or else the
+    /// last message.
     pub(crate) async fn fail(&mut self, error: &ApiError) -> Result<(), Closed> {
         // Boxed, so that a running stream does not reserve memory for this future.
         let failing = async {
@@ -260,7 +269,13 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
                 StreamTransport::Http(exchange) if !exchange.has_responded() => {
                     let mut line = error.stream_line();
                     line.push(b'\n');
-                    send_error_with(exchange, error, ResponseHead { headers: &[], ..JSON_HEAD }, &line).await
+                    send_error_with(
+                        exchange,
+                        error,
+                        ResponseHead { headers: &[], ..JSON_HEAD },
+                        &line,
+                    )
+                    .await
                 }
                 #[cfg(feature = "grpc")]
                 StreamTransport::Grpc(grpc, _) => grpc.finish(Err(error)),

@@ -1,6 +1,7 @@
 //! Plain-text and JSON requests and responses for the endpoints outside etcd's RPCs.
 
-use std::{borrow::Cow, fmt::Display};
+use std::borrow::Cow;
+use std::fmt::Display;
 
 use serde_json::Value;
 
@@ -68,17 +69,27 @@ pub(crate) async fn not_found(exchange: &mut Exchange<'_>) -> Result<(), Closed>
     exchange.reply(text_head(status::NOT_FOUND), b"404 page not found\n").await
 }
 
-pub(crate) async fn method_not_allowed(exchange: &mut Exchange<'_>, allow: &str) -> Result<(), Closed> {
-    let head =
-        ResponseHead { headers: &[("Allow", allow), NO_SNIFF], ..text_head(status::METHOD_NOT_ALLOWED) };
+pub(crate) async fn method_not_allowed(
+    exchange: &mut Exchange<'_>,
+    allow: &str,
+) -> Result<(), Closed> {
+    let head = ResponseHead {
+        headers: &[("Allow", allow), NO_SNIFF],
+        ..text_head(status::METHOD_NOT_ALLOWED)
+    };
     exchange.reply(head, b"Method Not Allowed\n").await
 }
 
-pub(crate) async fn redirect(exchange: &mut Exchange<'_>, mut location: String) -> Result<(), Closed> {
+pub(crate) async fn redirect(
+    exchange: &mut Exchange<'_>,
+    mut location: String,
+) -> Result<(), Closed> {
     if let Some(query) = exchange.query() {
         location.push('?');
         location.push_str(query);
     }
     let headers = &[("Location", &*location)];
-    exchange.reply(ResponseHead { status: status::MOVED_PERMANENTLY, content_type: "", headers }, b"").await
+    exchange
+        .reply(ResponseHead { status: status::MOVED_PERMANENTLY, content_type: "", headers }, b"")
+        .await
 }

@@ -12,13 +12,18 @@ use solder_edge::devices::DeviceHistory;
 use solder_node::auth::Need;
 
 use super::{Api, ApiError, Caller, Code, Exchange, HandlerResult, bad_request, view};
-use crate::api::codec::{query, text::send_json};
+use crate::api::codec::query;
+use crate::api::codec::text::send_json;
 use crate::api::peers;
 
 /// Longer than any board keeps its history.
 const HOURS_MAX: u32 = 24 * 8;
 
-pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+pub(crate) async fn handle_history(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["device", "hours", "here"])?;
     let name = query.first("device").unwrap_or_default();
     let device = DeviceName::parse(name).ok_or_else(|| {
@@ -30,11 +35,13 @@ pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Ex
         Some(Ok(hours)) => hours,
         Some(Err(_)) => return Err(bad_request("hours must be a whole number, such as 24").into()),
     };
-    // A request for another board's device is forwarded with `here=true`, which forbids forwarding it again.
+    // A request for another board's device is forwarded with `here=true`, which forbids forwarding
+    // it again.
     let history = if device.board == api.member.name() {
         json(&view(api)?.history().query(&device.name, i64::from(hours) * 3600).await)
     } else if query.flag("here")? {
-        // This board has just been renamed. It must not forward the request to itself under its old name.
+        // This board has just been renamed. It must not forward the request to itself under its old
+        // name.
         let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
     } else {
@@ -47,7 +54,8 @@ pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Ex
 }
 
 fn json(history: &DeviceHistory) -> Value {
-    let measured = history.samples.iter().map(|(at, item)| json!([at, item.last, item.low, item.high]));
+    let measured =
+        history.samples.iter().map(|(at, item)| json!([at, item.last, item.low, item.high]));
     let changes = history.changes.iter().map(|(at, change)| json!([at, change.state, change.by]));
     json!({ "measured": measured.collect::<Vec<_>>(), "changes": changes.collect::<Vec<_>>() })
 }

@@ -1,5 +1,5 @@
-//! The device API: everything that needs this board's device subsystem. Builds without the `gpio` feature use
-//! `no_devices` instead. The permissions for device keys are in `key_rules`.
+//! The device API: everything that needs this board's device subsystem. Builds without the `gpio`
+//! feature use `no_devices` instead. The permissions for device keys are in `key_rules`.
 //!
 //! ```text
 //!   rest      /devices                              --.
@@ -10,9 +10,9 @@
 //!   metrics   the device metrics of /metrics
 //! ```
 //!
-//! This file holds what those endpoints share: parsing and sending commands, and `ReadScope`, which selects the devices
-//! that a client may see. A client commands an output through its key `set`, and a simulated button through its key
-//! `press`. A wire makes an input switch an output.
+//! This file holds what those endpoints share: parsing and sending commands, and `ReadScope`, which
+//! selects the devices that a client may see. A client commands an output through its key `set`,
+//! and a simulated button through its key `press`. A wire makes an input switch an output.
 
 mod history;
 mod metrics;
@@ -26,16 +26,26 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use solder_base::input;
 use solder_base::types::{Bytes, KeyRange};
-use solder_control::device::{Action, BoardOverview, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview};
+use solder_control::device::{
+    Action, BoardOverview, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
+};
 pub(super) use solder_edge::devices::View;
-use solder_edge::devices::{Command, CommandError, CommandReply, CommandSender, IfOffline, dangling};
+use solder_edge::devices::{
+    Command, CommandError, CommandReply, CommandSender, IfOffline, dangling,
+};
 use solder_node::auth::Need;
 
+pub(super) use self::history::handle_history;
+pub(super) use self::metrics::write_metrics;
+pub(super) use self::reserve::propose;
+pub(super) use self::rest::handle;
 #[cfg(feature = "page")]
 pub(super) use self::web_ui::{DeviceFeed, handle_page_post};
-pub(super) use self::{history::handle_history, metrics::write_metrics, reserve::propose, rest::handle};
+use super::Api;
+use super::auth::Caller;
+use super::codec::text::bad_request;
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
-use super::{Api, auth::Caller, codec::text::bad_request, key_rules::client_name};
+use super::key_rules::client_name;
 use crate::http::Exchange;
 
 /// The maximum number of notes about dangling references.
@@ -57,12 +67,15 @@ async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerRes
     api.require(caller, Need::Delete(KeyRange::single(device.key(&KeyPart::Set)))).await?;
     match view(api)?.cancel(device).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(ApiError::new(Code::NotFound, format!("no command is pending for {device}")).into()),
+        Ok(false) => {
+            Err(ApiError::new(Code::NotFound, format!("no command is pending for {device}")).into())
+        }
         Err(error) => Err(to_api_error(device, error).into()),
     }
 }
 
-/// Sends a command to a device and waits for the result. Every route that commands a device calls this function.
+/// Sends a command to a device and waits for the result. Every route that commands a device calls
+/// this function.
 async fn send_command(
     api: &Api,
     caller: &Caller,
@@ -80,20 +93,25 @@ async fn send_command(
 fn to_api_error(device: &DeviceName, error: CommandError) -> ApiError {
     let (code, reason) = match error {
         CommandError::Rejected(reason) => (Code::FailedPrecondition, reason),
-        CommandError::Offline(reason) | CommandError::Unknown(reason) => (Code::DeadlineExceeded, reason),
+        CommandError::Offline(reason) | CommandError::Unknown(reason) => {
+            (Code::DeadlineExceeded, reason)
+        }
         CommandError::Cluster(error) => return error.into(),
     };
     ApiError::new(code, format!("{device}: {reason}"))
 }
 
-/// Describes the client of a request to the device layer. `anonymous` is the name for a client without a credential.
+/// Describes the client of a request to the device layer. `anonymous` is the name for a client
+/// without a credential.
 fn client(api: &Api, caller: &Caller, exchange: &Exchange<'_>, anonymous: &str) -> CommandSender {
     let is_local = matches!(caller, Caller::Trusted) && exchange.peer().is_loopback();
     CommandSender { name: client_name(api, caller, anonymous), is_local }
 }
 
 fn view(api: &Api) -> ApiResult<&View> {
-    api.devices.as_ref().ok_or_else(|| ApiError::new(Code::Unimplemented, "this server has no devices"))
+    api.devices
+        .as_ref()
+        .ok_or_else(|| ApiError::new(Code::Unimplemented, "this server has no devices"))
 }
 
 /// Parses a device command. The error is a message with an example.
@@ -103,14 +121,18 @@ fn parse_command(text: &str) -> Result<Command, String> {
         ("toggle", "") => Command::Toggle,
         ("input", "" | "none" | "pull-up" | "pull-down") => Command::Input(bare),
         ("press", "") => Command::Press(PRESS_DEFAULT),
-        ("press", time) => Command::Press(input::parse_duration(time, input::SECOND)?.min(PRESS_MAX)),
-        (_, "") => Command::Action(Action::parse(text).map_err(|error| error + ", or toggle or pulse")?),
+        ("press", time) => {
+            Command::Press(input::parse_duration(time, input::SECOND)?.min(PRESS_MAX))
+        }
+        (_, "") => {
+            Command::Action(Action::parse(text).map_err(|error| error + ", or toggle or pulse")?)
+        }
         _ => Command::Action(Action::parse(text)?),
     })
 }
 
-/// Executes a put as a command if `key` is the `set` key of one of this board's outputs, and this board is cut off from
-/// the cluster and cannot write the key. Returns false for any other put.
+/// Executes a put as a command if `key` is the `set` key of one of this board's outputs, and this
+/// board is cut off from the cluster and cannot write the key. Returns false for any other put.
 pub(crate) async fn put_without_quorum(
     api: &Api,
     caller: &Caller,
@@ -119,18 +141,21 @@ pub(crate) async fn put_without_quorum(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult<bool> {
     let Some((device, KeyPart::Set)) = DeviceName::from_key(key) else { return Ok(false) };
-    // The agent is the task that drives this board's own devices. A current member receives the cluster's changes.
+    // The agent is the task that drives this board's own devices. A current member receives the
+    // cluster's changes.
     let has_outputs = api.devices.as_ref().and_then(View::agent).is_some();
     if !has_outputs || api.member.health().is_current() || device.board != api.member.name() {
         return Ok(false);
     }
-    let command = Command::Action(Action::parse(&String::from_utf8_lossy(value)).map_err(bad_request)?);
+    let command =
+        Command::Action(Action::parse(&String::from_utf8_lossy(value)).map_err(bad_request)?);
     let sender = client(api, caller, exchange, "a client");
     send_command(api, caller, &device, &command, &sender, IfOffline::Fail).await?;
     Ok(true)
 }
 
-/// Returns the devices that the client may read, for `/page/overview`. Returns null if there are none for this client.
+/// Returns the devices that the client may read, for `/page/overview`. Returns null if there are
+/// none for this client.
 pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
     let (Ok(view), Ok(readable)) = (view(api), ReadScope::for_caller(api, caller).await) else {
         return Value::Null;
@@ -149,14 +174,18 @@ fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
     json!({ "board": name.board, "name": name.name, "device": state, "broken": broken })
 }
 
-/// Returns the devices that the client may read. With `is_linearizable`, the result includes every acknowledged change.
+/// Returns the devices that the client may read. With `is_linearizable`, the result includes every
+/// acknowledged change.
 ///
-/// A board is listed in full if the client may read all its devices. If the client may read only some of them, the
-/// board keeps only its protocol version and whether it has a location. Other boards are left out.
+/// A board is listed in full if the client may read all its devices. If the client may read only
+/// some of them, the board keeps only its protocol version and whether it has a location. Other
+/// boards are left out.
 async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerResult<Overview> {
     let readable = ReadScope::for_caller(api, caller).await?;
-    // Commands skip the read barrier, so local devices react immediately, even before the board notices it is cut off.
-    let registry = if is_linearizable { view(api)?.read().await? } else { view(api)?.read_stale().await? };
+    // Commands skip the read barrier, so local devices react immediately, even before the board
+    // notices it is cut off.
+    let registry =
+        if is_linearizable { view(api)?.read().await? } else { view(api)?.read_stale().await? };
     let mut overview = registry.overview();
     if matches!(caller, Caller::Trusted) {
         overview.notes = dangling_notes(api, &registry);
@@ -166,9 +195,13 @@ async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerR
         if readable.contains(api, name) {
             return true;
         }
-        // A client with only some of a board's devices needs to know which automations the board can run.
-        *board =
-            BoardOverview { protocol: board.protocol, located: board.located, ..BoardOverview::default() };
+        // A client with only some of a board's devices needs to know which automations the board
+        // can run.
+        *board = BoardOverview {
+            protocol: board.protocol,
+            located: board.located,
+            ..BoardOverview::default()
+        };
         overview.devices.keys().any(|device| device.split('/').next() == Some(name))
     });
     Ok(overview)
@@ -191,7 +224,9 @@ impl ReadScope {
             Caller::Access(grant) if grant.rights.prefix.starts_with(DEVICES.as_bytes()) => {
                 Ok(ReadScope::Prefix(grant.rights.prefix.clone()))
             }
-            Caller::User(user) if api.member.auth().users().can_read_any(&user.login.user, &all) => {
+            Caller::User(user)
+                if api.member.auth().users().can_read_any(&user.login.user, &all) =>
+            {
                 api.require(caller, Need::Authenticated).await?;
                 Ok(ReadScope::User(user.login.user.clone()))
             }
@@ -218,22 +253,33 @@ impl ReadScope {
 
 /// Describes the wires and access tokens that refer to a renamed or removed board or device.
 fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
-    let boards: dangling::DevicesByBoard =
-        registry.boards().map(|(board, list)| (board.to_owned(), list.and_then(dangling::names))).collect();
+    let boards: dangling::DevicesByBoard = registry
+        .boards()
+        .map(|(board, list)| (board.to_owned(), list.and_then(dangling::names)))
+        .collect();
     let wires: Vec<(DeviceName, DeviceName)> = registry.wires().collect();
     let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
     let text = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
-    let tokens: Vec<(String, String)> =
-        api.member.auth().token_prefixes().into_iter().map(|(name, prefix)| (name, text(&prefix))).collect();
-    notes.extend(dangling::access_tokens(tokens.iter().map(|(name, prefix)| (&**name, &**prefix)), &boards));
+    let tokens: Vec<(String, String)> = api
+        .member
+        .auth()
+        .token_prefixes()
+        .into_iter()
+        .map(|(name, prefix)| (name, text(&prefix)))
+        .collect();
+    notes.extend(dangling::access_tokens(
+        tokens.iter().map(|(name, prefix)| (&**name, &**prefix)),
+        &boards,
+    ));
     notes.truncate(NOTES_MAX);
     notes
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_control::device::Level;
+
+    use super::*;
 
     #[test]
     fn commands() {

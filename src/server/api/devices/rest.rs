@@ -15,13 +15,13 @@
 //! Clients that cannot send a body can use `?command=on` instead.
 
 use serde_json::json;
-use solder_base::{input, signal::unblock};
+use solder_base::input;
 use solder_control::device::{DeviceName, Overview};
 use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request, client,
-    overview, parse_command, send_command, withdraw,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request,
+    client, overview, parse_command, send_command, withdraw,
 };
 use crate::api::codec::text::{self, send_json};
 use crate::api::codec::{query, send_error};
@@ -59,14 +59,14 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         "" => {
             // A 1-Wire sensor may have been connected since the start.
             if let Some(own) = overview.boards.get_mut(&api.member.name()) {
-                own.sensors = unblock(sensor_names).await;
+                own.sensors = smol::unblock(sensor_names).await;
             }
             serde_json::to_string(&overview)
         }
         name => {
             let device = resolve_name(name, &overview)?;
-            // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so has no
-            // state.
+            // The name may also resolve to a free line: a GPIO line that is not in use as a device,
+            // and so has no state.
             let state = overview.devices.get(&device.to_string());
             let state = state.ok_or_else(|| {
                 ApiError::new(Code::NotFound, format!("{device} is a free line, not a device"))
@@ -77,8 +77,9 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     send_json(exchange, text.expect("texts and numbers")).await
 }
 
-/// Sends a command and waits for its result. A client that needs no credential may name itself with `?as=`. In the
-/// response, `shared` means that the cluster has the new state, and not only the device's board.
+/// Sends a command and waits for its result. A client that needs no credential may name itself with
+/// `?as=`. In the response, `shared` means that the cluster has the new state, and not only the
+/// device's board.
 async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["command", "for", "when", "as"])?;
     let text = match query.first("command") {
@@ -89,12 +90,15 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
             Err(error) => return Err(bad_request(error.to_string()).into()),
         },
     };
-    let text =
-        query.first("for").map_or(text.clone(), |time| format!("{} for {time}", input::unquote(&text)));
+    let text = query
+        .first("for")
+        .map_or(text.clone(), |time| format!("{} for {time}", input::unquote(&text)));
     let when = match query.first("when") {
         None | Some("now") => IfOffline::Fail,
         Some("back") => IfOffline::Wait,
-        Some(other) => return Err(bad_request(format!("when must be `now` or `back`, not {other:?}")).into()),
+        Some(other) => {
+            return Err(bad_request(format!("when must be `now` or `back`, not {other:?}")).into());
+        }
     };
     let is_linearizable = false;
     let overview = overview(api, caller, is_linearizable).await?;
@@ -103,9 +107,12 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let sender = client(api, caller, exchange, client_name.unwrap_or("a client"));
     let command = parse_command(&text).map_err(bad_request)?;
     let done = send_command(api, caller, &device, &command, &sender, when).await?;
-    let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
-    // A momentary output only switches on briefly, so every command other than "off" counts as a pulse.
-    let is_pulse = is_momentary && !matches!(command, Command::Action(action) if !action.level().is_on());
+    let is_momentary =
+        overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
+    // A momentary output only switches on briefly, so every command other than "off" counts as a
+    // pulse.
+    let is_pulse =
+        is_momentary && !matches!(command, Command::Action(action) if !action.level().is_on());
     let response = json!({
         "device": device.to_string(), "state": done.state, "shared": done.is_replicated, "quorum": api.member.health().is_current(),
         "pulsed": is_pulse, "notes": overview.notes,
@@ -113,7 +120,12 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     send_json(exchange, response).await
 }
 
-async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn cancel(
+    api: &Api,
+    caller: &Caller,
+    name: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
     let is_linearizable = false;
     let device = resolve_name(name, &overview(api, caller, is_linearizable).await?)?;

@@ -1,15 +1,17 @@
-//! Devices in the web UI: commands, the validation of automations, and the `devices` events of its event stream.
+//! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
+//! event stream.
 
 use serde_json::{Value, json};
-use solder_control::device::{Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart, ListedLine};
+use solder_control::device::{
+    Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart, ListedLine,
+};
 use solder_edge::devices::{IfOffline, Subscription};
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
-    device_json, overview, parse_command, send_command, view, withdraw,
+    Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope,
+    bad_request, client, device_json, overview, parse_command, send_command, view, withdraw,
 };
-use crate::api::codec::text::read_json;
-use crate::api::codec::text::{self, send_json};
+use crate::api::codec::text::{self, read_json, send_json};
 
 /// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;
@@ -28,9 +30,9 @@ pub(crate) async fn handle_page_post(
     }
 }
 
-/// Handles `{"board":"kitchen","name":"lamp","value":"on"}`. The value `cancel` withdraws a pending command. With
-/// `"when":"back"`, an offline board executes the command when it is back online.
-/// The response is sent when the command has been executed or has failed.
+/// Handles `{"board":"kitchen","name":"lamp","value":"on"}`. The value `cancel` withdraws a pending
+/// command. With `"when":"back"`, an offline board executes the command when it is back online. The
+/// response is sent when the command has been executed or has failed.
 async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
     let [board, name, value] =
@@ -55,11 +57,15 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
     }
 }
 
-/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its
-/// normal form.
-/// An automation switches `output` automatically. `source` is the input or sensor that controls it, or "schedule".
-/// Nothing is stored: the web UI writes the key afterwards.
-async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and
+/// returns the value in its normal form. An automation switches `output` automatically. `source` is
+/// the input or sensor that controls it, or "schedule". Nothing is stored: the web UI writes the
+/// key afterwards.
+async fn check_automation(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let request = read_json(exchange).await?;
     let [output, source, value] =
         ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
@@ -89,8 +95,9 @@ pub(crate) struct DeviceFeed(Option<(Subscription, ReadScope)>);
 impl DeviceFeed {
     /// Starts to follow the devices. Returns the events that list all of them, or a `denied` event.
     pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> ApiResult<Vec<SseEvent>> {
-        let denied =
-            |error: ApiError| ("denied", json!({ "show": "devices", "why": error.text() }).to_string());
+        let denied = |error: ApiError| {
+            ("denied", json!({ "show": "devices", "why": error.text() }).to_string())
+        };
         let readable = match ReadScope::for_caller(api, caller).await {
             Ok(readable) => readable,
             Err(error) => return Ok(vec![denied(error)]),
@@ -116,8 +123,9 @@ impl DeviceFeed {
     }
 }
 
-/// Encodes the changed boards and devices that the client may read. There is always at least one event.
-/// `is_all` means that `changed` lists everything, so the first event replaces the web UI's list.
+/// Encodes the changed boards and devices that the client may read. There is always at least one
+/// event. `is_all` means that `changed` lists everything, so the first event replaces the web UI's
+/// list.
 fn events(
     api: &Api,
     (subscription, readable): &(Subscription, ReadScope),
@@ -128,27 +136,30 @@ fn events(
     if let Some(registry) = subscription.registry() {
         let boards = changed.boards.iter().filter(|board| readable.contains(api, board));
         items.extend(boards.map(|board| lines(board, &registry)));
-        let devices = changed.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
+        let devices =
+            changed.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
         items.extend(devices.map(|device| device_json(device, &registry)));
     }
     let (mut rest, mut events) = (&*items, Vec::new());
     while events.is_empty() || !rest.is_empty() {
         let (part, later) = rest.split_at(rest.len().min(DEVICES_MAX));
-        let data = json!({ "all": is_all && events.is_empty(), "more": !later.is_empty(), "items": part });
+        let data =
+            json!({ "all": is_all && events.is_empty(), "more": !later.is_empty(), "items": part });
         events.push(("devices", data.to_string()));
         rest = later;
     }
     events
 }
 
-/// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use the free ones.
-/// A line is free if nothing uses it yet.
+/// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use
+/// the free ones. A line is free if nothing uses it yet.
 fn lines(board: &str, registry: &DeviceRegistry) -> Value {
     let list = registry.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
     let lines = list.map(|list| &*list.lines).unwrap_or_default();
     let simulated = lines.iter().filter(|line| line.address.starts_with("simulated:"));
     let (free, used): (Vec<_>, Vec<_>) = simulated.partition(|line| line.consumer.is_empty());
-    let names = |lines: Vec<&ListedLine>| Vec::from_iter(lines.into_iter().map(|line| line.name.clone()));
+    let names =
+        |lines: Vec<&ListedLine>| Vec::from_iter(lines.into_iter().map(|line| line.name.clone()));
     json!({ "board": board, "lines": { "used": names(used), "free": names(free) } })
 }
 
@@ -174,7 +185,10 @@ mod tests {
             lines_text("hall", &registry),
             r#"{"board":"hall","lines":{"free":["GPIO5"],"used":["GPIO6"]}}"#
         );
-        assert_eq!(lines_text("attic", &registry), r#"{"board":"attic","lines":{"free":[],"used":[]}}"#);
+        assert_eq!(
+            lines_text("attic", &registry),
+            r#"{"board":"attic","lines":{"free":[],"used":[]}}"#
+        );
     }
 
     fn lines_text(board: &str, registry: &solder_control::device::DeviceRegistry) -> String {

@@ -23,12 +23,17 @@ pub(super) fn created(token: &Token, node: &RegistryNode<'_>) -> Vec<u8> {
 pub(super) fn directory(token: &Token, registry: &Registry) -> Vec<u8> {
     let nodes = Vec::from_iter(registry.members().map(|node| entry(token, &node))).join(",");
     let nodes = if nodes.is_empty() { nodes } else { format!(r#""nodes":[{nodes}],"#) };
-    event("get", &format!(r#"{{"key":"/{token}","dir":true,{nodes}"modifiedIndex":1,"createdIndex":1}}"#))
+    event(
+        "get",
+        &format!(r#"{{"key":"/{token}","dir":true,{nodes}"modifiedIndex":1,"createdIndex":1}}"#),
+    )
 }
 
 pub(super) fn failure(error_code: u64, message: &str, cause: &str, index: u64) -> Vec<u8> {
     let (message, cause) = (json!(message), json!(cause));
-    line(format!(r#"{{"errorCode":{error_code},"message":{message},"cause":{cause},"index":{index}}}"#))
+    line(format!(
+        r#"{{"errorCode":{error_code},"message":{message},"cause":{cause},"index":{index}}}"#
+    ))
 }
 
 fn entry(token: &Token, RegistryNode { name, value, index }: &RegistryNode<'_>) -> String {

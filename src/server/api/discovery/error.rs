@@ -1,5 +1,5 @@
-//! Discovery errors, with the messages and codes of etcd's v2 API. The body must be JSON, or etcd reports "bad
-//! discovery endpoint".
+//! Discovery errors, with the messages and codes of etcd's v2 API. The body must be JSON, or etcd
+//! reports "bad discovery endpoint".
 
 use std::borrow::Cow;
 
@@ -61,11 +61,14 @@ impl V2Error {
         let headers = [("X-Etcd-Index", &*index), ("Allow", "GET, HEAD, PUT")];
         let header_count = if self.kind == V2ErrorKind::METHOD { 2 } else { 1 };
         let headers = &headers[..header_count];
-        exchange.reply(ResponseHead { status, content_type: "application/json", headers }, &body).await
+        exchange
+            .reply(ResponseHead { status, content_type: "application/json", headers }, &body)
+            .await
     }
 }
 
-/// Errors from the store or from Raft are temporary. They get a 5xx status, because etcd retries only after those.
+/// Errors from the store or from Raft are temporary. They get a 5xx status, because etcd retries
+/// only after those.
 impl From<ApiError> for DiscoveryError {
     fn from(error: ApiError) -> DiscoveryError {
         V2ErrorKind::INTERNAL.with_cause(error.message.clone()).into()

@@ -1,5 +1,6 @@
-//! The discovery service, where boards that share only a URL find each other before a cluster exists. It implements the
-//! part of etcd's v2 protocol that etcd members use (`etcd --discovery URL`, up to 3.6).
+//! The discovery service, where boards that share only a URL find each other before a cluster
+//! exists. It implements the part of etcd's v2 protocol that etcd members use
+//! (`etcd --discovery URL`, up to 3.6).
 //!
 //! ```text
 //!   POST /new?size=3                   tokens     a URL, http://HOST/<token>
@@ -9,18 +10,19 @@
 //!   GET  /<token>?wait=true&waitIndex  poll       waits for the next one
 //! ```
 //!
-//! A token is stored as a few ordinary keys, named as in etcd's v3 discovery. They share one lease, so they expire
-//! together. Each token has its own sequence of v2 indexes: the size has index 1, and the n-th member to register has
-//! index 1 + n. `X-Etcd-Index` is the newest index.
+//! A token is stored as a few ordinary keys, named as in etcd's v3 discovery. They share one lease,
+//! so they expire together. Each token has its own sequence of v2 indexes: the size has index 1,
+//! and the n-th member to register has index 1 + n. `X-Etcd-Index` is the newest index.
 //!
-//! - A token's members are never changed or removed. So an index always refers to the same entry, and a client that
-//!   waits for an old index gets an immediate response.
-//! - A waiting client receives only new members, each exactly once, because etcd counts every event as another member.
-//! - The first member has index 2, and a directory listing always includes an index. With index 0 or no index, etcd
-//!   would wait only for future changes.
+//! - A token's members are never changed or removed. So an index always refers to the same entry,
+//!   and a client that waits for an old index gets an immediate response.
+//! - A waiting client receives only new members, each exactly once, because etcd counts every event
+//!   as another member.
+//! - The first member has index 2, and a directory listing always includes an index. With index 0
+//!   or no index, etcd would wait only for future changes.
 //!
-//! This module does not decide which boards form the cluster and which registered too late. The boards derive that from
-//! the order of registration.
+//! This module does not decide which boards form the cluster and which registered too late. The
+//! boards derive that from the order of registration.
 
 mod document;
 mod error;
@@ -37,18 +39,20 @@ use solder_base::types::{Error, limits};
 use solder_node::auth::Need;
 
 use self::error::{DiscoveryError, DiscoveryResult, V2Error, V2ErrorKind};
-use self::{poll::WaitFilter, register::register};
-use crate::api::codec::query::{self, Query};
-use crate::api::codec::{ApiError, ApiResult, send_error, status};
-use crate::api::{Api, auth::Caller};
-use crate::http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
-
 pub use self::path::Token;
 pub(super) use self::path::{DiscoveryPath, find};
+use self::poll::WaitFilter;
 pub(super) use self::rate_limit::TokenRateLimiter;
+use self::register::register;
 pub use self::registry::{Registry, RegistryNode};
+use crate::api::Api;
+use crate::api::auth::Caller;
+use crate::api::codec::query::{self, Query};
+use crate::api::codec::{ApiError, ApiResult, send_error, status};
+use crate::http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
 
-/// The long-poll timeout. As with etcd's public service, the client then gets an empty response and polls again.
+/// The long-poll timeout. As with etcd's public service, the client then gets an empty response and
+/// polls again.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a form body. Every byte of the value may be percent-encoded.
@@ -82,9 +86,9 @@ impl Default for Options {
 
 /// Handles a discovery request.
 ///
-/// A client that has to show a credential needs full permissions, because discovery is meant for boards, which have no
-/// credential. If authentication is enabled, a board can use an existing token over plain HTTP without logging in:
-/// knowing the token is enough.
+/// A client that has to show a credential needs full permissions, because discovery is meant for
+/// boards, which have no credential. If authentication is enabled, a board can use an existing
+/// token over plain HTTP without logging in: knowing the token is enough.
 pub(super) async fn handle(
     api: &Api,
     caller: &Caller,
@@ -127,7 +131,8 @@ async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) 
     let body = match name {
         "" => document::directory(token, &registry),
         name => {
-            let node = registry.node(name).ok_or_else(|| V2Error::key_not_found(token, name, index))?;
+            let node =
+                registry.node(name).ok_or_else(|| V2Error::key_not_found(token, name, index))?;
             document::found(token, &node)
         }
     };
@@ -163,11 +168,18 @@ async fn read_form(exchange: &mut Exchange<'_>) -> DiscoveryResult<Vec<(String, 
         Err(error) => return Err(V2ErrorKind::INVALID_FORM.with_cause(error.to_string()).into()),
     };
     let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());
-    pairs.ok_or_else(|| V2ErrorKind::INVALID_FORM.with_cause("the form is not correctly URL-encoded").into())
+    pairs.ok_or_else(|| {
+        V2ErrorKind::INVALID_FORM.with_cause("the form is not correctly URL-encoded").into()
+    })
 }
 
 /// Sends a response. `index` is the token's current index.
-async fn reply(exchange: &mut Exchange<'_>, status: u16, index: u64, body: &[u8]) -> Result<(), Closed> {
+async fn reply(
+    exchange: &mut Exchange<'_>,
+    status: u16,
+    index: u64,
+    body: &[u8],
+) -> Result<(), Closed> {
     let headers = &[("X-Etcd-Index", &*index.to_string())];
     exchange.reply(ResponseHead { status, content_type: "application/json", headers }, body).await
 }
@@ -176,7 +188,9 @@ fn parse_flag(query: &Query, name: &str) -> Result<bool, V2Error> {
     match query.first(name) {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(_) => Err(V2ErrorKind::INVALID_FIELD.with_cause(format!("invalid value for {name:?}"))),
+        Some(_) => {
+            Err(V2ErrorKind::INVALID_FIELD.with_cause(format!("invalid value for {name:?}")))
+        }
     }
 }
 
@@ -184,8 +198,8 @@ fn parse_flag(query: &Query, name: &str) -> Result<bool, V2Error> {
 fn wait_index(query: &Query) -> Result<u64, V2Error> {
     match query.first("waitIndex") {
         None | Some("") => Ok(0),
-        Some(text) => {
-            text.parse().map_err(|_| V2ErrorKind::INVALID_INDEX.with_cause("invalid value for \"waitIndex\""))
-        }
+        Some(text) => text
+            .parse()
+            .map_err(|_| V2ErrorKind::INVALID_INDEX.with_cause("invalid value for \"waitIndex\"")),
     }
 }

@@ -44,7 +44,8 @@ pub(crate) fn find(path: &str) -> Option<DiscoveryPath> {
     Some(DiscoveryPath::Token(Token(token.to_owned()), name.to_owned()))
 }
 
-/// Returns whether `name` is a valid member ID. An ID must not need escaping, in a path or elsewhere.
+/// Returns whether `name` is a valid member ID. An ID must not need escaping, in a path or
+/// elsewhere.
 pub(super) fn is_id(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
     (1..=ID_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain)
@@ -99,7 +100,8 @@ mod tests {
     #[test]
     fn paths() {
         const TOKEN: &str = "0123456789abcdef0123456789abcdef";
-        let rest = |name: &str| Some(DiscoveryPath::Token(Token(TOKEN.to_owned()), name.to_owned()));
+        let rest =
+            |name: &str| Some(DiscoveryPath::Token(Token(TOKEN.to_owned()), name.to_owned()));
         let cases = [
             ("/new".to_owned(), Some(DiscoveryPath::New)),
             ("/new/".to_owned(), None),

@@ -1,10 +1,11 @@
-//! Long polling for the next member of a token. A watch only wakes the task. The result is always read from the store,
-//! so past and future indexes are handled the same way.
+//! Long polling for the next member of a token. A watch only wakes the task. The result is always
+//! read from the store, so past and future indexes are handled the same way.
 
 use solder_node::member::{WatchId, WatchRequest, WatchUpdate};
 
 use super::{
-    Api, ApiError, DiscoveryResult, Exchange, Registry, RegistryNode, Token, document, reply, status,
+    Api, ApiError, DiscoveryResult, Exchange, Registry, RegistryNode, Token, document, reply,
+    status,
 };
 use crate::api::calls::next_while_connected;
 

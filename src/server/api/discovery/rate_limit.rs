@@ -1,25 +1,28 @@
 //! Rate limits for creating discovery tokens, so that no client can fill up the service.
 //!
 //! - Only a few tokens can be in the process of being created at a time.
-//! - A remote client can create a burst of 20 tokens, and then one every two hours. In the 7 days that a token lives,
-//!   that is at most a tenth of the total limit. Clients on this board have no rate limit.
+//! - A remote client can create a burst of 20 tokens, and then one every two hours. In the 7 days
+//!   that a token lives, that is at most a tenth of the total limit. Clients on this board have no
+//!   rate limit.
 //!
-//! A remote client is identified by its IPv4 address, or by the first 64 bits of its IPv6 address (one network). The
-//! table of clients has a bounded size and is kept only in memory.
+//! A remote client is identified by its IPv4 address, or by the first 64 bits of its IPv6 address
+//! (one network). The table of clients has a bounded size and is kept only in memory.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, net::IpAddr};
 
 use smol::lock::{Semaphore, SemaphoreGuard};
-use solder_base::collections::VecMap;
 use solder_base::types::limits;
 use solder_node::auth::client_network;
 
-/// The maximum number of concurrent token creations. Each one counts the existing tokens before it writes, so the total
-/// limit can be exceeded by this many.
+/// The maximum number of concurrent token creations. Each one counts the existing tokens before it
+/// writes, so the total limit can be exceeded by this many.
 const CONCURRENT_MAX: usize = 16;
 
-/// The maximum number of tracked clients. There are never more tokens than this, so more entries are not needed.
+/// The maximum number of tracked clients. There are never more tokens than this, so more entries
+/// are not needed.
 const CLIENTS_MAX: usize = limits::DISCOVERY_TOKENS_MAX as usize;
 
 const REFILL_INTERVAL: Duration = Duration::from_secs(limits::DISCOVERY_REFILL_S);
@@ -30,8 +33,9 @@ const FULL_REFILL: Duration = REFILL_INTERVAL.saturating_mul(limits::DISCOVERY_B
 /// Limits the concurrency and the per-client rate of token creation.
 pub(crate) struct TokenRateLimiter {
     permits: Semaphore,
-    /// For each remote client, the time at which it has its full burst again. A client without an entry has it now.
-    clients: RefCell<VecMap<IpAddr, Instant>>,
+    /// For each remote client, the time at which it has its full burst again. A client without an
+    /// entry has it now.
+    clients: RefCell<BTreeMap<IpAddr, Instant>>,
 }
 
 impl Default for TokenRateLimiter {
@@ -46,7 +50,8 @@ impl TokenRateLimiter {
         self.permits.try_acquire()
     }
 
-    /// Charges one token to a remote client. If the client is over its limit, returns how long it has to wait.
+    /// Charges one token to a remote client. If the client is over its limit, returns how long it
+    /// has to wait.
     pub(super) fn try_acquire(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
         let (client, mut clients) = (client_network(address), self.clients.borrow_mut());
         let refilled_at = clients.get(&client).map_or(now, |refilled_at| (*refilled_at).max(now));
@@ -85,10 +90,17 @@ mod tests {
         assert_eq!(limiter.try_acquire(host(2), now), Ok(()), "that is another");
         let later = now + REFILL_INTERVAL;
         assert_eq!(limiter.try_acquire(host(1), later), Ok(()));
-        assert_eq!(limiter.try_acquire(host(1), later), Err(REFILL_INTERVAL), "one, and not one more");
+        assert_eq!(
+            limiter.try_acquire(host(1), later),
+            Err(REFILL_INTERVAL),
+            "one, and not one more"
+        );
         let long_after = later + 2 * FULL_REFILL;
         assert!((0..burst).all(|_| limiter.try_acquire(host(1), long_after).is_ok()));
-        assert!(limiter.try_acquire(host(1), long_after).is_err(), "waiting does not raise the burst limit");
+        assert!(
+            limiter.try_acquire(host(1), long_after).is_err(),
+            "waiting does not raise the burst limit"
+        );
     }
 
     #[test]
@@ -99,7 +111,10 @@ mod tests {
             assert_eq!(limiter.try_acquire(host(client), now), Ok(()));
         }
         assert_eq!(limiter.clients.borrow().len(), CLIENTS_MAX);
-        assert!(limiter.try_acquire(host(0), now).is_err(), "other clients do not reset a client's limit");
+        assert!(
+            limiter.try_acquire(host(0), now).is_err(),
+            "other clients do not reset a client's limit"
+        );
         assert_eq!(limiter.try_acquire(host(9999), now + FULL_REFILL + REFILL_INTERVAL), Ok(()));
         assert_eq!(limiter.clients.borrow().len(), 1);
     }

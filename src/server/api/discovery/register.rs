@@ -3,17 +3,19 @@
 use solder_base::types::RangeRequest;
 use solder_core::store::RevRecord;
 
+use super::path::SIZE_PATH;
 use super::registry::{RegistryNode, validate_registration};
-use super::{Api, DiscoveryResult, Registry, Token, V2Error, V2ErrorKind, path::SIZE_PATH};
+use super::{Api, DiscoveryResult, Registry, Token, V2Error, V2ErrorKind};
 
-/// More rows than a valid token has. The limit is needed because any client can write keys under the token's prefix,
-/// and a token is read into memory whole.
+/// More rows than a valid token has. The limit is needed because any client can write keys under
+/// the token's prefix, and a token is read into memory whole.
 const ROWS_MAX: i64 = 64;
 
 impl Registry {
     /// Reads the registry linearizably. Fails if the token does not exist or has expired.
     pub(super) async fn read(api: &Api, token: &Token) -> DiscoveryResult<Registry> {
-        let request = RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
         let reader = api.member.range(request, false).await?;
         let revision = reader.revision();
         let rows: Vec<RevRecord> = reader.filter_map(|row| Some(row.into())).await?;
@@ -22,8 +24,9 @@ impl Registry {
     }
 }
 
-/// Adds a member. Its index depends on the members before it, so the write succeeds only if no other member was added
-/// since the read. Otherwise this retries. The retries are few, because a token accepts only a few members.
+/// Adds a member. Its index depends on the members before it, so the write succeeds only if no
+/// other member was added since the read. Otherwise this retries. The retries are few, because a
+/// token accepts only a few members.
 pub(super) async fn register<'m>(
     api: &Api,
     token: &Token,
@@ -35,13 +38,17 @@ pub(super) async fn register<'m>(
         let registry = Registry::read(api, token).await?;
         let index = registry.index();
         if registry.node(id).is_some() {
-            return Err(V2ErrorKind::EXISTS.with_cause(format!("/{token}/{id}")).at_index(index).into());
+            return Err(V2ErrorKind::EXISTS
+                .with_cause(format!("/{token}/{id}"))
+                .at_index(index)
+                .into());
         }
         if registry.is_full() {
             let size = registry.node(SIZE_PATH).map_or("?", |node| node.value);
             let count = registry.members().count();
-            let cause =
-                format!("{count} members have registered for a cluster of {size}. Create a new token");
+            let cause = format!(
+                "{count} members have registered for a cluster of {size}. Create a new token"
+            );
             return Err(V2ErrorKind::READ_ONLY.with_cause(cause).at_index(index).into());
         }
         // The transaction fails if the registry has changed since it was read.

@@ -1,7 +1,6 @@
 //! The contents of a token, and the transaction that adds a member. This file does no I/O, so that
 //! `tests/joining/simulation` can try every order of events.
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
 };
@@ -37,7 +36,8 @@ pub struct RegistryNode<'r> {
 }
 
 impl Registry {
-    /// Builds the registry from all the token's rows at `revision`. Returns `None` if the token does not exist.
+    /// Builds the registry from all the token's rows at `revision`. Returns `None` if the token
+    /// does not exist.
     pub fn from_rows(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         let size = rows.iter().find(|row| row.key == token.size_key())?;
@@ -46,7 +46,7 @@ impl Registry {
             Some(Registration { created: row.create, id, value: text(&row.value) })
         };
         let mut members: Vec<Registration> = rows.iter().filter_map(member).collect();
-        members.compact_sort_by_key(|member| member.created);
+        members.sort_by_key(|member| member.created);
         Some(Registry { size: text(&size.value), lease: size.lease, members, revision })
     }
 
@@ -58,35 +58,47 @@ impl Registry {
     /// In the order of registration.
     pub fn members(&self) -> impl Iterator<Item = RegistryNode<'_>> {
         let members = self.members.iter().zip(SIZE_INDEX + 1..);
-        members.map(|(Registration { id, value, .. }, index)| RegistryNode { name: id, value, index })
+        members.map(|(Registration { id, value, .. }, index)| RegistryNode {
+            name: id,
+            value,
+            index,
+        })
     }
 
     pub fn node(&self, name: &str) -> Option<RegistryNode<'_>> {
         match name {
-            SIZE_PATH => Some(RegistryNode { name: SIZE_PATH, value: &self.size, index: SIZE_INDEX }),
+            SIZE_PATH => {
+                Some(RegistryNode { name: SIZE_PATH, value: &self.size, index: SIZE_INDEX })
+            }
             name => self.members().find(|node| node.name == name),
         }
     }
 
-    /// Returns whether the token has all its members, plus the allowed number of late registrations.
+    /// Returns whether the token has all its members, plus the allowed number of late
+    /// registrations.
     pub fn is_full(&self) -> bool {
         let size = self.size.parse::<u8>().unwrap_or(0).min(limits::DISCOVERY_SIZE_MAX);
         self.members.len() >= size as usize + limits::DISCOVERY_LATE_MAX
     }
 
-    /// Returns the transaction that appends a member. It succeeds only if the token still exists and no member was
-    /// added since this registry was read.
+    /// Returns the transaction that appends a member. It succeeds only if the token still exists
+    /// and no member was added since this registry was read.
     pub fn register_txn(&self, token: &Token, id: &str, value: &str) -> TxnRequest {
-        let compare =
-            |range, result, revision| Compare { range, result, value: CompareValue::Create(revision) };
-        let exists = compare(KeyRange::single(token.size_key()), CompareResult::Greater, Revision(0));
+        let compare = |range, result, revision| Compare {
+            range,
+            result,
+            value: CompareValue::Create(revision),
+        };
+        let exists =
+            compare(KeyRange::single(token.size_key()), CompareResult::Greater, Revision(0));
         let none_newer = compare(token.members(), CompareResult::Less, self.revision.next());
         let put = put(token.member_key(id), value, self.lease);
         TxnRequest { compare: vec![exists, none_newer], success: vec![put], failure: Vec::new() }
     }
 }
 
-/// Validates a registration. It can never be removed, so an invalid one would break the token for all boards.
+/// Validates a registration. It can never be removed, so an invalid one would break the token for
+/// all boards.
 pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error> {
     if id.is_empty() || id == SIZE_PATH {
         return Err(V2ErrorKind::READ_ONLY.with_cause("a token cannot be changed"));
@@ -95,8 +107,9 @@ pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error
         return Err(V2ErrorKind::INVALID_FIELD
             .with_cause("an ID must be at most 64 letters, digits, hyphens and dots"));
     }
-    let is_named =
-        |part: &str| part.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"));
+    let is_named = |part: &str| {
+        part.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"))
+    };
     if value.len() > limits::DISCOVERY_VALUE_BYTES_MAX || !value.split(',').all(is_named) {
         let cause = format!(
             "the value must be NAME=URL[,NAME=URL] and at most {} bytes long",
@@ -117,8 +130,15 @@ mod tests {
         for good in ["a=http://b:1", "a=http://b:1,a=https://[::1]:2", &longest] {
             assert!(validate_registration("8e9e05c52164694d", good).is_ok(), "{good}");
         }
-        for bad in ["", "a", "=http://b:1", "a=b", "a=http://b:1,", "a=http://b:1,c", &format!("{longest}b")]
-        {
+        for bad in [
+            "",
+            "a",
+            "=http://b:1",
+            "a=b",
+            "a=http://b:1,",
+            "a=http://b:1,c",
+            &format!("{longest}b"),
+        ] {
             assert!(validate_registration("8e9e05c52164694d", bad).is_err(), "{bad}");
         }
         for bad in ["", SIZE_PATH, "_config", "a/b"] {

@@ -1,4 +1,5 @@
-//! `/new`: creates a discovery token. The response is just the token's URL, or one line of text for an error.
+//! `/new`: creates a discovery token. The response is just the token's URL, or one line of text for
+//! an error.
 
 use std::time::Instant;
 
@@ -17,7 +18,8 @@ use crate::api::codec::{HandlerError, HandlerResult, send_error_with};
 const SIZE_DEFAULT: u8 = 3;
 
 pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    // Over HTTPS a browser may send a saved password automatically, so a GET must not change anything.
+    // Over HTTPS a browser may send a saved password automatically, so a GET must not change
+    // anything.
     let allowed = if exchange.is_tls() { &["POST"][..] } else { &["GET", "POST"] };
     if !allowed.contains(&exchange.method()) {
         return text::method_not_allowed(exchange, &allowed.join(", ")).await;
@@ -90,7 +92,10 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
     let is_new = Compare { range, result: CompareResult::Equal, value };
     let txn = TxnRequest {
         compare: vec![is_new],
-        success: vec![put(token.size_key(), &*size.to_string(), lease), put(token.marker_key(), "", lease)],
+        success: vec![
+            put(token.size_key(), &*size.to_string(), lease),
+            put(token.marker_key(), "", lease),
+        ],
         failure: Vec::new(),
     };
     let outcome = api.propose_txn(txn).await?;
@@ -98,8 +103,8 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
     Ok(())
 }
 
-/// Returns the `Host` that the client used to reach this board, if other boards can use it too: `board.local`,
-/// `10.0.0.1:2379`, `[fd00::1]:2379`.
+/// Returns the `Host` that the client used to reach this board, if other boards can use it too:
+/// `board.local`, `10.0.0.1:2379`, `[fd00::1]:2379`.
 fn usable_host(host: &[u8]) -> Option<&str> {
     let host = std::str::from_utf8(host).ok()?;
     let is_url = |host: &str| Url::parse(&format!("http://{host}")).is_ok_and(|url| url.port > 0);

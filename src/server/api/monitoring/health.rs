@@ -4,14 +4,19 @@ use solder_base::types::{AlarmKind, Error, KeyRange, RangeRequest};
 use solder_client::rpc;
 use solder_node::member::Status;
 
+use crate::api::calls::alarm_type;
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::text::{self, text_head};
 use crate::api::codec::{ApiError, ApiResult, status};
 use crate::api::routes::{Probe, ProbeCheck};
-use crate::api::{Api, CLUSTER_VERSION, SERVER_VERSION, calls::alarm_type};
+use crate::api::{Api, CLUSTER_VERSION, SERVER_VERSION};
 use crate::http::{Closed, Exchange, ResponseHead};
 
-pub(crate) async fn handle(api: &Api, probe: Probe, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub(crate) async fn handle(
+    api: &Api,
+    probe: Probe,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
     if exchange.method() != "GET" {
         return text::method_not_allowed(exchange, "GET").await;
     }
@@ -24,10 +29,12 @@ pub(crate) async fn handle(api: &Api, probe: Probe, exchange: &mut Exchange<'_>)
     }
 }
 
-/// Sends exactly etcd's body, because tools compare it. Solder's own version is in a header. The cluster version is
-/// "not_decided" until all members have published their feature level. Level 1 corresponds to etcd 3.5.
+/// Sends exactly etcd's body, because tools compare it. Solder's own version is in a header. The
+/// cluster version is "not_decided" until all members have published their feature level. Level 1
+/// corresponds to etcd 3.5.
 async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    let cluster = if api.member.membership().cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
+    let cluster =
+        if api.member.membership().cluster_level() == 0 { "not_decided" } else { CLUSTER_VERSION };
     let body = format!(r#"{{"etcdserver":"{SERVER_VERSION}","etcdcluster":"{cluster}"}}"#);
     let headers = &[("Solder-Version", env!("CARGO_PKG_VERSION"))];
     exchange.reply(text::json_head(headers), body.as_bytes()).await
@@ -40,7 +47,11 @@ async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result
     if let Some(reason) = failure_reason(api, &excluded, serializable).await {
         return unhealthy(exchange, &reason).await;
     }
-    let head = ResponseHead { status: status::OK, content_type: "text/plain; charset=utf-8", headers: &[] };
+    let head = ResponseHead {
+        status: status::OK,
+        content_type: "text/plain; charset=utf-8",
+        headers: &[],
+    };
     exchange.reply(head, br#"{"health":"true","reason":""}"#).await
 }
 
@@ -66,7 +77,8 @@ async fn failure_reason(api: &Api, excluded: &[&str], serializable: bool) -> Opt
 
 /// Reads a single key.
 async fn probe_read(api: &Api, serializable: bool) -> Result<(), Error> {
-    let request = RangeRequest { range: KeyRange::single(b"health"), limit: 1, ..RangeRequest::default() };
+    let request =
+        RangeRequest { range: KeyRange::single(b"health"), limit: 1, ..RangeRequest::default() };
     let mut reader = api.member.range(request, serializable).await?;
     reader.next().await.map(drop)
 }
@@ -88,7 +100,8 @@ async fn run_checks(
     for check in selected {
         let name = check.name();
         let is_read = matches!(check, ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead);
-        // While the member is still replaying its log at startup, read checks pass for /livez and fail for /readyz.
+        // While the member is still replaying its log at startup, read checks pass for /livez and
+        // fail for /readyz.
         let passed = match api.member.health().replay_status().filter(|_| is_read) {
             // The process is alive, and a restart would only repeat the startup.
             Some(_) if all == ProbeCheck::LIVEZ => Ok(()),
@@ -113,8 +126,10 @@ async fn run_checks(
 }
 
 async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
-    let corrupt = |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
-    // If this member is known to be missing the cluster's changes, report why instead of attempting the read.
+    let corrupt =
+        |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
+    // If this member is known to be missing the cluster's changes, report why instead of attempting
+    // the read.
     if check == ProbeCheck::LinearizableRead
         && !api.member.health().is_current()
         && let Some(reason) = api.member.health().explain_stale()
@@ -129,7 +144,8 @@ async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
         ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status()) => {
             Err(ApiError::unknown("alarm activated: CORRUPT".to_owned()))
         }
-        // If the cluster chooses its voters automatically, a learner serves every request and passes this check.
+        // If the cluster chooses its voters automatically, a learner serves every request and
+        // passes this check.
         ProbeCheck::NonLearner if api.member.rejects_clients() => {
             Err(ApiError::unknown("not supported for learner".to_owned()))
         }

@@ -1,23 +1,31 @@
-//! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning, so that dashboards
-//! for etcd work.
+//! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning,
+//! so that dashboards for etcd work.
 //!
-//! Write every metric as a row of `metrics!`, because `docs/reference/metrics.md` is generated from those rows.
+//! Write every metric as a row of `metrics!`, because `docs/reference/metrics.md` is generated from
+//! those rows.
 
-use std::{collections::BTreeSet, fmt::Display};
+use std::collections::BTreeSet;
+use std::fmt::Display;
 
-use solder_base::collections::Gather;
 use solder_base::types::{KeyRange, NodeId};
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
+use crate::api::auth::Caller;
+use crate::api::calls::CallCounters;
 use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
+use crate::api::codec::status;
 use crate::api::monitoring::{Wear, process};
-use crate::api::{Api, SERVER_VERSION, auth::Caller, calls::CallCounters, codec::status, devices};
+use crate::api::{Api, SERVER_VERSION, devices};
 use crate::http::{Closed, Exchange, ResponseHead, Traffic};
 
 /// The value of etcd's `cluster_version` label, which omits the patch version.
 const CLUSTER_MINOR: &str = "3.5";
 
-pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub(crate) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
     let mut page = MetricsWriter(String::with_capacity(8 << 10));
     page.member(&api.member.health().metrics());
     page.peers(api.member.id(), &api.member.health().peer_metrics());
@@ -41,7 +49,9 @@ pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     }
     page.build_info();
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
-    exchange.reply(ResponseHead { status: status::OK, content_type, headers: &[] }, page.0.as_bytes()).await
+    exchange
+        .reply(ResponseHead { status: status::OK, content_type, headers: &[] }, page.0.as_bytes())
+        .await
 }
 
 impl MetricsWriter {
@@ -81,10 +91,11 @@ impl MetricsWriter {
                 gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that replicates entries to this member.";
             }
         }
-        let positions = api.member.membership().local_positions().into_iter().filter_map(|(item, age)| {
-            let labels = format!("member=\"{}\",source=\"{}\"", item.id, item.source);
-            Some(((labels.clone(), item.behind?), (labels, age.as_secs())))
-        });
+        let positions =
+            api.member.membership().local_positions().into_iter().filter_map(|(item, age)| {
+                let labels = format!("member=\"{}\",source=\"{}\"", item.id, item.source);
+                Some(((labels.clone(), item.behind?), (labels, age.as_secs())))
+            });
         let (behind, ages): (Vec<_>, Vec<_>) = positions.unzip();
         if !behind.is_empty() {
             metrics! { self,
@@ -97,22 +108,30 @@ impl MetricsWriter {
     fn conditions(&mut self, api: &Api) {
         let labels = api.member.health().conditions().into_iter().map(|item| {
             let subject = escape(&item.subject);
-            (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", item.code, item.severity), 1)
+            (
+                format!(
+                    "code=\"{}\",severity=\"{}\",subject=\"{subject}\"",
+                    item.code, item.severity
+                ),
+                1,
+            )
         });
         metrics! { self,
             gauge "solder_current" = u8::from(api.member.health().is_current()), "Whether this member receives and applies the cluster's changes.";
-            gauges "solder_condition" = labels.gather::<BTreeSet<_>>(), "1 for each condition that this member reports.";
+            gauges "solder_condition" = labels.collect::<BTreeSet<_>>(), "1 for each condition that this member reports.";
         }
     }
 
-    /// In etcd, the leader counts promotions. In Solder, the member that received the request counts them.
+    /// In etcd, the leader counts promotions. In Solder, the member that received the request
+    /// counts them.
     fn promotions(&mut self, counters: &CallCounters) {
         metrics! { self,
             counter "etcd_server_learner_promote_successes" = counters.promoted.get(), "The total number of successful learner promotions that this member was asked for.";
         }
         let failures = counters.promotion_failures.borrow();
         if !failures.is_empty() {
-            let failures = failures.iter().map(|(reason, count)| (format!("Reason=\"{reason}\""), *count));
+            let failures =
+                failures.iter().map(|(reason, count)| (format!("Reason=\"{reason}\""), *count));
             metrics! { self,
                 counters "etcd_server_learner_promote_failures" = failures, "The total number of failed learner promotions (likely learner not ready) that this member was asked for.";
             }
@@ -182,18 +201,21 @@ impl MetricsWriter {
         }
     }
 
-    /// Reads the process metrics from `/proc`, which is in memory and does not block. Omits what cannot be read.
+    /// Reads the process metrics from `/proc`, which is in memory and does not block. Omits what
+    /// cannot be read.
     fn process(&mut self) {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
         let (used, started) = process::parse_ticks(&read("/proc/self/stat")).unzip();
         let booted_at = process::boot_time_seconds(&read("/proc/stat"));
-        let started_at = started.zip(booted_at).map(|(started, boot)| boot as f64 + seconds(started));
+        let started_at =
+            started.zip(booted_at).map(|(started, boot)| boot as f64 + seconds(started));
         let page_bytes = rustix::param::page_size() as u64;
         let (virtual_bytes, resident_bytes) =
             process::memory_bytes(&read("/proc/self/statm"), page_bytes).unzip();
         // The descriptor for this listing is not counted.
-        let open_fds = std::fs::read_dir("/proc/self/fd").ok().map(|list| list.count().saturating_sub(1));
+        let open_fds =
+            std::fs::read_dir("/proc/self/fd").ok().map(|list| list.count().saturating_sub(1));
         let max_fds = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         if let Some(seconds) = used.map(seconds) {
             metrics! { self,
@@ -229,8 +251,11 @@ impl MetricsWriter {
         let labelled = |label: &str, version: &str| [(format!("{label}=\"{version}\""), 1)];
         // `/proc` is in memory and does not block. A PC has no such file.
         let model = std::fs::read_to_string("/proc/device-tree/model").unwrap_or_default();
-        let board =
-            format!("arch=\"{}\",model=\"{}\"", std::env::consts::ARCH, escape(model.trim_end_matches('\0')));
+        let board = format!(
+            "arch=\"{}\",model=\"{}\"",
+            std::env::consts::ARCH,
+            escape(model.trim_end_matches('\0'))
+        );
         metrics! { self,
             gauges "solder_board_info" = [(board, 1)], "The board's CPU architecture, and its model if the board has a device tree.";
             gauges "etcd_server_version" = labelled("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
@@ -241,9 +266,10 @@ impl MetricsWriter {
 
 #[cfg(test)]
 mod tests {
+    use solder_client::rpc::{Call, PutRequest};
+
     use super::*;
     use crate::api::codec::Code;
-    use solder_client::rpc::{Call, PutRequest};
 
     #[test]
     fn names_as_dashboards_know_them() {
@@ -274,7 +300,9 @@ mod tests {
     fn this_process() {
         let mut page = MetricsWriter(String::new());
         page.process();
-        let value = |name: &str| page.0.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
+        let value = |name: &str| {
+            page.0.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok())
+        };
         assert!(value("process_resident_memory_bytes ") > Some(100_000.0), "{}", page.0);
         assert!(value("process_open_fds ") >= Some(3.0), "{}", page.0);
         assert!(value("process_start_time_seconds ") > Some(1e9), "{}", page.0);

@@ -8,6 +8,7 @@ pub(super) mod units;
 mod waiting;
 mod wear;
 
+pub use self::monitor::MetricsHandler;
+pub use self::waiting::WaitingHandler;
 pub use self::wear::{Options as WearOptions, WriteSample, watch_wear};
 pub(super) use self::wear::{Wear, WearMeter};
-pub use self::{monitor::MetricsHandler, waiting::WaitingHandler};

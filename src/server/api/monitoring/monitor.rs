@@ -1,9 +1,11 @@
-//! The handler for `--listen-metrics-urls`. It serves only version, health and metrics, and does not expose any keys.
+//! The handler for `--listen-metrics-urls`. It serves only version, health and metrics, and does
+//! not expose any keys.
 
 use std::rc::Rc;
 
+use crate::api::Api;
+use crate::api::codec::text;
 use crate::api::routes::{self, Route};
-use crate::api::{Api, codec::text};
 use crate::http::{Closed, Exchange, Handler};
 
 pub struct MetricsHandler(pub Rc<Api>);

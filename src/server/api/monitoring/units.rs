@@ -24,7 +24,10 @@ mod tests {
     #[test]
     fn numbers() {
         let sizes = [0, 999, 1000, 9_949, 9_950, 999_499, 999_500, 31_900_000_000].map(format_size);
-        assert_eq!(sizes, ["0 bytes", "999 bytes", "1.0 kB", "9.9 kB", "10 kB", "999 kB", "1.0 MB", "32 GB"]);
+        assert_eq!(
+            sizes,
+            ["0 bytes", "999 bytes", "1.0 kB", "9.9 kB", "10 kB", "999 kB", "1.0 MB", "32 GB"]
+        );
         assert!(format_size(u64::MAX).ends_with("PB"));
     }
 }

@@ -1,8 +1,10 @@
-//! The HTTP handler of a board that has not joined a cluster yet. It reports what the board is waiting for.
+//! The HTTP handler of a board that has not joined a cluster yet. It reports what the board is
+//! waiting for.
 
 use std::cell::RefCell;
 
-use crate::api::codec::{ApiError, Code, send_error, status, text::text_head};
+use crate::api::codec::text::text_head;
+use crate::api::codec::{ApiError, Code, send_error, status};
 use crate::api::monitoring::health;
 use crate::api::routes::{self, Probe, Route};
 use crate::http::{Closed, Exchange, Handler};
@@ -40,7 +42,11 @@ impl Handler for WaitingHandler {
             Route::Probe(Probe::Livez(_)) => exchange.reply(text_head(status::OK), b"ok\n").await,
             Route::Probe(Probe::Health) => health::unhealthy(exchange, &reason).await,
             Route::Call(_) => send_error(exchange, &ApiError::new(Code::Unavailable, reason)).await,
-            _ => exchange.reply(text_head(status::UNAVAILABLE), format!("{reason}\n").as_bytes()).await,
+            _ => {
+                exchange
+                    .reply(text_head(status::UNAVAILABLE), format!("{reason}\n").as_bytes())
+                    .await
+            }
         }
     }
 

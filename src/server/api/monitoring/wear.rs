@@ -1,40 +1,50 @@
-//! Measures how much this server writes to the SD card or disk, and estimates how long a new card lasts at that rate.
+//! Measures how much this server writes to the SD card or disk, and estimates how long a new card
+//! lasts at that rate.
 //!
 //! ```text
 //!   /proc/self/task/*/io --> WriteSample --> WearMeter --> Wear --> `solder endpoint status`, /metrics, web UI
 //!                                                           \-----> a warning while a card wears out early
 //! ```
 //!
-//! The count is the bytes that the WAL and database threads pass to the kernel (`wchar`). They write and sync whole
-//! blocks. The count excludes the file system's journal, other programs, the card's internal write amplification, the
-//! copy that a defragmentation makes, and the zeros that preallocate the WAL files.
+//! The count is the bytes that the WAL and database threads pass to the kernel (`wchar`). They
+//! write and sync whole blocks. The count excludes the file system's journal, other programs, the
+//! card's internal write amplification, the copy that a defragmentation makes, and the zeros that
+//! preallocate the WAL files.
 //!
-//! `write_bytes` would be the natural counter, but the kernel adds whole page cache folios to it. On Linux 6.18, ext4
-//! counts 2 MB for a 4 KB block.
+//! `write_bytes` would be the natural counter, but the kernel adds whole page cache folios to it.
+//! On Linux 6.18, ext4 counts 2 MB for a 4 KB block.
 //!
-//! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and then jumps.
+//! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and
+//! then jumps.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::fs;
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{collections::VecDeque, fs, path::PathBuf, rc::Rc};
 
 use async_io::Timer;
 use solder_base::input::{Rounding, format_duration};
-use solder_client::rpc::{self, conditions::CARD_WEAR};
+use solder_client::rpc::conditions::CARD_WEAR;
+use solder_client::rpc::{self};
 
-use crate::api::{Api, monitoring::units};
+use crate::api::Api;
+use crate::api::monitoring::units;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// The minimum measuring time for a rate. Over a shorter time, a single database flush would distort it.
+/// The minimum measuring time for a rate. Over a shorter time, a single database flush would
+/// distort it.
 const RATE_PERIOD_MIN: Duration = HOUR;
 
-/// The minimum measuring time for a forecast. Most boards have a daily pattern, not an hourly one, and a board that has
-/// just joined has written the whole store.
+/// The minimum measuring time for a forecast. Most boards have a daily pattern, not an hourly one,
+/// and a board that has just joined has written the whole store.
 const FORECAST_PERIOD_MIN: Duration = DAY;
 
-/// The number of daily samples. The rate covers the last seven to eight days, so it follows changes in the workload.
+/// The number of daily samples. The rate covers the last seven to eight days, so it follows changes
+/// in the workload.
 const SAMPLES_MAX: usize = 8;
 
 const YEAR_DAYS: u64 = 365;
@@ -77,10 +87,12 @@ fn sample() -> Option<WriteSample> {
     Some(WriteSample { at: Instant::now(), bytes: written.into_iter().sum::<Option<u64>>()? })
 }
 
-/// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads with the same name.
+/// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads
+/// with the same name.
 fn thread_written_bytes(tasks: &[PathBuf], name: &str) -> Option<u64> {
-    let has_name =
-        |task: &&PathBuf| fs::read_to_string(task.join("comm")).is_ok_and(|found| found.trim_end() == name);
+    let has_name = |task: &&PathBuf| {
+        fs::read_to_string(task.join("comm")).is_ok_and(|found| found.trim_end() == name)
+    };
     let io_stats = fs::read_to_string(tasks.iter().find(has_name)?.join("io")).ok()?;
     io_stats.lines().find_map(|line| line.strip_prefix("wchar: "))?.trim().parse().ok()
 }
@@ -121,7 +133,8 @@ impl WearMeter {
     fn warning(&self) -> Option<String> {
         let wear = self.measure()?;
         let days = wear.card_days()?;
-        self.is_warning.set(days < if self.is_warning.get() { CLEAR_ABOVE_DAYS } else { WARN_BELOW_DAYS });
+        self.is_warning
+            .set(days < if self.is_warning.get() { CLEAR_ABOVE_DAYS } else { WARN_BELOW_DAYS });
         self.is_warning.get().then(|| {
             format!(
                 "the SD card is wearing out early. A new card lasts {} at this board's write rate of {}",
@@ -150,8 +163,8 @@ impl Wear {
         (self.period >= RATE_PERIOD_MIN).then(|| u64::try_from(per_day()).unwrap_or(u64::MAX))
     }
 
-    /// Returns how many days a new card lasts, or `None` if the endurance is not configured or the server has not run
-    /// long enough.
+    /// Returns how many days a new card lasts, or `None` if the endurance is not configured or the
+    /// server has not run long enough.
     pub(crate) fn card_days(&self) -> Option<u64> {
         let endurance = self.card_endurance_bytes.filter(|_| self.period >= FORECAST_PERIOD_MIN)?;
         // A board that writes nothing also gets a number, so that alert rules need no special case.
@@ -211,12 +224,15 @@ const WEAR_FIX: &str = "write values only when they change, and batch changes in
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
         let (warned, text) = (api.wear.is_warning.get(), api.wear.warning());
-        // `report` only updates the status. `warn` also logs, which happens once, when the warning begins.
+        // `report` only updates the status. `warn` also logs, which happens once, when the warning
+        // begins.
         match text.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
             Some(condition) if warned => api.member.health().report(condition),
             Some(condition) => api.member.health().warn(condition),
             None if warned => {
-                log::info!("the SD card is no longer wearing out early, because this board writes less");
+                log::info!(
+                    "the SD card is no longer wearing out early, because this board writes less"
+                );
                 api.member.health().clear(CARD_WEAR);
             }
             None => {}
@@ -257,8 +273,14 @@ mod tests {
     #[test]
     fn sentences() {
         let minutes = Duration::from_secs(300);
-        assert_eq!(wear(3_400_000, Duration::ZERO, None).describe_rate(), "3.4 MB since Solder started");
-        assert_eq!(wear(3_400_000, minutes, None).describe_rate(), "3.4 MB since Solder started 5 min ago");
+        assert_eq!(
+            wear(3_400_000, Duration::ZERO, None).describe_rate(),
+            "3.4 MB since Solder started"
+        );
+        assert_eq!(
+            wear(3_400_000, minutes, None).describe_rate(),
+            "3.4 MB since Solder started 5 min ago"
+        );
         assert!(wear(GB, minutes, Some(TB)).to_rpc().is_none());
         let status = |wear: Wear| wear.to_rpc().map(|status| status.text).unwrap_or_default();
         assert_eq!(
@@ -266,8 +288,9 @@ mod tests {
             "written to the card: 7.0 GB a day (mean of 3 days); a new card lasts about 11 years at this rate"
         );
         assert!(
-            status(wear(GB, 3 * HOUR, Some(TB)))
-                .ends_with("8.0 GB a day (mean of 3 h); the card's lifetime is estimated after a day")
+            status(wear(GB, 3 * HOUR, Some(TB))).ends_with(
+                "8.0 GB a day (mean of 3 h); the card's lifetime is estimated after a day"
+            )
         );
         assert!(status(wear(GB, DAY, None)).contains("; set `--card-endurance`"));
     }
@@ -304,7 +327,8 @@ mod tests {
             FakeMeter(WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() }))
         }
 
-        /// Advances by one day in which `bytes` were written. Returns the daily rate and whether the meter warns.
+        /// Advances by one day in which `bytes` were written. Returns the daily rate and whether
+        /// the meter warns.
         fn day(&self, bytes: u64) -> (u64, bool) {
             let before = NOW.get().expect("it was set");
             NOW.set(Some(WriteSample { at: before.at + DAY, bytes: before.bytes + bytes }));

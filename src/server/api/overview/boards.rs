@@ -1,35 +1,40 @@
-//! Builds the status of every board as JSON, with the wording of `solder member list` and `solder endpoint status`.
+//! Builds the status of every board as JSON, with the wording of `solder member list` and
+//! `solder endpoint status`.
 //!
-//! Only a board itself knows its disk usage, version and problems. `peers` fetches them from the other boards.
+//! Only a board itself knows its disk usage, version and problems. `peers` fetches them from the
+//! other boards.
 //!
-//! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status` reads it in `Board`.
+//! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status`
+//! reads it in `Board`.
 //!
-//! A condition is a problem or notice with a code and a fix. Its `member` is the ID of the board that it is about, and
-//! is empty if it is about the whole cluster.
+//! A condition is a problem or notice with a code and a fix. Its `member` is the ID of the board
+//! that it is about, and is empty if it is about the whole cluster.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
 use serde_json::{Value, json};
-use solder_base::collections::VecMap;
+use solder_base::logging;
+use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
-use solder_base::{logging, signal::within};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::Contact;
 use solder_node::member::{MemberInfo, MemberRole, Status};
 
-use super::{Api, summary::conditions_of};
+use super::Api;
+use super::summary::conditions_of;
 use crate::api::monitoring::{Wear, units};
 use crate::api::peers::PollError;
 
-/// The timeout for fetching roles from the leader, which may have just failed. After it, the local view is shown.
+/// The timeout for fetching roles from the leader, which may have just failed. After it, the local
+/// view is shown.
 const ROLES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The fix for a lost quorum. The status shows it immediately, because its reader has time to think. Error messages
-/// mention recovery only after ten minutes.
+/// The fix for a lost quorum. The status shows it immediately, because its reader has time to
+/// think. Error messages mention recovery only after ten minutes.
 const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
                            recover` on a board that is still online";
 
@@ -40,13 +45,14 @@ const DEMO_KEY: &str = "demo/cut-off";
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct ClusterStatus {
     /// The status of each board, by member ID.
-    pub(crate) boards: VecMap<String, String>,
+    pub(crate) boards: BTreeMap<String, String>,
     pub(crate) cluster: String,
     /// The names of the boards that are offline.
     pub(crate) offline: Vec<String>,
 }
 
-/// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of them closes.
+/// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of
+/// them closes.
 pub(super) type StatusCache = RefCell<Option<(Instant, Weak<ClusterStatus>)>>;
 
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -69,17 +75,23 @@ pub(super) fn own_status(api: &Api) -> Value {
     })
 }
 
-/// Formats conditions as text for `solder status` of early 0.2.0, which does not support conditions.
+/// Formats conditions as text for `solder status` of early 0.2.0, which does not support
+/// conditions.
 fn compat_notes(conditions: &[Condition]) -> Vec<String> {
     conditions.iter().map(Condition::to_string).collect()
 }
 
 fn describe_disk(api: &Api, status: &Status) -> String {
     let size = units::format_size;
-    let data = format!("{} of the {} quota used", size(status.db_in_use_bytes), size(status.quota_bytes));
+    let data =
+        format!("{} of the {} quota used", size(status.db_in_use_bytes), size(status.quota_bytes));
     match api.member.health().disk_usage() {
         Some(disk) => {
-            format!("{data}; {} of {} free on the disk", size(disk.free_bytes), size(disk.size_bytes))
+            format!(
+                "{data}; {} of {} free on the disk",
+                size(disk.free_bytes),
+                size(disk.size_bytes)
+            )
         }
         None => data,
     }
@@ -99,7 +111,8 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
     let me = own_status(api);
     let leader = api.member.maintenance().status().leader;
     let (roles, mut all) = zip(fetch_roles(api), api.member.health().cluster_conditions()).await;
-    // Several members may report the same condition. `board_status` adds a separate condition for each offline board.
+    // Several members may report the same condition. `board_status` adds a separate condition for
+    // each offline board.
     let mut seen = BTreeSet::new();
     all.retain(|item| {
         !item.is(conditions::BOARD_OFFLINE) && seen.insert((item.code.clone(), item.member.clone()))
@@ -120,10 +133,16 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
             () if awaited.contains(&info.id) => Contact::Pending,
             () => Contact::Reachable,
         };
-        let known =
-            if info.id == api.member.id() { Ok(me.clone()) } else { api.overview.peers.status(info.id) };
+        let known = if info.id == api.member.id() {
+            Ok(me.clone())
+        } else {
+            api.overview.peers.status(info.id)
+        };
         offline.extend((contact == Contact::Unreachable).then(|| info.name.clone()));
-        (info.id.to_string(), board_status(api, &info, role, leader, contact, known, &all).to_string())
+        (
+            info.id.to_string(),
+            board_status(api, &info, role, leader, contact, known, &all).to_string(),
+        )
     });
     let boards = boards.collect();
     let demo = api.member.read_local(KeyRange::single(DEMO_KEY.as_bytes())).await?.0;
@@ -140,15 +159,19 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
 async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
-    within(ROLES_TIMEOUT, api.member.membership().contacts()).await.and_then(Result::ok).unwrap_or_default()
+    within(ROLES_TIMEOUT, api.member.membership().contacts())
+        .await
+        .and_then(Result::ok)
+        .unwrap_or_default()
 }
 
-/// Builds the JSON of one board. `known` is the board's `own_status`, or the reason why it is unavailable. `all` holds
-/// the conditions of all boards and of the cluster.
+/// Builds the JSON of one board. `known` is the board's `own_status`, or the reason why it is
+/// unavailable. `all` holds the conditions of all boards and of the cluster.
 ///
-/// An offline board, or a board whose poll has timed out, gets a matching condition. Any other failure of the poll
-/// only appears as text in the field `unknown`. `state` is "away" for an offline board, "awaited" while its
-/// reachability is not known yet, and otherwise "warning" or "good".
+/// An offline board, or a board whose poll has timed out, gets a matching condition. Any other
+/// failure of the poll only appears as text in the field `unknown`. `state` is "away" for an
+/// offline board, "awaited" while its reachability is not known yet, and otherwise "warning" or
+/// "good".
 fn board_status(
     api: &Api,
     info: &MemberInfo,
@@ -167,12 +190,16 @@ fn board_status(
     let mut own: Vec<Condition> =
         all.iter().filter(|item| item.member == info.id.to_string()).cloned().collect();
     let is_offline = contact == Contact::Unreachable;
-    let unreached = if is_offline { api.member.health().describe_unreachable(info.id) } else { None };
+    let unreached =
+        if is_offline { api.member.health().describe_unreachable(info.id) } else { None };
     let (known, unknown) = match known {
         _ if is_offline => {
             // A board that has joined again shares its name with the member that it was before.
-            let selector =
-                if api.member.health().has_unique_name(info.id) { name.clone() } else { info.id.to_string() };
+            let selector = if api.member.health().has_unique_name(info.id) {
+                name.clone()
+            } else {
+                info.id.to_string()
+            };
             own.push(offline_condition(&selector, unreached.as_deref(), leader.is_some()));
             (Value::Null, None)
         }
@@ -184,14 +211,15 @@ fn board_status(
         }
         Err(unknown) => (Value::Null, Some(unknown.reason)),
     };
-    // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while there is no leader.
-    // In those cases, take them from the polled status.
+    // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while
+    // there is no leader. In those cases, take them from the polled status.
     let is_old_or_unknown = known["conditions"].is_null();
     let is_leaderless_peer = leader.is_none() && info.id != api.member.id();
     if is_old_or_unknown || is_leaderless_peer {
         own.extend(conditions_of(&known));
     }
-    let own: Vec<Condition> = own.into_iter().map(|item| item.about_board(info.id, name.clone())).collect();
+    let own: Vec<Condition> =
+        own.into_iter().map(|item| item.about_board(info.id, name.clone())).collect();
     let state = match contact {
         Contact::Unreachable => "away",
         Contact::Pending => "awaited",

@@ -1,5 +1,5 @@
-//! Reports the health of boards, devices and services in non-technical terms, for `solder status`, the web UI and other
-//! boards.
+//! Reports the health of boards, devices and services in non-technical terms, for `solder status`,
+//! the web UI and other boards.
 //!
 //! ```text
 //!   /page/overview     the state of everything at one point in time
@@ -16,19 +16,23 @@ pub(super) mod boards;
 pub(super) mod services;
 mod summary;
 
-use std::{rc::Rc, time::Duration};
+use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-
-pub use self::{alerts::send_alerts, summary::summarize};
-use super::codec::text::{self, send_json};
-use super::codec::{ApiError, ApiResult, Code, HandlerResult};
-use super::{Api, auth::Caller, devices, peers::BoardPoller};
-use crate::http::Exchange;
 use solder_base::signal::within;
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
 use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
 use solder_node::auth::Need;
+
+pub use self::alerts::send_alerts;
+pub use self::summary::summarize;
+use super::auth::Caller;
+use super::codec::text::{self, send_json};
+use super::codec::{ApiError, ApiResult, Code, HandlerResult};
+use super::peers::BoardPoller;
+use super::{Api, devices};
+use crate::http::Exchange;
 
 /// State shared by all requests: the other boards' responses, and the latest status of all boards.
 #[derive(Default)]
@@ -60,7 +64,8 @@ pub(super) async fn handle_get(
     }
 }
 
-/// Narrows `prefix` to the keys that the client's access token covers. Returns `None` if it covers none of them.
+/// Narrows `prefix` to the keys that the client's access token covers. Returns `None` if it covers
+/// none of them.
 pub(super) fn narrow_prefix(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
     let Caller::Access(grant) = caller else { return Some(prefix.into()) };
     let token_prefix = &grant.rights.prefix;
@@ -99,12 +104,14 @@ async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult
     Ok(overview)
 }
 
-/// Returns whether the client may read task failures. Their messages may quote the value of any key.
+/// Returns whether the client may read task failures. Their messages may quote the value of any
+/// key.
 pub(super) async fn may_read_task_failures(api: &Api, caller: &Caller) -> bool {
     api.require(caller, Need::Read(KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes()))).await.is_ok()
 }
 
-/// Returns the failures that commands such as `solder render` have reported, limited to what fits on a screen.
+/// Returns the failures that commands such as `solder render` have reported, limited to what fits
+/// on a screen.
 pub(super) async fn task_failures(api: &Api) -> Result<Value, Error> {
     const SHOWN_MAX: i64 = 20;
     const REASON_BYTES_MAX: usize = 2000;
@@ -120,14 +127,19 @@ pub(super) async fn task_failures(api: &Api) -> Result<Value, Error> {
 }
 
 async fn services(api: &Api, caller: &Caller) -> HandlerResult<Value> {
-    let Some(prefix) = narrow_prefix(caller, SERVICES_PREFIX.as_bytes()) else { return Ok(Value::Null) };
+    let Some(prefix) = narrow_prefix(caller, SERVICES_PREFIX.as_bytes()) else {
+        return Ok(Value::Null);
+    };
     if api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.is_err() {
         return Ok(Value::Null);
     }
-    // Clients can write more services than this board reads in one request. Still return the rest of the overview.
+    // Clients can write more services than this board reads in one request. Still return the rest
+    // of the overview.
     let Ok(listing) = api.catalogue.list(&prefix).await else { return Ok(Value::Null) };
     let all = listing.into_iter().flat_map(|(service, instances)| {
-        instances.into_iter().map(move |(board, found)| services::instance(&service, &board, Some(found)))
+        instances
+            .into_iter()
+            .map(move |(board, found)| services::instance(&service, &board, Some(found)))
     });
     Ok(all.collect())
 }

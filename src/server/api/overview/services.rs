@@ -23,8 +23,9 @@ pub(crate) fn instance(service: &str, board: &str, instance: Option<Instance>) -
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{KeyRev, LeaseId, Revision};
+
+    use super::*;
 
     fn encode(key: &str, value: &str) -> String {
         let record = RecordRef {
@@ -41,13 +42,17 @@ mod tests {
 
     #[test]
     fn services() {
-        let bad = r#"{"addresses":["10.0.0.7"],"port":80,"healthy":false,"error":"<b>refused</b>"}"#;
+        let bad =
+            r#"{"addresses":["10.0.0.7"],"port":80,"healthy":false,"error":"<b>refused</b>"}"#;
         let instance = r#"{"error":"<b>refused</b>","healthy":false,"isWeb":false,"place":"10.0.0.7:80","since":"","tags":[]}"#;
         assert_eq!(
             encode("services/web/hall", bad),
             format!(r#"{{"board":"hall","instance":{instance},"service":"web"}}"#)
         );
-        assert_eq!(encode("services/web/hall", ""), r#"{"board":"hall","instance":null,"service":"web"}"#);
+        assert_eq!(
+            encode("services/web/hall", ""),
+            r#"{"board":"hall","instance":null,"service":"web"}"#
+        );
         assert_eq!(encode("services/web", "x"), "");
     }
 }

@@ -1,13 +1,12 @@
 //! Adds the headline and the list of all conditions to an overview.
 //! `solder status` also applies this to overviews from early 0.2.0, which have no conditions.
 //!
-//! An overview is a JSON object with the status of the cluster, its boards, devices and services, and the failed
-//! background tasks (`troubles`). In it, "away" means offline. A condition is a problem or notice with a code, a
-//! severity and a fix.
+//! An overview is a JSON object with the status of the cluster, its boards, devices and services,
+//! and the failed background tasks (`troubles`). In it, "away" means offline. A condition is a
+//! problem or notice with a code, a severity and a fix.
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use solder_base::collections::CompactSort as _;
 use solder_client::rpc::{Condition, conditions};
 
 /// Sets the fields `summary` and `conditions`.
@@ -18,29 +17,40 @@ pub fn summarize(overview: &mut Value) {
         let name = text(&board["name"]);
         all.extend(conditions_of(board).into_iter().map(|condition| with_subject(name, condition)));
     }
-    let is_offline =
-        |name: &Value| boards.iter().any(|board| board["name"] == *name && board["state"] == "away");
+    let is_offline = |name: &Value| {
+        boards.iter().any(|board| board["name"] == *name && board["state"] == "away")
+    };
     let (devices, services) = (items(&overview["devices"]), items(&overview["services"]));
-    let has_alarm =
-        all.iter().any(|one| one.is(conditions::ALARM_NOSPACE) || one.is(conditions::ALARM_CORRUPT));
+    let has_alarm = all
+        .iter()
+        .any(|one| one.is(conditions::ALARM_NOSPACE) || one.is(conditions::ALARM_CORRUPT));
     for device in devices.iter().filter(|item| !is_offline(&item["board"])) {
         all.extend(device_condition(device, has_alarm));
     }
-    all.extend(services.iter().filter_map(|item| service_condition(item, is_offline(&item["board"]))));
+    all.extend(
+        services.iter().filter_map(|item| service_condition(item, is_offline(&item["board"]))),
+    );
     all.extend(items(&overview["troubles"]).iter().map(|item| {
         let (host, reason) = (text(&item["host"]), text(&item["why"]));
-        let failed = conditions::TASK_FAILED.with(reason, format!("check the command's log on {host}"));
+        let failed =
+            conditions::TASK_FAILED.with(reason, format!("check the command's log on {host}"));
         with_subject(&format!("on {host}"), failed)
     }));
     let summary = fault_tolerance(boards, all.iter().any(Condition::blocks_writes));
-    if boards.len() == 2 && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE)) {
-        let fix = "add a third board with `solder invite`. Any always-on machine can be the third voter";
+    if boards.len() == 2
+        && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE))
+    {
+        let fix =
+            "add a third board with `solder invite`. Any always-on machine can be the third voter";
         all.push(
-            conditions::NO_FAILOVER.with("two boards keep two copies of the data, but cannot fail over", fix),
+            conditions::NO_FAILOVER
+                .with("two boards keep two copies of the data, but cannot fail over", fix),
         );
     }
     // Errors first, then warnings, then the rest: `false` sorts before `true`.
-    all.compact_sort_by_key(|condition| ["error", "warning"].map(|severity| condition.severity != severity));
+    all.sort_by_key(|condition| {
+        ["error", "warning"].map(|severity| condition.severity != severity)
+    });
     overview["summary"] = summary.into();
     overview["conditions"] = json!(all);
 }
@@ -48,27 +58,33 @@ pub fn summarize(overview: &mut Value) {
 /// The conditions of the cluster or of one board. Early 0.2.0 sends only notes.
 pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     Vec::deserialize(&part["conditions"]).unwrap_or_else(|_| {
-        let offline = (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("offline", ""));
-        items(&part["notes"]).iter().map(|note| Condition::from_note(text(note))).chain(offline).collect()
+        let offline =
+            (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("offline", ""));
+        items(&part["notes"])
+            .iter()
+            .map(|note| Condition::from_note(text(note)))
+            .chain(offline)
+            .collect()
     })
 }
 
-/// Returns the headline: how many more boards may fail before writes stop.
-/// Only current voters count: those that are online and not stale. A stale board misses changes although it is online,
+/// Returns the headline: how many more boards may fail before writes stop. Only current voters
+/// count: those that are online and not stale. A stale board misses changes although it is online,
 /// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
 fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
     let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
     let current = online.iter().filter(|board| board["isStale"] != true);
     let mut current: Vec<&str> = current.map(|board| text(&board["name"])).collect();
-    current.compact_sort();
+    current.sort();
     let (total, count, quorum) = (boards.len(), voters.len(), voters.len() / 2 + 1);
     let noun = if count == total { "boards" } else { "voters" };
     let advice = if total == 2 { ". Add a third board" } else { "" };
     // The number of spare voters, or `None` if fewer than a quorum are current.
     match current.len().checked_sub(quorum) {
         _ if total == 1 => {
-            "1 board: no other board has a copy of its data. Add one with `solder invite`".to_owned()
+            "1 board: no other board has a copy of its data. Add one with `solder invite`"
+                .to_owned()
         }
         _ if online.len() < quorum => {
             format!("No quorum: {} of {count} {noun} online. Writes are blocked", online.len())
@@ -80,20 +96,25 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
         // Boards count as online for a moment after they have failed.
         _ if is_blocked => format!("{total} boards: writes are blocked"),
         Some(0) => {
-            format!("{total} boards, no failover: writes stop if {} fails{advice}", current.join(" or "))
+            format!(
+                "{total} boards, no failover: writes stop if {} fails{advice}",
+                current.join(" or ")
+            )
         }
         Some(1) => format!("{total} boards: one may fail"),
         Some(spare) => format!("{total} boards: {spare} may fail"),
     }
 }
 
-/// Returns a device's most important problem: a failure, then a broken automation, then throttling. An offline device
-/// has no separate condition.
+/// Returns a device's most important problem: a failure, then a broken automation, then throttling.
+/// An offline device has no separate condition.
 fn device_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
-    let (device, name) = (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
+    let (device, name) =
+        (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
     let reason = text(&device["reason"]);
-    // `wanted` is a requested level that the device has not reached. If the device's problem is the cause, the device
-    // counts as failed whatever its health says: a device program that has failed leaves the state known.
+    // `wanted` is a requested level that the device has not reached. If the device's problem is the
+    // cause, the device counts as failed whatever its health says: a device program that has failed
+    // leaves the state known.
     let is_stuck = !reason.is_empty() && device["wanted"]["why"] == reason;
     let condition = match text(&device["health"]) {
         "away" => return None,
@@ -141,14 +162,18 @@ fn text(value: &Value) -> &str {
 mod tests {
     use super::*;
 
-    /// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a learner.
+    /// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a
+    /// learner.
     fn summary(boards: &str) -> Value {
         let board = |(index, kind)| {
-            let (role, state) =
-                (if kind == 'l' { "learner" } else { "voter" }, if kind == 'o' { "away" } else { "good" });
+            let (role, state) = (
+                if kind == 'l' { "learner" } else { "voter" },
+                if kind == 'o' { "away" } else { "good" },
+            );
             json!({ "name": format!("b{index}"), "role": role, "state": state, "isStale": kind == 's' })
         };
-        let mut overview = json!({ "boards": boards.chars().enumerate().map(board).collect::<Vec<_>>() });
+        let mut overview =
+            json!({ "boards": boards.chars().enumerate().map(board).collect::<Vec<_>>() });
         summarize(&mut overview);
         overview
     }
@@ -183,11 +208,19 @@ mod tests {
         summarize(&mut unnoticed);
         assert_eq!(unnoticed["summary"], "3 boards: writes are blocked");
         summarize(&mut overview);
-        let found: Vec<_> =
-            conditions_of(&overview).iter().map(|item| format!("{} {}", item.code, item.subject)).collect();
+        let found: Vec<_> = conditions_of(&overview)
+            .iter()
+            .map(|item| format!("{} {}", item.code, item.subject))
+            .collect();
         assert_eq!(
             found,
-            ["no-leader cluster", "device-failed a/lamp", "other a", "board-offline b", "sending-store a"]
+            [
+                "no-leader cluster",
+                "device-failed a/lamp",
+                "other a",
+                "board-offline b",
+                "sending-store a"
+            ]
         );
     }
 }

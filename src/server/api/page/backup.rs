@@ -5,17 +5,23 @@ use solder_base::logging;
 use solder_node::member::SnapshotScope;
 
 use super::{
-    Api, Caller, Closed, Exchange, HandlerResult, NO_SNIFF, NO_STORE, Need, Needs, ResponseHead, status,
+    Api, Caller, Closed, Exchange, HandlerResult, NO_SNIFF, NO_STORE, Need, Needs, ResponseHead,
+    status,
 };
 use crate::api::auth::UserRule;
 
-pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+pub(super) async fn download(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     api.authorize(caller, Needs::of(Need::ReadAll).for_users(UserRule::RootRole)).await?;
     let mut reader = api.member.maintenance().snapshot(SnapshotScope::ClientVisible).await?;
     let today = logging::now_utc().map_or(String::new(), |now| format!("-{}", &now[..10]));
     let disposition = format!("attachment; filename=\"solder{today}.db\"");
     let headers = &[NO_STORE, ("Content-Disposition", &*disposition), NO_SNIFF];
-    let head = ResponseHead { status: status::OK, content_type: "application/octet-stream", headers };
+    let head =
+        ResponseHead { status: status::OK, content_type: "application/octet-stream", headers };
     exchange.start(head).await?;
     let backpressure = exchange.backpressure();
     let mut digest = Context::new(&SHA256);

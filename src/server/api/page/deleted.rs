@@ -1,22 +1,24 @@
-//! Lists deleted keys whose values may still be in the history. The store has no index of deleted keys, so this scans
-//! the history.
+//! Lists deleted keys whose values may still be in the history. The store has no index of deleted
+//! keys, so this scans the history.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_node::member::{WatchId, WatchUpdate, changes_after, into_events};
 
 use super::tree::text;
 use super::{
-    Api, ApiError, Caller, Code, Exchange, HandlerResult, authorize_prefix, key_param, query, send_json,
+    Api, ApiError, Caller, Code, Exchange, HandlerResult, authorize_prefix, key_param, query,
+    send_json,
 };
 
 /// The maximum length of the list. People do not read more.
 const ENTRIES_MAX: usize = 100;
 
-/// The time limit for the scan. People do not wait longer, and it is enough for a few hundred thousand changes.
+/// The time limit for the scan. People do not wait longer, and it is enough for a few hundred
+/// thousand changes.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of deleted keys to track during the scan: about 1 MB for typical key lengths.
@@ -24,23 +26,23 @@ const TRACKED_MAX: usize = 10_000;
 
 const WATCH: WatchId = WatchId(0);
 
-/// Replays the history under the prefix `below` through a watch, and sends the keys whose last change is a deletion,
-/// most recent first.
+/// Replays the history under the prefix `below` through a watch, and sends the keys whose last
+/// change is a deletion, most recent first.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["below"])?;
     let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
     let range = KeyRange::prefix(&prefix);
     let started = Instant::now();
     let mut stream = api.member.watch_stream();
-    let mut tombstones: VecMap<Bytes, Revision> = VecMap::new();
+    let mut tombstones: BTreeMap<Bytes, Revision> = BTreeMap::new();
     stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
     // The progress message with this ID arrives after all changes.
     let mut end_marker = WatchId(1);
     stream.request_progress(end_marker);
     loop {
         let message = stream.next().await?;
-        // The start of the history is compacted. Restart after the compacted revision, with a new end marker, so that a
-        // progress message for the old watch cannot end the scan.
+        // The start of the history is compacted. Restart after the compacted revision, with a new
+        // end marker, so that a progress message for the old watch cannot end the scan.
         if let WatchUpdate::Compacted(oldest) = message.payload {
             stream.create(WATCH, changes_after(range.clone(), oldest))?;
             end_marker = WatchId(end_marker.0 + 1);
@@ -64,7 +66,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
         }
     }
     let mut newest: Vec<(Bytes, Revision)> = tombstones.into_iter().collect();
-    newest.compact_sort_by_key(|(_, deleted)| std::cmp::Reverse(*deleted));
+    newest.sort_by_key(|(_, deleted)| std::cmp::Reverse(*deleted));
     let entry = |(key, deleted): &(Bytes, Revision)| json!({ "key": hex(key), "text": text(&key[prefix.len()..]), "deleted": deleted.0 });
     let entries: Vec<_> = newest.iter().take(ENTRIES_MAX).map(entry).collect();
     send_json(exchange, json!({ "entries": entries })).await

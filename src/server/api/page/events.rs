@@ -16,18 +16,20 @@
 //!
 //! A tab can stay open across an upgrade, so the event names must not change.
 //!
-//! Changes are batched briefly, so that the cost of an open web UI does not depend on how much other clients write.
+//! Changes are batched briefly, so that the cost of an open web UI does not depend on how much
+//! other clients write.
 //!
-//! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix that the key browser
-//! displays, in hexadecimal. `hello` carries the CSRF token and the client's limits. An error ends the stream.
+//! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix
+//! that the key browser displays, in hexadecimal. `hello` carries the CSRF token and the client's
+//! limits. An error ends the stream.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
 use serde_json::{Value, json};
-use solder_base::collections::VecMap;
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, Revision};
 use solder_control::device::ChangeSet;
@@ -38,31 +40,37 @@ use solder_node::member::{WatchId, WatchMessage, WatchStream, changes_after, int
 use super::overview::boards::{self, ClusterStatus};
 use super::overview::{self, services};
 use super::{
-    Api, ApiError, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE, Need, ResponseHead,
-    authorize_prefix, bad_request, decode_hex_key, login, query, status,
+    Api, ApiError, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE, Need,
+    ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
 };
-use crate::api::{calls::next_message, codec::UNBUFFERED, devices::DeviceFeed};
+use crate::api::calls::next_message;
+use crate::api::codec::UNBUFFERED;
+use crate::api::devices::DeviceFeed;
 use crate::http::Backpressure;
 
 /// How often the status of the boards is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The keep-alive interval. After three intervals without an event, the web UI shows that it is disconnected.
+/// The keep-alive interval. After three intervals without an event, the web UI shows that it is
+/// disconnected.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Changes that follow each other within this time are sent together.
 const BATCH_WINDOW: Duration = Duration::from_millis(100);
 
-/// The minimum time between two `keys` events, each of which makes the web UI reload the displayed keys.
+/// The minimum time between two `keys` events, each of which makes the web UI reload the displayed
+/// keys.
 const KEYS_EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum number of watch messages in one event. The watch hub limits the size of each message.
+/// The maximum number of watch messages in one event. The watch hub limits the size of each
+/// message.
 const MESSAGES_MAX: usize = 16;
 
 /// The watch on the services. All higher IDs belong to the `KeyWatch`.
 const SERVICES_WATCH: WatchId = WatchId(0);
 
-/// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted after a pause.
+/// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted
+/// after a pause.
 struct KeyWatch {
     prefix: Bytes,
     /// Each restart uses a new ID, so that late messages from the canceled watch are ignored.
@@ -99,13 +107,25 @@ enum UiWakeup {
     TimerFired,
 }
 
-/// Sends the initial state of everything that the query selects, and then the changes until the client disconnects.
-pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+/// Sends the initial state of everything that the query selects, and then the changes until the
+/// client disconnects.
+pub(super) async fn stream(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["show", "keys"])?;
-    let shown: Vec<&str> =
-        query.first("show").unwrap_or_default().split(',').filter(|name| !name.is_empty()).collect();
-    if let Some(name) = shown.iter().find(|name| !["boards", "devices", "services"].contains(name)) {
-        return Err(bad_request(format!("cannot show {name:?}. Use boards, devices or services")).into());
+    let shown: Vec<&str> = query
+        .first("show")
+        .unwrap_or_default()
+        .split(',')
+        .filter(|name| !name.is_empty())
+        .collect();
+    if let Some(name) = shown.iter().find(|name| !["boards", "devices", "services"].contains(name))
+    {
+        return Err(
+            bad_request(format!("cannot show {name:?}. Use boards, devices or services")).into()
+        );
     }
     api.require(caller, Need::Authenticated).await?;
     api.member.wait_replayed().await;
@@ -113,7 +133,8 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let cookie = login::renewed_cookie(caller, exchange);
     let mut headers = vec![NO_STORE, UNBUFFERED, NO_SNIFF];
     headers.extend(cookie.as_deref().map(|cookie| ("Set-Cookie", cookie)));
-    let head = ResponseHead { status: status::OK, content_type: "text/event-stream", headers: &headers };
+    let head =
+        ResponseHead { status: status::OK, content_type: "text/event-stream", headers: &headers };
     exchange.start(head).await?;
     let now = Instant::now();
     let mut sse = EventStream {
@@ -176,8 +197,7 @@ impl EventStream<'_, '_> {
                 "prefix": String::from_utf8_lossy(&grant.rights.prefix),
             }),
         };
-        let hello =
-            json!({ "board": self.api.member.name(), "token": self.api.page.csrf_token, "limits": limits });
+        let hello = json!({ "board": self.api.member.name(), "token": self.api.page.csrf_token, "limits": limits });
         self.send("hello", &hello).await
     }
 
@@ -194,10 +214,11 @@ impl EventStream<'_, '_> {
 
     /// Sends all services, and starts watching for later changes.
     async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
-        let range = match authorize_prefix(self.api, caller, SERVICES_PREFIX.as_bytes().into()).await {
-            Ok(prefix) => KeyRange::prefix(&prefix),
-            Err(error) => return self.send_denied("services", &error).await,
-        };
+        let range =
+            match authorize_prefix(self.api, caller, SERVICES_PREFIX.as_bytes().into()).await {
+                Ok(prefix) => KeyRange::prefix(&prefix),
+                Err(error) => return self.send_denied("services", &error).await,
+            };
         self.services = Some(range.key.clone());
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
         let serializable = true;
@@ -206,9 +227,11 @@ impl EventStream<'_, '_> {
         let mut is_first = true;
         loop {
             let slice = reader.next().await?;
-            let items: Vec<Value> = slice.rows.iter().filter_map(|row| services::record_json(&row)).collect();
+            let items: Vec<Value> =
+                slice.rows.iter().filter_map(|row| services::record_json(&row)).collect();
             let is_last = slice.end.is_some();
-            self.send("services", &json!({ "all": is_first, "more": !is_last, "items": items })).await?;
+            self.send("services", &json!({ "all": is_first, "more": !is_last, "items": items }))
+                .await?;
             if is_last {
                 return Ok(());
             }
@@ -251,7 +274,8 @@ impl EventStream<'_, '_> {
     }
 
     async fn next(&mut self) -> UiWakeup {
-        let restart = self.key_watch.as_ref().and_then(|key_watch| key_watch.restart).map(|(at, _)| at);
+        let restart =
+            self.key_watch.as_ref().and_then(|key_watch| key_watch.restart).map(|(at, _)| at);
         let refresh = self.boards.as_ref().map(|_| self.refresh_at);
         let due = [Some(self.sent_at + KEEP_ALIVE), restart, refresh].into_iter().flatten().min();
         let EventStream { exchange, peer_poll, stream, backpressure, devices, .. } = self;
@@ -263,8 +287,8 @@ impl EventStream<'_, '_> {
         future::or(future::or(disconnected, polled), future::or(change, timer)).await
     }
 
-    /// Sends what has changed since the last refresh: the task failures, the services of offline boards, and the status
-    /// of the boards. Also starts a poll of the other boards if one is due.
+    /// Sends what has changed since the last refresh: the task failures, the services of offline
+    /// boards, and the status of the boards. Also starts a poll of the other boards if one is due.
     async fn refresh_boards(&mut self) -> HandlerResult {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
         if self.peer_poll.is_none() {
@@ -281,26 +305,32 @@ impl EventStream<'_, '_> {
         if previous == current {
             return Ok(());
         }
-        if let Some(prefix) = self.services.as_ref().filter(|_| previous.offline != current.offline) {
+        if let Some(prefix) = self.services.as_ref().filter(|_| previous.offline != current.offline)
+        {
             let registered = self.api.catalogue.registered(prefix).await?;
-            let offline = registered.into_iter().filter(|(_, board, _)| current.offline.contains(board));
-            let items = offline
-                .map(|(service, board, instance)| services::instance(&service, &board, Some(instance)));
+            let offline =
+                registered.into_iter().filter(|(_, board, _)| current.offline.contains(board));
+            let items = offline.map(|(service, board, instance)| {
+                services::instance(&service, &board, Some(instance))
+            });
             self.send("offline", &items.collect()).await?;
         }
-        let changed = current.boards.iter().filter(|(id, board)| previous.boards.get(*id) != Some(board));
+        let changed =
+            current.boards.iter().filter(|(id, board)| previous.boards.get(*id) != Some(board));
         let changed: Vec<&str> = changed.map(|(_, board)| &**board).collect();
         let (cluster, ids) = (&current.cluster, json!(current.boards.keys().collect::<Vec<_>>()));
-        let event = format!(r#"{{"cluster":{cluster},"ids":{ids},"changed":[{}]}}"#, changed.join(","));
+        let event =
+            format!(r#"{{"cluster":{cluster},"ids":{ids},"changed":[{}]}}"#, changed.join(","));
         self.send_text("boards", &event).await
     }
 
-    /// Sends a change, batched with the changes that follow shortly. Returns false if the history was compacted, in
-    /// which case the web UI has to reconnect.
+    /// Sends a change, batched with the changes that follow shortly. Returns false if the history
+    /// was compacted, in which case the web UI has to reconnect.
     async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<bool> {
-        let mut items: VecMap<Bytes, Value> = VecMap::new();
+        let mut items: BTreeMap<Bytes, Value> = BTreeMap::new();
         let (mut message, mut count) = (Some(first), 0);
-        // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys` events.
+        // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys`
+        // events.
         if message.as_ref().is_some_and(|first| first.watch <= SERVICES_WATCH) {
             Timer::after(BATCH_WINDOW).await;
         }
@@ -318,14 +348,17 @@ impl EventStream<'_, '_> {
             message = if count < MESSAGES_MAX { self.stream.take() } else { None };
         }
         if !items.is_empty() {
-            self.send("services", &json!({ "items": items.into_values().collect::<Vec<_>>() })).await?;
+            self.send("services", &json!({ "items": items.into_values().collect::<Vec<_>>() }))
+                .await?;
         }
         Ok(true)
     }
 
-    /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI reload the keys.
+    /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI
+    /// reload the keys.
     async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> HandlerResult {
-        let is_active = |current: &&mut KeyWatch| current.watch == watch && current.restart.is_none();
+        let is_active =
+            |current: &&mut KeyWatch| current.watch == watch && current.restart.is_none();
         let Some(key_watch) = self.key_watch.as_mut().filter(is_active) else { return Ok(()) };
         self.stream.cancel(watch);
         key_watch.restart = Some((Instant::now() + KEYS_EVENT_INTERVAL, revision));
@@ -339,8 +372,10 @@ impl EventStream<'_, '_> {
             && let Some((_, revision)) = key_watch.restart.take_if(|(at, _)| *at <= now)
         {
             key_watch.watch = WatchId(key_watch.watch.0 + 1);
-            self.stream
-                .create(key_watch.watch, changes_after(KeyRange::prefix(&key_watch.prefix), revision))?;
+            self.stream.create(
+                key_watch.watch,
+                changes_after(KeyRange::prefix(&key_watch.prefix), revision),
+            )?;
         }
         if self.sent_at + KEEP_ALIVE <= now { self.send("alive", &json!({})).await } else { Ok(()) }
     }

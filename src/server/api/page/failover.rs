@@ -1,4 +1,5 @@
-//! Failover for the web UI. The browser gets the URLs of the other boards in advance, each with a one-time login code.
+//! Failover for the web UI. The browser gets the URLs of the other boards in advance, each with a
+//! one-time login code.
 //!
 //! ```text
 //!   browser --/page/onward--> this board --/page/keep, with the browser's credential--> each other board
@@ -7,16 +8,20 @@
 //!   browser --the code, once this board is offline--> another board, which returns the credential as a cookie
 //! ```
 //!
-//! A code works once and expires after a day. Codes are kept only in memory, so a board forgets them when it restarts.
+//! A code works once and expires after a day. Codes are kept only in memory, so a board forgets
+//! them when it restarts.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, collections::VecDeque};
 
 use serde_json::{Value, json};
 use solder_node::auth::{Credential, Secret};
 use solder_node::member::random_secret;
 
-use super::{Api, Caller, Exchange, HandlerResult, bad_request, forbidden, login, read_json, send_json};
+use super::{
+    Api, Caller, Exchange, HandlerResult, bad_request, forbidden, login, read_json, send_json,
+};
 use crate::api::peers;
 
 const CODE_TTL: Duration = Duration::from_secs(86_400);
@@ -49,33 +54,43 @@ impl FailoverCodes {
     pub(super) fn redeem(&self, code: &Credential) -> Option<String> {
         let mut codes = self.0.borrow_mut();
         codes.retain(|item| item.issued_at.elapsed() < CODE_TTL);
-        let index = codes
-            .iter()
-            .position(|item| item.code.secret.hash() == code.secret.hash() && item.code.name == code.name)?;
+        let index = codes.iter().position(|item| {
+            item.code.secret.hash() == code.secret.hash() && item.code.name == code.name
+        })?;
         codes.remove(index).map(|item| item.token)
     }
 }
 
 /// Handles another board's request to issue a code for one of its browsers.
-pub(super) async fn issue_code(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+pub(super) async fn issue_code(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     if !matches!(caller, Caller::Access(grant) if grant.credential.is_board()) {
         return Err(forbidden("only a board of this cluster can request a failover code").into());
     }
     let request = read_json(exchange).await?;
     let token = request["token"].as_str().unwrap_or_default();
     let credential = Credential::from_header(format!("Bearer {token}").as_bytes());
-    let credential = credential.ok_or_else(|| bad_request("the field `token` is missing or invalid"))?;
-    let code = Credential { name: credential.token_name().to_owned(), secret: Secret(random_secret()) };
+    let credential =
+        credential.ok_or_else(|| bad_request("the field `token` is missing or invalid"))?;
+    let code =
+        Credential { name: credential.token_name().to_owned(), secret: Secret(random_secret()) };
     let response = json!({ "code": code.to_token() });
-    api.page.failover.insert(IssuedCode { code, token: token.to_owned(), issued_at: Instant::now() });
+    api.page.failover.insert(IssuedCode {
+        code,
+        token: token.to_owned(),
+        issued_at: Instant::now(),
+    });
     send_json(exchange, response).await
 }
 
-/// Lists the URLs to which this browser can fail over. The list is empty for a browser without an access token cookie,
-/// which either needs no credential or logs in another way.
+/// Lists the URLs to which this browser can fail over. The list is empty for a browser without an
+/// access token cookie, which either needs no credential or logs in another way.
 ///
-/// An open web UI repeats this request every 12 hours. The response renews the cookie, because the event stream of a
-/// wall display may never reconnect.
+/// An open web UI repeats this request every 12 hours. The response renews the cookie, because the
+/// event stream of a wall display may never reconnect.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let cookie = match caller {
         Caller::Access(grant) => grant.credential.cookie_value(),
@@ -84,9 +99,13 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let mut pages = Vec::new();
     if let Some(token) = cookie {
         let request = json!({ "token": token }).to_string();
-        for (board, url, response) in peers::post_to_all(&api.member, "/page/keep", &request).await {
-            let code = response.as_ref().ok().and_then(|response: &Value| response["code"].as_str());
-            pages.extend(code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })));
+        for (board, url, response) in peers::post_to_all(&api.member, "/page/keep", &request).await
+        {
+            let code =
+                response.as_ref().ok().and_then(|response: &Value| response["code"].as_str());
+            pages.extend(
+                code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })),
+            );
         }
     }
     let renewed = login::renewed_cookie(caller, exchange);

@@ -33,16 +33,18 @@ static FILES: &[StaticFile] = &[
     file!("/main.js", "text/javascript; charset=utf-8", "main.js"),
 ];
 
-/// Allows scripts and styles only from this server, and forbids frames and form submissions. Requests may also go to
-/// other boards, so that the web UI can check whether they respond.
+/// Allows scripts and styles only from this server, and forbids frames and form submissions.
+/// Requests may also go to other boards, so that the web UI can check whether they respond.
 const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' https:; img-src 'self'; \
                       manifest-src 'self'; form-action 'none'; \
                       frame-ancestors 'none'; base-uri 'none'";
 
-/// Returns whether a browser is requesting the web UI at `/`. Other clients get the same response there as from etcd.
+/// Returns whether a browser is requesting the web UI at `/`. Other clients get the same response
+/// there as from etcd.
 pub(crate) fn is_requested(exchange: &Exchange<'_>) -> bool {
     const HTML: &[u8] = b"text/html";
-    let accepts = |accept: &[u8]| accept.windows(HTML.len()).any(|part| part.eq_ignore_ascii_case(HTML));
+    let accepts =
+        |accept: &[u8]| accept.windows(HTML.len()).any(|part| part.eq_ignore_ascii_case(HTML));
     exchange.path() == "/" && exchange.header("accept").is_some_and(accepts)
 }
 
@@ -79,8 +81,9 @@ mod tests {
     #[test]
     fn the_page_is_small_and_needs_no_other_server() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("api/page/files");
-        let sources =
-            std::fs::read_dir(folder).expect("readable").map(|entry| entry.expect("readable").path());
+        let sources = std::fs::read_dir(folder)
+            .expect("readable")
+            .map(|entry| entry.expect("readable").path());
         for path in sources {
             let text = std::fs::read_to_string(&path).expect("text");
             let text = text.replace("http://www.w3.org/2000/svg", "");
@@ -99,7 +102,8 @@ mod tests {
         let packed = FILES.iter().map(|file| file.bytes.len()).sum::<usize>();
         assert!(packed < 30 << 10, "{packed} bytes");
         // A gzip stream ends with the uncompressed size.
-        let size = |file: &StaticFile| u32::from_le_bytes(*file.bytes.last_chunk().expect("a trailer"));
+        let size =
+            |file: &StaticFile| u32::from_le_bytes(*file.bytes.last_chunk().expect("a trailer"));
         let unpacked = FILES.iter().map(size).sum::<u32>();
         assert!(unpacked < 100_000, "{unpacked} bytes");
     }

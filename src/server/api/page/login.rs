@@ -1,15 +1,16 @@
 //! Logs a browser in: exchanges a one-time code, or a user's name and password, for a cookie.
 //!
-//! The browser sends the cookie only to `/page/`, and only with same-site requests. A cookie that was set over HTTPS is
-//! sent only over HTTPS. Scripts cannot read it. Browsers limit its lifetime, so the server renews it while it is in use.
+//! The browser sends the cookie only to `/page/`, and only with same-site requests. A cookie that
+//! was set over HTTPS is sent only over HTTPS. Scripts cannot read it. Browsers limit its lifetime,
+//! so the server renews it while it is in use.
 
 use serde_json::{Value, json};
 use solder_node::auth::Credential;
 use solder_node::member::{InviteError, Login};
 
 use super::{
-    Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files, read_json,
-    text,
+    Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files,
+    read_json, text,
 };
 use crate::api::auth::{ACCESS_COOKIE, USER_COOKIE};
 
@@ -36,7 +37,8 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     })?;
     // The browser may be failing over from another board's web UI, see `failover`.
     if let Some(token) = api.page.failover.redeem(&code) {
-        return set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": code.token_name() })).await;
+        return set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": code.token_name() }))
+            .await;
     }
     let opened = match api.member.auth().redeem_browser_code(&code).await {
         Ok(opened) => opened,
@@ -50,10 +52,11 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": opened.token_name() })).await
 }
 
-/// Returns a `Set-Cookie` value that restarts the lifetime of the cookie with which the caller is logged in.
+/// Returns a `Set-Cookie` value that restarts the lifetime of the cookie with which the caller is
+/// logged in.
 ///
-/// The cookie keeps its value, and no token is issued or extended. An expiring token still expires on time, after which
-/// the server rejects the cookie.
+/// The cookie keeps its value, and no token is issued or extended. An expiring token still expires
+/// on time, after which the server rejects the cookie.
 pub(super) fn renewed_cookie(caller: &Caller, exchange: &Exchange<'_>) -> Option<String> {
     let cookies = str::from_utf8(exchange.header("cookie")?).ok()?;
     match caller {
@@ -70,12 +73,20 @@ pub(super) fn renewed_cookie(caller: &Caller, exchange: &Exchange<'_>) -> Option
 }
 
 fn format_cookie(exchange: &Exchange<'_>, name: &str, token: &str) -> String {
-    // Browsers discard a `Secure` cookie that is set over plain HTTP, which is used on the board itself.
+    // Browsers discard a `Secure` cookie that is set over plain HTTP, which is used on the board
+    // itself.
     let secure = if exchange.is_tls() { "Secure; " } else { "" };
-    format!("{name}={token}; Path=/page/; Max-Age={COOKIE_MAX_AGE_S}; {secure}HttpOnly; SameSite=Strict")
+    format!(
+        "{name}={token}; Path=/page/; Max-Age={COOKIE_MAX_AGE_S}; {secure}HttpOnly; SameSite=Strict"
+    )
 }
 
-async fn set_cookie(exchange: &mut Exchange<'_>, name: &str, token: &str, response: Value) -> HandlerResult {
+async fn set_cookie(
+    exchange: &mut Exchange<'_>,
+    name: &str,
+    token: &str,
+    response: Value,
+) -> HandlerResult {
     let cookie = format_cookie(exchange, name, token);
     send_json_with_cookie(exchange, Some(&cookie), response).await
 }

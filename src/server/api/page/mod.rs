@@ -18,10 +18,10 @@
 //! ```
 //!
 //! - This module uses no resources while no browser has the web UI open.
-//! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON, and the web UI renders
-//!   it as text, never as HTML.
-//! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF token that the web UI
-//!   receives from `events`.
+//! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON,
+//!   and the web UI renders it as text, never as HTML.
+//! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF
+//!   token that the web UI receives from `events`.
 
 mod backup;
 mod deleted;
@@ -33,30 +33,38 @@ mod login;
 mod qr;
 mod tree;
 
-pub(super) use self::{files::is_requested, login::is_public};
+use solder_base::types::{Bytes, Error, KeyRange, hex};
+use solder_node::auth::Need;
+use solder_node::member::random_secret;
+
+pub(super) use self::files::is_requested;
+pub(super) use self::login::is_public;
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
 use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
+use crate::api::monitoring::units;
 use crate::api::overview::{self, narrow_prefix};
-use crate::api::{Api, calls, devices, monitoring::units};
+use crate::api::{Api, calls, devices};
 use crate::http::{Closed, Exchange, ResponseHead};
-use solder_base::types::{Bytes, Error, KeyRange, hex};
-use solder_node::{auth::Need, member::random_secret};
 
 /// The request header that carries the CSRF token.
 const CSRF_HEADER: &str = "solder-token";
 
 /// State shared by all browsers that use this server's web UI.
 pub(super) struct WebUiState {
-    /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser sends their request.
+    /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser
+    /// sends their request.
     csrf_token: String,
     failover: failover::FailoverCodes,
 }
 
 impl WebUiState {
     pub(super) fn new() -> WebUiState {
-        WebUiState { csrf_token: hex(random_secret()), failover: failover::FailoverCodes::default() }
+        WebUiState {
+            csrf_token: hex(random_secret()),
+            failover: failover::FailoverCodes::default(),
+        }
     }
 }
 
@@ -89,7 +97,12 @@ pub(super) async fn handle(
     text::send_if_error(api, result, exchange).await
 }
 
-async fn handle_get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn handle_get(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     match path {
         "/events" => Box::pin(events::stream(api, caller, exchange)).await,
         "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.rejects_clients() => {
@@ -106,7 +119,12 @@ async fn handle_get(api: &Api, caller: &Caller, path: &str, exchange: &mut Excha
     }
 }
 
-async fn handle_post(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn handle_post(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     match path {
         "/change" => key::change(api, caller, exchange).await,
         "/delete" => key::delete(api, caller, exchange).await,
@@ -125,7 +143,9 @@ fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
 
 fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {
     let pairs = digits.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte);
+    let byte = |pair: &[u8]| {
+        solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte)
+    };
     let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
     bytes.map(Bytes::from).ok_or_else(|| bad_request("the key must be in hexadecimal"))
 }
@@ -135,8 +155,8 @@ fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
     decode_hex_key(query.first(name).unwrap_or_default())
 }
 
-/// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access token that is limited
-/// to a longer prefix, it checks and returns the token's prefix instead.
+/// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access
+/// token that is limited to a longer prefix, it checks and returns the token's prefix instead.
 async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> ApiResult<Bytes> {
     let prefix = narrow_prefix(caller, &prefix).unwrap_or(prefix);
     api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.map(|()| prefix)

@@ -1,15 +1,17 @@
-//! Part of the build script: bundles, minifies and compresses the web UI's files, so that the server can embed them and
-//! send them unchanged.
+//! Part of the build script: bundles, minifies and compresses the web UI's files, so that the
+//! server can embed them and send them unchanged.
 
 use std::collections::BTreeMap;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
-use std::{env, fs, io, num::NonZero};
+use std::{env, fs, io};
 
 use zopfli::{Format, Options};
 
 const PAGE: &str = "api/page/files";
 
-/// Writes the gzipped files to `OUT_DIR`. All scripts are bundled into one, because twenty requests are slow on Wi-Fi.
+/// Writes the gzipped files to `OUT_DIR`. All scripts are bundled into one, because twenty requests
+/// are slow on Wi-Fi.
 pub(crate) fn pack() -> io::Result<()> {
     println!("cargo::rerun-if-changed={PAGE}");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
@@ -30,22 +32,24 @@ pub(crate) fn pack() -> io::Result<()> {
             }
             _ => fs::read_to_string(&path)?.lines().map(str::trim).collect(),
         };
-        let options = Options { iteration_count: NonZero::new(5).expect("not zero"), ..Options::default() };
+        let options =
+            Options { iteration_count: NonZero::new(5).expect("not zero"), ..Options::default() };
         let file = fs::File::create(out.join(format!("{name}.gz")))?;
         zopfli::compress(options, Format::Gzip, text.as_bytes(), file)?;
     }
     Ok(())
 }
 
-/// Appends a module after its imports, without comments and indentation. All modules end up in one scope, so their
-/// top-level names must be unique.
+/// Appends a module after its imports, without comments and indentation. All modules end up in one
+/// scope, so their top-level names must be unique.
 fn join(name: &str, script: &mut String, joined: &mut Vec<String>) -> io::Result<()> {
     if joined.iter().any(|item| item == name) {
         return Ok(());
     }
     joined.push(name.to_owned());
     let text = fs::read_to_string(Path::new(PAGE).join(name))?;
-    let (imports, rest): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.starts_with("import "));
+    let (imports, rest): (Vec<&str>, Vec<&str>) =
+        text.lines().partition(|line| line.starts_with("import "));
     for import in imports {
         let from = import.split_once(" from \"./").and_then(|(_, from)| from.strip_suffix("\";"));
         join(from.unwrap_or_else(|| panic!("{PAGE}/{name}: {import}")), script, joined)?;
@@ -64,8 +68,9 @@ fn is_word(letter: char) -> bool {
     letter.is_alphanumeric() || "_$".contains(letter)
 }
 
-/// Removes insignificant spaces, line breaks and trailing separators. Leaves strings, templates and regular expressions
-/// unchanged. Also returns the offsets of the brackets and word characters that are outside those literals.
+/// Removes insignificant spaces, line breaks and trailing separators. Leaves strings, templates and
+/// regular expressions unchanged. Also returns the offsets of the brackets and word characters that
+/// are outside those literals.
 fn compact_script(script: &str) -> (String, Vec<usize>) {
     // `ends` is the stack of closing delimiters for the open constructs.
     let (mut compact, mut ends, mut code) = (String::new(), Vec::new(), Vec::new());
@@ -91,8 +96,12 @@ fn compact_script(script: &str) -> (String, Vec<usize>) {
             (_, '\n') if ";,".contains(before) && "})]".contains(after) => {
                 compact.truncate(compact.len() - 2)
             }
-            (_, '\n') if ";,{([".contains(before) || "})].?:".contains(after) => drop(compact.pop()),
-            (_, ' ') if before != after && !(is_word(before) && is_word(after)) => drop(compact.pop()),
+            (_, '\n') if ";,{([".contains(before) || "})].?:".contains(after) => {
+                drop(compact.pop())
+            }
+            (_, ' ') if before != after && !(is_word(before) && is_word(after)) => {
+                drop(compact.pop())
+            }
             _ => {}
         }
     }
@@ -115,7 +124,8 @@ enum Usage {
     Shorthand,
 }
 
-/// Finds the identifiers in a compacted script. `code` has the offsets of the characters outside literals.
+/// Finds the identifiers in a compacted script. `code` has the offsets of the characters outside
+/// literals.
 fn find_identifiers<'a>(script: &'a str, code: &[usize]) -> Vec<(usize, &'a str, Usage)> {
     // For each open bracket, whether it may be an object literal or pattern.
     let (mut brackets, mut identifiers) = (Vec::new(), Vec::new());
@@ -127,9 +137,11 @@ fn find_identifiers<'a>(script: &'a str, code: &[usize]) -> Vec<(usize, &'a str,
             Some('{') => brackets.push(!before.ends_with([')', '>', '$'])),
             Some(')' | ']' | '}') => drop(brackets.pop()),
             Some(letter) if is_word(letter) && !before.ends_with(is_word) => {
-                let (name, after) = rest.split_at(rest.find(|letter| !is_word(letter)).unwrap_or(rest.len()));
+                let (name, after) =
+                    rest.split_at(rest.find(|letter| !is_word(letter)).unwrap_or(rest.len()));
                 let follows = |texts: &[&str]| texts.iter().any(|text| before.ends_with(text));
-                let is_key = brackets.last() == Some(&true) && follows(&["{", ",", "async ", "get ", "set "]);
+                let is_key = brackets.last() == Some(&true)
+                    && follows(&["{", ",", "async ", "get ", "set "]);
                 let usage = match () {
                     () if follows(&["."]) && !follows(&["..."]) => Usage::Property,
                     () if is_key && after.starts_with(':') => Usage::Property,
@@ -148,22 +160,29 @@ fn find_identifiers<'a>(script: &'a str, code: &[usize]) -> Vec<(usize, &'a str,
     identifiers
 }
 
-/// Compacts a script and shortens its top-level names, so that descriptive names do not count towards the size budget.
+/// Compacts a script and shortens its top-level names, so that descriptive names do not count
+/// towards the size budget.
 ///
-/// A top-level name hides any global of the same name, so it is safe to rename every variable with that name without
-/// analyzing scopes. A name that is also used as a shorthand property is kept. Class bodies are not supported.
+/// A top-level name hides any global of the same name, so it is safe to rename every variable with
+/// that name without analyzing scopes. A name that is also used as a shorthand property is kept.
+/// Class bodies are not supported.
 fn minify_script(script: &str) -> String {
     let (script, code) = compact_script(script);
     let identifiers = find_identifiers(&script, &code);
-    let is_class = |(_, name, usage): &(usize, &str, Usage)| *name == "class" && *usage == Usage::Variable;
+    let is_class =
+        |(_, name, usage): &(usize, &str, Usage)| *name == "class" && *usage == Usage::Variable;
     assert!(!identifiers.iter().any(is_class), "the minifier does not support classes in {PAGE}");
     let mut unused_names = ('A'..='Z')
         .flat_map(|first| ('a'..='z').map(move |second| format!("{first}{second}")))
         .filter(|short| identifiers.iter().all(|(_, name, _)| name != short));
     let mut short_names = BTreeMap::new();
-    for (_, name, _) in identifiers.iter().filter(|(_, _, usage)| *usage == Usage::TopLevelDeclaration) {
-        if !identifiers.iter().any(|(_, other, usage)| other == name && *usage == Usage::Shorthand) {
-            let previous = short_names.insert(*name, unused_names.next().expect("enough short names"));
+    for (_, name, _) in
+        identifiers.iter().filter(|(_, _, usage)| *usage == Usage::TopLevelDeclaration)
+    {
+        if !identifiers.iter().any(|(_, other, usage)| other == name && *usage == Usage::Shorthand)
+        {
+            let previous =
+                short_names.insert(*name, unused_names.next().expect("enough short names"));
             assert!(previous.is_none(), "two modules in {PAGE} declare {name}");
         }
     }
@@ -179,7 +198,8 @@ fn minify_script(script: &str) -> String {
 
 /// Removes whitespace and comments from CSS. Each comment must be on its own line.
 fn compact_style(style: &str) -> String {
-    let rules: String = style.lines().map(str::trim).filter(|line| !line.starts_with("/*")).collect();
+    let rules: String =
+        style.lines().map(str::trim).filter(|line| !line.starts_with("/*")).collect();
     let shorter = [(" {", "{"), ("{ ", "{"), (": ", ":"), (", ", ","), ("; ", ";"), (";}", "}")];
     shorter.iter().fold(rules, |rules, (long, short)| rules.replace(long, short))
 }

@@ -1,4 +1,5 @@
-//! Encodes text as a QR code. The response is the matrix of dark and light modules, which the web UI draws.
+//! Encodes text as a QR code. The response is the matrix of dark and light modules, which the web
+//! UI draws.
 
 use qrcode::{Color, EcLevel, QrCode};
 use serde_json::json;

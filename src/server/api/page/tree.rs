@@ -1,7 +1,8 @@
-//! The web UI's key browser. It lists the keys under a prefix as a tree, with `/` separating folders, one screen at a
-//! time. It also searches key names.
+//! The web UI's key browser. It lists the keys under a prefix as a tree, with `/` separating
+//! folders, one screen at a time. It also searches key names.
 //!
-//! A folder costs one short read however many keys it contains, because the next read starts after the folder.
+//! A folder costs one short read however many keys it contains, because the next read starts after
+//! the folder.
 
 use memchr::memmem;
 use serde_json::{Value, json};
@@ -9,7 +10,8 @@ use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, hex};
 use solder_core::store::RecordRef;
 
 use super::{
-    Api, Caller, Exchange, HandlerResult, authorize_prefix, bad_request, key_param, query, send_json,
+    Api, Caller, Exchange, HandlerResult, authorize_prefix, bad_request, key_param, query,
+    send_json,
 };
 
 /// A screenful on a desktop.
@@ -18,7 +20,8 @@ const ENTRIES_MAX: usize = 100;
 /// The number of rows per read. More rows would be wasted when one folder follows another.
 const ROWS_PER_READ: i64 = 50;
 
-/// The limit on the bytes read for one response, including values. Large values end a response early.
+/// The limit on the bytes read for one response, including values. Large values end a response
+/// early.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The length of the value preview in the list.
@@ -40,22 +43,25 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
     let range = KeyRange::prefix(&prefix);
     let from = key_param(&query, "from")?;
-    let listing = read_listing(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
+    let listing =
+        read_listing(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
     let next = listing.next.map(hex);
-    let json =
-        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listing.entries, "next": next });
+    let json = json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listing.entries, "next": next });
     send_json(exchange, json).await
 }
 
-/// Lists the keys and folders directly under `prefix`, within `range`, from this board's local data.
+/// Lists the keys and folders directly under `prefix`, within `range`, from this board's local
+/// data.
 ///
-/// The outer loop makes reads of `ROWS_PER_READ` rows, and the inner loop receives the slices of one read. The first
-/// key in a folder produces the folder's entry, and its other keys are skipped. If a read ends inside a folder, the
-/// next read starts after that folder. The listing ends with the range, or at a limit, which sets `next`.
+/// The outer loop makes reads of `ROWS_PER_READ` rows, and the inner loop receives the slices of
+/// one read. The first key in a folder produces the folder's entry, and its other keys are skipped.
+/// If a read ends inside a folder, the next read starts after that folder. The listing ends with
+/// the range, or at a limit, which sets `next`.
 async fn read_listing(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listing, Error> {
     let (mut listing, mut bytes) = (Listing::default(), 0);
     loop {
-        let request = RangeRequest { range: range.clone(), limit: ROWS_PER_READ, ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: range.clone(), limit: ROWS_PER_READ, ..RangeRequest::default() };
         let serializable = true;
         let mut reader = api.member.range(request, serializable).await?;
         let (mut rows, mut folder): (i64, Option<Bytes>) = (0, None);
@@ -127,9 +133,13 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Finds the keys whose names contain `text`, ignoring case. If the search stops at `MATCHES_MAX` or `SCANNED_MAX`, the
-/// response's `next` is the `from` parameter with which to continue.
-pub(super) async fn search(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+/// Finds the keys whose names contain `text`, ignoring case. If the search stops at `MATCHES_MAX`
+/// or `SCANNED_MAX`, the response's `next` is the `from` parameter with which to continue.
+pub(super) async fn search(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["text", "from"])?;
     let needle = query.first("text").unwrap_or_default().to_lowercase();
     if needle.is_empty() {
@@ -137,8 +147,12 @@ pub(super) async fn search(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     }
     let range = KeyRange::prefix(&authorize_prefix(api, caller, Bytes::new()).await?);
     let range = KeyRange { key: key_param(&query, "from")?.max(range.key), ..range };
-    let request =
-        RangeRequest { range, keys_only: true, limit: SCANNED_MAX as i64, ..RangeRequest::default() };
+    let request = RangeRequest {
+        range,
+        keys_only: true,
+        limit: SCANNED_MAX as i64,
+        ..RangeRequest::default()
+    };
     let serializable = true;
     let mut reader = api.member.range(request, serializable).await?;
     let finder = memmem::Finder::new(needle.as_bytes());

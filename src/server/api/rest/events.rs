@@ -12,22 +12,25 @@
 //! id: 9
 //! ```
 //!
-//! - The last event of a revision carries the revision as its id. A client that reconnects with that id in
-//!   `Last-Event-ID` misses nothing.
-//! - `?rev=8` starts at a past revision. `Last-Event-ID` takes precedence, because a browser reconnects with the
-//!   original URL.
-//! - While there are no events, the server sends a comment and an id every 15 seconds. They keep the connection open
-//!   and the client's position up to date.
-//! - `event: compacted` ends the stream: the events before the revision in its data no longer exist. To receive the
-//!   remaining events, reconnect with its id.
+//! - The last event of a revision carries the revision as its id. A client that reconnects with
+//!   that id in `Last-Event-ID` misses nothing.
+//! - `?rev=8` starts at a past revision. `Last-Event-ID` takes precedence, because a browser
+//!   reconnects with the original URL.
+//! - While there are no events, the server sends a comment and an id every 15 seconds. They keep
+//!   the connection open and the client's position up to date.
+//! - `event: compacted` ends the stream: the events before the revision in its data no longer
+//!   exist. To receive the remaining events, reconnect with its id.
 
 use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, Revision, limits};
 use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchRequest, WatchUpdate};
 
-use crate::api::codec::{ApiError, ApiResult, HandlerResult, UNBUFFERED, status, text::NO_SNIFF};
-use crate::api::{Api, LARGE_VALUE_BYTES, calls::next_while_connected, rest::ndjson};
+use crate::api::calls::next_while_connected;
+use crate::api::codec::text::NO_SNIFF;
+use crate::api::codec::{ApiError, ApiResult, HandlerResult, UNBUFFERED, status};
+use crate::api::rest::ndjson;
+use crate::api::{Api, LARGE_VALUE_BYTES};
 use crate::http::{Closed, Exchange, ResponseHead};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -56,9 +59,15 @@ pub(crate) async fn watch(
     let progress_notify = Some(KEEP_ALIVE);
     let request = WatchRequest { range, start, progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
-    let headers =
-        &[("Cache-Control", "no-cache"), UNBUFFERED, NO_SNIFF, ("Content-Security-Policy", "sandbox")];
-    exchange.start(ResponseHead { status: status::OK, content_type: "text/event-stream", headers }).await?;
+    let headers = &[
+        ("Cache-Control", "no-cache"),
+        UNBUFFERED,
+        NO_SNIFF,
+        ("Content-Security-Policy", "sandbox"),
+    ];
+    exchange
+        .start(ResponseHead { status: status::OK, content_type: "text/event-stream", headers })
+        .await?;
     exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
     loop {
         let message = match next_while_connected(&mut stream, exchange).await {
@@ -75,7 +84,9 @@ pub(crate) async fn watch(
             WatchUpdate::Fragment(events) if has_large(events) => {
                 send_large(exchange, events, Some(message.revision)).await?;
             }
-            WatchUpdate::Events(events) if has_large(events) => send_large(exchange, events, None).await?,
+            WatchUpdate::Events(events) if has_large(events) => {
+                send_large(exchange, events, None).await?
+            }
             _ => {
                 let text = text(message.revision, &message.payload);
                 drop(message);
@@ -90,25 +101,31 @@ pub(crate) async fn watch(
 
 /// Returns the revision after the one in `Last-Event-ID`, if the client sent that header.
 fn resume_revision(exchange: &Exchange<'_>) -> ApiResult<Option<Revision>> {
-    let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
+    let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else {
+        return Ok(None);
+    };
     let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
     let start = id.and_then(|id| id.checked_add(1)).ok_or(ApiError::bad_revision())?;
     Ok(Some(Revision(start)))
 }
 
-/// Encodes one watch update. A large revision arrives as `Fragment`s followed by one `Events`, and gets its id only at
-/// the end.
+/// Encodes one watch update. A large revision arrives as `Fragment`s followed by one `Events`, and
+/// gets its id only at the end.
 fn text(revision: Revision, payload: &WatchUpdate) -> Vec<u8> {
     match payload {
         WatchUpdate::Progress => format!(": still here\nid: {revision}\n\n").into_bytes(),
         WatchUpdate::Compacted(compacted) => {
-            // A client resumes after the id, so this id resumes at the oldest revision that still exists.
+            // A client resumes after the id, so this id resumes at the oldest revision that still
+            // exists.
             let before = compacted.0 - 1;
-            format!("event: compacted\ndata: {{\"rev\":{compacted}}}\nid: {before}\n\n").into_bytes()
+            format!("event: compacted\ndata: {{\"rev\":{compacted}}}\nid: {before}\n\n")
+                .into_bytes()
         }
         WatchUpdate::Fragment(events) => encode_events(events, Some(revision)),
         // The events sent before did not have the id of their revision, because more could follow.
-        WatchUpdate::Events(events) if events.is_empty() => format!("id: {revision}\n\n").into_bytes(),
+        WatchUpdate::Events(events) if events.is_empty() => {
+            format!("id: {revision}\n\n").into_bytes()
+        }
         WatchUpdate::Events(events) => encode_events(events, None),
     }
 }
@@ -166,9 +183,10 @@ async fn send_large(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{KeyRev, LeaseId};
     use solder_core::store::RevRecord;
+
+    use super::*;
 
     fn event(main: i64, sub: u32, tombstone: bool) -> SharedEvent {
         let record = RevRecord {
@@ -185,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_revision_has_its_id_at_its_end() {
-        let events = WatchUpdate::Events(vec![event(8, 0, false), event(8, 1, true), event(9, 0, true)]);
+        let events =
+            WatchUpdate::Events(vec![event(8, 0, false), event(8, 1, true), event(9, 0, true)]);
         let expected = concat!(
             "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":8}\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n",
@@ -196,7 +215,8 @@ mod tests {
 
     #[test]
     fn a_revision_in_parts_has_its_id_behind_its_end() {
-        let part = WatchUpdate::Fragment(vec![event(7, 0, false), event(8, 0, true), event(8, 1, true)]);
+        let part =
+            WatchUpdate::Fragment(vec![event(7, 0, false), event(8, 0, true), event(8, 1, true)]);
         let expected = concat!(
             "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":7}\nid: 7\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
@@ -205,7 +225,10 @@ mod tests {
         assert_eq!(String::from_utf8(text(Revision(8), &part)).unwrap(), expected);
         assert_eq!(text(Revision(8), &WatchUpdate::Events(Vec::new())), b"id: 8\n\n");
         let last = "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n";
-        assert_eq!(text(Revision(8), &WatchUpdate::Events(vec![event(8, 2, true)])), last.as_bytes());
+        assert_eq!(
+            text(Revision(8), &WatchUpdate::Events(vec![event(8, 2, true)])),
+            last.as_bytes()
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Raw values below `/kv/<key>`, for use with curl.
 //!
-//! The key is everything after `/kv/`, percent-decoded and otherwise unchanged: `/kv//boards/a` is the key `/boards/a`.
+//! The key is everything after `/kv/`, percent-decoded and otherwise unchanged: `/kv//boards/a` is
+//! the key `/boards/a`.
 //!
 //! | request | response |
 //! |---|---|
@@ -13,7 +14,8 @@
 //! | `DELETE /kv/a` | 404 if there was none |
 //! | `DELETE /kv/a/?prefix` | `{"deleted":3}` |
 //!
-//! With `ttl`, the key gets its own lease. The lease of a replaced value expires later and deletes nothing.
+//! With `ttl`, the key gets its own lease. The lease of a replaced value expires later and deletes
+//! nothing.
 //!
 //! These headers make a PUT or DELETE conditional, with status 412 if the condition does not hold:
 //!
@@ -23,24 +25,21 @@
 //!
 //! A GET with `If-None-Match: "7"` returns 304 if the key has not changed.
 //!
-//! An error response is one line of text. Unknown parameters are rejected, because a value with a misspelt `ttl` would
-//! otherwise never expire.
+//! An error response is one line of text. Unknown parameters are rejected, because a value with a
+//! misspelt `ttl` would otherwise never expire.
 
 use solder_base::input;
 use solder_base::types::{
-    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-    OpOutcome, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest, limits,
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
+    LeaseId, OpOutcome, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest, limits,
 };
 use solder_node::auth::Need;
 
 use crate::api::auth::{Caller, Needs};
-use crate::api::codec::text::{self, NO_SNIFF, text_head};
+use crate::api::codec::text::{self, NO_SNIFF, bad_request, text_head};
 use crate::api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
+use crate::api::rest::{events, ndjson};
 use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
-use crate::api::{
-    codec::text::bad_request,
-    rest::{events, ndjson},
-};
 use crate::http::{Closed, Exchange, ResponseHead, decode_path};
 
 /// The number of bytes of a listing to buffer before sending.
@@ -55,7 +54,8 @@ const EXPOSE_ETAG: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
 const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
 
 /// `curl -d` sends a POST by default.
-const POST_TEXT: &[u8] = b"POST does not store a key. Use PUT, for example: curl -X PUT -d VALUE URL\n";
+const POST_TEXT: &[u8] =
+    b"POST does not store a key. Use PUT, for example: curl -X PUT -d VALUE URL\n";
 const POST_HEAD: ResponseHead<'static> = ResponseHead {
     status: status::METHOD_NOT_ALLOWED,
     content_type: "text/plain; charset=utf-8",
@@ -69,7 +69,8 @@ enum Precondition {
     Exists,
     Absent,
     Revision(Revision),
-    /// Any of these revisions. The list is empty if all tags were weak, which never match (RFC 9110 section 13.1.1).
+    /// Any of these revisions. The list is empty if all tags were weak, which never match (RFC 9110
+    /// section 13.1.1).
     OneOf(Vec<Revision>),
 }
 
@@ -80,7 +81,9 @@ pub(crate) async fn handle(
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     let result = match exchange.method() {
-        "GET" | "HEAD" | "PUT" | "DELETE" if api.member.rejects_clients() => Err(Error::IsLearner.into()),
+        "GET" | "HEAD" | "PUT" | "DELETE" if api.member.rejects_clients() => {
+            Err(Error::IsLearner.into())
+        }
         "GET" | "HEAD" => get(api, caller, path, exchange).await,
         "PUT" => put(api, caller, path, exchange).await,
         "DELETE" => delete(api, caller, path, exchange).await,
@@ -104,11 +107,16 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let range = key_range(decode_key(path)?, is_prefix);
     api.require(caller, Need::Read(range.clone())).await?;
     if query.flag("watch")? {
-        let start = query.first("rev").map(str::parse).transpose().map_err(|_| ApiError::bad_revision())?;
+        let start =
+            query.first("rev").map(str::parse).transpose().map_err(|_| ApiError::bad_revision())?;
         return events::watch(api, range, start.map(Revision), exchange).await;
     }
     if query.first("rev").is_some() {
-        return Err(ApiError::unknown_parameter("rev", &["prefix", "watch, rev (only with watch)"]).into());
+        return Err(ApiError::unknown_parameter(
+            "rev",
+            &["prefix", "watch, rev (only with watch)"],
+        )
+        .into());
     }
     if is_prefix { list(api, range, exchange).await } else { get_value(api, range, exchange).await }
 }
@@ -126,8 +134,11 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
     let tag = etag(row.rev.main);
     let unchanged = exchange.header("if-none-match").is_some_and(|tags| matches_etag(tags, &tag));
     let headers = &[("ETag", &*tag), EXPOSE_ETAG, NO_SNIFF, SANDBOX];
-    let (status, content_type, body) =
-        if unchanged { (status::NOT_MODIFIED, "", &[][..]) } else { (status::OK, VALUE_TYPE, row.value) };
+    let (status, content_type, body) = if unchanged {
+        (status::NOT_MODIFIED, "", &[][..])
+    } else {
+        (status::OK, VALUE_TYPE, row.value)
+    };
     Ok(exchange.reply(ResponseHead { status, content_type, headers }, body).await?)
 }
 
@@ -135,11 +146,15 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
 async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = RangeRequest { range, ..RangeRequest::default() };
     let mut reader = api.member.range(request, false).await?;
-    let head = ResponseHead { status: status::OK, content_type: NDJSON_TYPE, headers: &[NO_SNIFF, SANDBOX] };
+    let head = ResponseHead {
+        status: status::OK,
+        content_type: NDJSON_TYPE,
+        headers: &[NO_SNIFF, SANDBOX],
+    };
     let mut out = Vec::new();
     loop {
-        // Each slice of rows has a share of the server's memory budget. Release the previous share before waiting for
-        // the next slice, and hold the new share while the rows are sent.
+        // Each slice of rows has a share of the server's memory budget. Release the previous share
+        // before waiting for the next slice, and hold the new share while the rows are sent.
         exchange.hold_memory(None);
         let slice = match reader.next().await {
             Ok(slice) => slice,
@@ -188,11 +203,11 @@ async fn flush_if_full(
     Ok(())
 }
 
-/// Stores the request body. The key is authorized before the body is read, and again together with the value, because
-/// some device keys restrict their values.
+/// Stores the request body. The key is authorized before the body is read, and again together with
+/// the value, because some device keys restrict their values.
 ///
-/// If this board is cut off from the cluster, a put without a condition or a TTL can still command one of the board's
-/// own outputs. Every other put is proposed as a transaction.
+/// If this board is cut off from the cluster, a put without a condition or a TTL can still command
+/// one of the board's own outputs. Every other put is proposed as a transaction.
 async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["ttl"])?;
     let key = decode_key(path)?;
@@ -234,7 +249,12 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     }
 }
 
-async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn delete(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["prefix"])?;
     let is_prefix = query.flag("prefix")?;
     let range = key_range(decode_key(path)?, is_prefix);
@@ -247,16 +267,21 @@ async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
         None => return precondition_failed(exchange).await,
     };
     if is_prefix {
-        exchange.reply(text::json_head(&[]), format!("{{\"deleted\":{deleted}}}\n").as_bytes()).await?;
+        exchange
+            .reply(text::json_head(&[]), format!("{{\"deleted\":{deleted}}}\n").as_bytes())
+            .await?;
     } else if deleted == 0 {
         exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?;
     } else {
-        exchange.reply(ResponseHead { status: status::OK, content_type: "", headers: &[] }, b"").await?;
+        exchange
+            .reply(ResponseHead { status: status::OK, content_type: "", headers: &[] }, b"")
+            .await?;
     }
     Ok(())
 }
 
-/// Runs the operations if the condition holds, and returns the outcome of the last one. Otherwise returns `None`.
+/// Runs the operations if the condition holds, and returns the outcome of the last one. Otherwise
+/// returns `None`.
 async fn propose(
     api: &Api,
     condition: &Precondition,
@@ -266,12 +291,13 @@ async fn propose(
     let Precondition::OneOf(revisions) = condition else {
         return propose_once(api, condition.compares(range), success).await;
     };
-    // A comparison takes only one revision, so use the key's current revision if it is in the list. If the key changes
-    // in between, retry, because the new revision may also be in the list.
+    // A comparison takes only one revision, so use the key's current revision if it is in the list.
+    // If the key changes in between, retry, because the new revision may also be in the list.
     let mut tried = None;
     loop {
         let current = mod_revision(api, &range).await?;
-        let current = current.filter(|current| revisions.contains(current) && tried != Some(*current));
+        let current =
+            current.filter(|current| revisions.contains(current) && tried != Some(*current));
         let Some(current) = current else { return Ok(None) };
         let compare = Precondition::Revision(current).compares(range.clone());
         if let Some(part) = propose_once(api, compare, success.clone()).await? {
@@ -289,7 +315,11 @@ async fn mod_revision(api: &Api, range: &KeyRange) -> ApiResult<Option<Revision>
     Ok(slice.rows.iter().next().map(|row| row.rev.main))
 }
 
-async fn propose_once(api: &Api, compare: Vec<Compare>, success: Vec<TxnOp>) -> ApiResult<Option<OpOutcome>> {
+async fn propose_once(
+    api: &Api,
+    compare: Vec<Compare>,
+    success: Vec<TxnOp>,
+) -> ApiResult<Option<OpOutcome>> {
     let txn = TxnRequest { compare, success, failure: Vec::new() };
     Ok(api.propose_txn(txn).await?.parts.pop())
 }
@@ -311,13 +341,19 @@ fn precondition(exchange: &Exchange<'_>) -> ApiResult<Precondition> {
     parse_precondition(exchange.header("if-match"), exchange.header("if-none-match"))
 }
 
-fn parse_precondition(if_match: Option<&[u8]>, if_none_match: Option<&[u8]>) -> ApiResult<Precondition> {
+fn parse_precondition(
+    if_match: Option<&[u8]>,
+    if_none_match: Option<&[u8]>,
+) -> ApiResult<Precondition> {
     match (if_match, if_none_match) {
         (None, None) => Ok(Precondition::Always),
         (None, Some(b"*")) => Ok(Precondition::Absent),
         (Some(b"*"), None) => Ok(Precondition::Exists),
         (Some(tags), None) => {
-            let tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter(|tag| !tag.is_empty());
+            let tags = tags
+                .split(|&byte| byte == b',')
+                .map(<[u8]>::trim_ascii)
+                .filter(|tag| !tag.is_empty());
             let strong: ApiResult<Vec<Option<Revision>>> = tags.map(parse_etag).collect();
             let strong: Vec<Revision> = strong?.into_iter().flatten().collect();
             Ok(match strong[..] {
@@ -370,13 +406,17 @@ mod tests {
 
     #[test]
     fn times() {
-        let good = [("10s", 10), ("7", 7), ("5m", 300), ("10 min", 600), ("1d", 86_400), ("1500ms", 2)];
+        let good =
+            [("10s", 10), ("7", 7), ("5m", 300), ("10 min", 600), ("1d", 86_400), ("1500ms", 2)];
         for (text, seconds) in good {
             assert_eq!(parse_ttl(text), Ok(seconds), "{text}");
         }
         for bad in ["", "s", "10x", "-1s", "0", "1,5s", "99999999999999999999s"] {
             let error = parse_ttl(bad).expect_err(bad);
-            assert!(error.code == Code::InvalidArgument && error.message.contains("10s"), "{error:?}");
+            assert!(
+                error.code == Code::InvalidArgument && error.message.contains("10s"),
+                "{error:?}"
+            );
         }
         assert_eq!(parse_ttl("9000000001"), Err(Error::LeaseTtlTooLarge.into()));
     }
@@ -386,14 +426,22 @@ mod tests {
         assert_eq!(parse_precondition(None, None), Ok(Precondition::Always));
         assert_eq!(parse_precondition(Some(b"*"), None), Ok(Precondition::Exists));
         assert_eq!(parse_precondition(None, Some(b"*")), Ok(Precondition::Absent));
-        assert_eq!(parse_precondition(Some(b"\"7\""), None), Ok(Precondition::Revision(Revision(7))));
+        assert_eq!(
+            parse_precondition(Some(b"\"7\""), None),
+            Ok(Precondition::Revision(Revision(7)))
+        );
         let largest = Precondition::Revision(Revision(i64::MAX));
-        assert_eq!(parse_precondition(Some(etag(Revision(i64::MAX)).as_bytes()), None), Ok(largest));
+        assert_eq!(
+            parse_precondition(Some(etag(Revision(i64::MAX)).as_bytes()), None),
+            Ok(largest)
+        );
         let too_large = &b"\"9223372036854775808\""[..];
         let several = Precondition::OneOf(vec![Revision(7), Revision(9)]);
         assert_eq!(parse_precondition(Some(b"\"7\", W/\"8\",\"9\""), None), Ok(several));
         assert_eq!(parse_precondition(Some(b"W/\"7\""), None), Ok(Precondition::OneOf(Vec::new())));
-        for bad in [too_large, b"7", b"\"x\"", b"W/7", b"\"7\", 8", b"\"7\" \"8\"", b"\"-1\"", b"\xff"] {
+        for bad in
+            [too_large, b"7", b"\"x\"", b"W/7", b"\"7\", 8", b"\"7\" \"8\"", b"\"-1\"", b"\xff"]
+        {
             assert_eq!(parse_precondition(Some(bad), None), Err(ApiError::bad_etag()), "{bad:?}");
         }
         assert_eq!(parse_precondition(None, Some(b"\"7\"")), Err(ApiError::bad_etag()));

@@ -1,5 +1,5 @@
-//! REST endpoints for curl and scripts: `/kv`, `/services` and `/self`. They use raw values and plain JSON.
-//! `/devices` is in `devices::rest`.
+//! REST endpoints for curl and scripts: `/kv`, `/services` and `/self`. They use raw values and
+//! plain JSON. `/devices` is in `devices::rest`.
 
 mod events;
 pub(super) mod keys;

@@ -73,10 +73,11 @@ fn write_bytes(out: &mut Vec<u8>, bytes: &[u8], as_text: &str, as_base64: &str) 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::api::LARGE_VALUE_BYTES;
     use solder_base::types::{KeyRev, LeaseId, Revision};
     use solder_core::store::RevRecord;
+
+    use super::*;
+    use crate::api::LARGE_VALUE_BYTES;
 
     #[test]
     fn pieces_are_one_line() {
@@ -117,7 +118,10 @@ mod tests {
             String::from_utf8(out).unwrap()
         };
         assert_eq!(line(b"/a\n", b"", false), r#"{"key":"/a\n","value":"","rev":7}"#);
-        assert_eq!(line(b"\xff\0", b"\0\x01\x80", false), r#"{"key_b64":"/wA=","value_b64":"AAGA","rev":7}"#);
+        assert_eq!(
+            line(b"\xff\0", b"\0\x01\x80", false),
+            r#"{"key_b64":"/wA=","value_b64":"AAGA","rev":7}"#
+        );
         assert_eq!(line(b"a", b"", true), r#"{"key":"a","rev":7}"#);
     }
 }

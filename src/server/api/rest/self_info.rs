@@ -1,5 +1,5 @@
-//! `/self`: lets a program read the name, addresses, services and settings of the board that it runs on. This also
-//! works without a leader.
+//! `/self`: lets a program read the name, addresses, services and settings of the board that it
+//! runs on. This also works without a leader.
 //!
 //! ```text
 //! GET /self
@@ -10,19 +10,22 @@
 //! GET /self?wait                 responds at the next change
 //! ```
 //!
-//! A setting is stored in the key `settings/<board>/interval`. The key `settings/all/interval` is the default for all
-//! boards.
+//! A setting is stored in the key `settings/<board>/interval`. The key `settings/all/interval` is
+//! the default for all boards.
+
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use solder_base::collections::VecMap;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
 use solder_node::auth::Need;
 use solder_node::member::{WatchId, addresses, changes_after, into_events};
 
-use crate::api::codec::text::{self, text_head};
+use crate::api::Api;
+use crate::api::auth::Caller;
+use crate::api::calls::next_while_connected;
+use crate::api::codec::text::{self, bad_request, text_head};
 use crate::api::codec::{ApiError, HandlerError, HandlerResult, query, status};
-use crate::api::{Api, auth::Caller, calls::next_while_connected, codec::text::bad_request};
 use crate::http::{Closed, Exchange, decode_path};
 
 const SETTINGS: &str = "settings/";
@@ -42,9 +45,11 @@ pub(crate) async fn handle(
     text::send_if_error(api, result, exchange).await
 }
 
-/// Returns the ranges that `/self` reads: the default settings, the board's own settings, and the services.
+/// Returns the ranges that `/self` reads: the default settings, the board's own settings, and the
+/// services.
 fn ranges(board: &str) -> [KeyRange; 3] {
-    let prefix = [format!("{SETTINGS}all/"), format!("{SETTINGS}{board}/"), SERVICES_PREFIX.to_owned()];
+    let prefix =
+        [format!("{SETTINGS}all/"), format!("{SETTINGS}{board}/"), SERVICES_PREFIX.to_owned()];
     prefix.map(|prefix| KeyRange::prefix(prefix.as_bytes()))
 }
 
@@ -59,8 +64,11 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
         Some("") => wait_for_change(api, &board, api.member.header().revision, exchange).await?,
         Some(text) => {
             let after = text.parse().ok().filter(|revision| (0..i64::MAX).contains(revision));
-            let invalid =
-                || bad_request(format!("wait must be a revision from an earlier response, not {text:?}"));
+            let invalid = || {
+                bad_request(format!(
+                    "wait must be a revision from an earlier response, not {text:?}"
+                ))
+            };
             let after = after.ok_or_else(invalid)?;
             wait_for_change(api, &board, Revision(after), exchange).await?;
         }
@@ -71,9 +79,10 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let found = match path.strip_prefix("settings/") {
         // Names of settings may have slashes.
         Some(name) => info["settings"].get(name),
-        None => {
-            path.split('/').filter(|part| !part.is_empty()).try_fold(&info, |found, part| found.get(part))
-        }
+        None => path
+            .split('/')
+            .filter(|part| !part.is_empty())
+            .try_fold(&info, |found, part| found.get(part)),
     };
 
     let (head, text) = match found {
@@ -90,13 +99,14 @@ fn wants_text(exchange: &Exchange<'_>) -> bool {
 }
 
 async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
-    let (mut settings, mut services) = (VecMap::new(), VecMap::new());
+    let (mut settings, mut services) = (BTreeMap::new(), BTreeMap::new());
     let mut oldest = Revision(0);
     // The board's own settings are read second, so they override the defaults.
     for range in ranges(board) {
         let prefix = range.key.len();
         let (rows, revision) = api.member.read_local(range).await?;
-        // Report the oldest revision, so that the next `?wait` sees a change that happened between two reads.
+        // Report the oldest revision, so that the next `?wait` sees a change that happened between
+        // two reads.
         oldest = if oldest == Revision(0) { revision } else { oldest.min(revision) };
         for row in rows {
             if !row.key.starts_with(SERVICES_PREFIX.as_bytes()) {
@@ -127,7 +137,8 @@ async fn wait_for_change(
     after: Revision,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    // A future revision comes from a store that has since been replaced, so the client's data may be wrong.
+    // A future revision comes from a store that has since been replaced, so the client's data may
+    // be wrong.
     if after > api.member.header().revision {
         return Ok(());
     }
@@ -136,10 +147,12 @@ async fn wait_for_change(
         stream.create(WatchId(id), changes_after(range, after))?;
     }
     let is_own = |key: &[u8]| {
-        !key.starts_with(SERVICES_PREFIX.as_bytes()) || parse_key(key).is_some_and(|of| of.1 == board)
+        !key.starts_with(SERVICES_PREFIX.as_bytes())
+            || parse_key(key).is_some_and(|of| of.1 == board)
     };
     loop {
-        let message = next_while_connected(&mut stream, exchange).await.ok_or(HandlerError::Closed)??;
+        let message =
+            next_while_connected(&mut stream, exchange).await.ok_or(HandlerError::Closed)??;
         let changes = into_events(message.payload);
         // `None` means that the history was compacted, so a change may have been missed.
         if changes.is_none_or(|events| events.iter().any(|event| is_own(&event.record.key))) {
@@ -150,14 +163,19 @@ async fn wait_for_change(
 
 /// Formats one value per line, for shell scripts: `settings/interval=5`.
 fn to_lines(value: &Value, path: &str) -> String {
-    let prefix = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
+    let prefix =
+        |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
     let plain = |value: &Value| match value {
         Value::String(text) => text.replace('\\', "\\\\").replace('\n', "\\n"),
         value => value.to_string(),
     };
     match value {
-        Value::Object(map) => map.iter().map(|(name, value)| to_lines(value, &prefix(name))).collect(),
-        Value::Array(items) => format!("{path}={}\n", items.iter().map(plain).collect::<Vec<_>>().join(",")),
+        Value::Object(map) => {
+            map.iter().map(|(name, value)| to_lines(value, &prefix(name))).collect()
+        }
+        Value::Array(items) => {
+            format!("{path}={}\n", items.iter().map(plain).collect::<Vec<_>>().join(","))
+        }
         value => format!("{path}={}\n", plain(value)),
     }
 }
@@ -168,8 +186,10 @@ mod tests {
 
     #[test]
     fn as_lines() {
-        let value =
-            json!({"board": "hall", "addresses": ["10.0.0.7"], "settings": {"a/b": "1\n2"}, "revision": 7});
-        assert_eq!(to_lines(&value, ""), "addresses=10.0.0.7\nboard=hall\nrevision=7\nsettings/a/b=1\\n2\n");
+        let value = json!({"board": "hall", "addresses": ["10.0.0.7"], "settings": {"a/b": "1\n2"}, "revision": 7});
+        assert_eq!(
+            to_lines(&value, ""),
+            "addresses=10.0.0.7\nboard=hall\nrevision=7\nsettings/a/b=1\\n2\n"
+        );
     }
 }

@@ -7,14 +7,16 @@
 //! | `DELETE /services/web` | removes the service; with `?temporary`, only if it is a temporary service |
 //! | `PUT /services/web/pass`, `PUT /services/web/fail` with a reason | reports the service's health |
 
-use solder_base::collections::VecMap;
+use std::collections::BTreeMap;
+
 use solder_base::types::{Error, KeyRange};
 use solder_edge::services::{SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name};
 use solder_node::auth::Need;
 
-use crate::api::codec::text::{self, text_head};
+use crate::api::Api;
+use crate::api::auth::Caller;
+use crate::api::codec::text::{self, bad_request, text_head};
 use crate::api::codec::{HandlerResult, query, status};
-use crate::api::{Api, auth::Caller, codec::text::bad_request};
 use crate::http::{Closed, Exchange, decode_query};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
@@ -35,15 +37,24 @@ pub(crate) async fn handle(
         ("PUT" | "POST", [name, health @ ("pass" | "fail")]) => {
             change(api, caller, name, health, exchange).await
         }
-        (_, [] | [_] | [_, "pass" | "fail"]) => return text::method_not_allowed(exchange, ALLOW).await,
+        (_, [] | [_] | [_, "pass" | "fail"]) => {
+            return text::method_not_allowed(exchange, ALLOW).await;
+        }
         _ => return text::not_found(exchange).await,
     };
     text::send_if_error(api, result, exchange).await
 }
 
-async fn list(api: &Api, caller: &Caller, name: Option<&str>, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn list(
+    api: &Api,
+    caller: &Caller,
+    name: Option<&str>,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
     let name = name.map(validate_name).transpose().map_err(bad_request)?;
-    let prefix = name.as_ref().map_or(SERVICES_PREFIX.to_owned(), |name| format!("{SERVICES_PREFIX}{name}/"));
+    let prefix = name
+        .as_ref()
+        .map_or(SERVICES_PREFIX.to_owned(), |name| format!("{SERVICES_PREFIX}{name}/"));
     api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await?;
     let services = api.catalogue.list(prefix.as_bytes()).await?;
     let text = match &name {
@@ -61,8 +72,8 @@ async fn list(api: &Api, caller: &Caller, name: Option<&str>, exchange: &mut Exc
     Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
 }
 
-/// Reports the health of a service if `health` is `pass` or `fail`. If `health` is empty, a DELETE removes the service,
-/// and a PUT or POST registers it.
+/// Reports the health of a service if `health` is `pass` or `fail`. If `health` is empty, a DELETE
+/// removes the service, and a PUT or POST registers it.
 async fn change(
     api: &Api,
     caller: &Caller,
@@ -79,10 +90,14 @@ async fn change(
     let (request, done) = match health {
         "" if exchange.method() == "DELETE" => {
             let is_temporary = query::parse_strict(query, &["temporary"])?.flag("temporary")?;
-            let remove = if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove };
+            let remove =
+                if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove };
             (remove, "is no longer registered")
         }
-        "" => (ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?), "is registered"),
+        "" => (
+            ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?),
+            "is registered",
+        ),
         health => {
             query::parse_strict(query, &[])?;
             if health == "pass" {
@@ -92,8 +107,10 @@ async fn change(
             }
         }
     };
-    let services =
-        api.services.as_ref().ok_or_else(|| bad_request("services are not available on this board"))?;
+    let services = api
+        .services
+        .as_ref()
+        .ok_or_else(|| bad_request("services are not available on this board"))?;
     let (status, text) = match services.send(&name, request).await {
         Ok(()) => (status::OK, format!("{name} {done} on {board}\n")),
         Err(ServiceError::NotFound(what)) => (status::NOT_FOUND, format!("{what}\n")),
@@ -106,9 +123,11 @@ async fn change(
 const LIST_PARAMETERS: [&str; 2] = ["tags", "meta"];
 
 /// Merges the query and the body of a request, which may both describe the service.
-fn parse_description(query: Option<&str>, body: &str) -> Result<VecMap<String, String>, String> {
-    let mut all: VecMap<String, String> = VecMap::new();
-    for (key, value) in parse_form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?) {
+fn parse_description(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut all: BTreeMap<String, String> = BTreeMap::new();
+    for (key, value) in
+        parse_form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?)
+    {
         match all.get_mut(&key) {
             None => drop(all.insert(key, value)),
             Some(items) if LIST_PARAMETERS.contains(&&*key) => *items += &format!(",{value}"),
@@ -120,7 +139,8 @@ fn parse_description(query: Option<&str>, body: &str) -> Result<VecMap<String, S
 
 /// `port=8080&check=/health`
 fn parse_form(text: &str) -> Result<Vec<(String, String)>, String> {
-    let pairs = decode_query(text).map_err(|_| "the description has an invalid %-escape".to_owned())?;
+    let pairs =
+        decode_query(text).map_err(|_| "the description has an invalid %-escape".to_owned())?;
     Ok(pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect())
 }
 
@@ -146,7 +166,8 @@ fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
                 items.iter().map(plain).collect::<Option<Vec<_>>>().map(|items| items.join(","))
             }
             Value::Object(pairs) => {
-                let pairs = pairs.iter().map(|(key, value)| Some(format!("{key}={}", plain(value)?)));
+                let pairs =
+                    pairs.iter().map(|(key, value)| Some(format!("{key}={}", plain(value)?)));
                 pairs.collect::<Option<Vec<_>>>().map(|pairs| pairs.join(","))
             }
             value => plain(value),
@@ -154,8 +175,8 @@ fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
         let text = text.ok_or_else(|| format!("invalid value for {key}: {value}"))?;
         Ok((key.to_ascii_lowercase(), text))
     };
-    let object: serde_json::Map<String, Value> =
-        serde_json::from_str(text).map_err(|error| format!("the body is not a JSON object: {error}"))?;
+    let object: serde_json::Map<String, Value> = serde_json::from_str(text)
+        .map_err(|error| format!("the body is not a JSON object: {error}"))?;
     object.iter().map(pair).collect()
 }
 
@@ -166,9 +187,11 @@ mod tests {
     #[test]
     fn descriptions() {
         let parse = |text: &str| match parse_description(None, text) {
-            Ok(pairs) => {
-                pairs.into_iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
-            }
+            Ok(pairs) => pairs
+                .into_iter()
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect::<Vec<_>>()
+                .join(" "),
             Err(error) => error,
         };
         assert_eq!(parse("port=8080&check=%2Fhealth\n"), "check=/health port=8080");
@@ -181,7 +204,8 @@ mod tests {
         assert_eq!(parse("tags=a&meta=x=1&Tags=b&meta=y=2"), "meta=x=1,y=2 tags=a,b");
         assert_eq!(parse("port=80&port=81"), "port is given twice");
         assert!(
-            parse("port: 80").starts_with("\"port: 80\" is not a service description. Example: port=8080")
+            parse("port: 80")
+                .starts_with("\"port: 80\" is not a service description. Example: port=8080")
         );
         let both = parse_description(Some("port=80&tags=a"), r#"{"tags": ["b"]}"#).expect("right");
         assert_eq!((&*both["port"], &*both["tags"]), ("80", "a,b"));

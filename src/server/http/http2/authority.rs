@@ -1,8 +1,8 @@
 //! Replaces values of `:authority` that h2 would reject, before h2 reads them.
 //!
-//! etcd's clientv3 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379` for several addresses.
-//! Solder does not use the value. The replacement has the same length both encoded and decoded, so the frames and the
-//! HPACK tables stay as they are.
+//! etcd's clientv3 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379`
+//! for several addresses. Solder does not use the value. The replacement has the same length both
+//! encoded and decoded, so the frames and the HPACK tables stay as they are.
 //!
 //! ```text
 //!   frame   length:24 type:8 flags:8 stream:32 payload                               RFC 9113, section 4.1
@@ -28,7 +28,8 @@ const PRIORITY: u8 = 0x20;
 const STATIC_INDEX: usize = 1;
 const DYNAMIC_INDEX: usize = 62;
 
-/// The printable symbols of HPACK's canonical Huffman code, by code length from 5 bits on (RFC 7541, appendix B).
+/// The printable symbols of HPACK's canonical Huffman code, by code length from 5 bits on (RFC
+/// 7541, appendix B).
 const SYMBOLS: [&[u8]; 15] = [
     b"012aceiost",
     b" %-./3456789=A_bdfghlmnpru",
@@ -55,8 +56,8 @@ const FILLERS: [(usize, u32); 7] =
 pub(super) struct AuthorityRewriter {
     /// The number of bytes to pass through before the next frame header.
     skip: usize,
-    /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes has at most 128
-    /// entries.
+    /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes
+    /// has at most 128 entries.
     entries: u128,
 }
 
@@ -65,8 +66,8 @@ impl AuthorityRewriter {
         AuthorityRewriter { skip: PREFACE_BYTES, entries: 0 }
     }
 
-    /// Repairs `input` in place, and returns how many bytes are done. The next call must start with the remaining
-    /// bytes.
+    /// Repairs `input` in place, and returns how many bytes are done. The next call must start with
+    /// the remaining bytes.
     pub(super) fn scan(&mut self, input: &mut [u8]) -> usize {
         let mut at = 0;
         loop {
@@ -85,15 +86,18 @@ impl AuthorityRewriter {
         }
     }
 
-    /// Repairs the header block at the start of `input`, and returns the length of its frames. `None`: it is
-    /// incomplete.
+    /// Repairs the header block at the start of `input`, and returns the length of its frames.
+    /// `None`: it is incomplete.
     ///
-    /// A block is a HEADERS frame and its CONTINUATION frames. `fragments` are their payloads, without the padding and
-    /// the five priority bytes. Several fragments are joined, repaired, and copied back.
+    /// A block is a HEADERS frame and its CONTINUATION frames. `fragments` are their payloads,
+    /// without the padding and the five priority bytes. Several fragments are joined, repaired, and
+    /// copied back.
     fn repair_frames(&mut self, input: &mut [u8]) -> Option<usize> {
         let (_, mut flags, first) = parse_frame(input, 0)?;
         let padding = input.get(first.clone())?.first().filter(|_| flags & PADDED != 0);
-        let start = first.start + usize::from(padding.is_some()) + if flags & PRIORITY != 0 { 5 } else { 0 };
+        let start = first.start
+            + usize::from(padding.is_some())
+            + if flags & PRIORITY != 0 { 5 } else { 0 };
         let (mut end, text_end) =
             (first.end, first.end.saturating_sub(padding.map_or(0, |bytes| usize::from(*bytes))));
         let mut fragments = Vec::from_iter((start <= text_end).then_some(start..text_end));
@@ -116,21 +120,23 @@ impl AuthorityRewriter {
         Some(end)
     }
 
-    /// Walks the fields of an HPACK block, and repairs each literal `:authority` value. Stops with `None` at malformed
-    /// input.
+    /// Walks the fields of an HPACK block, and repairs each literal `:authority` value. Stops with
+    /// `None` at malformed input.
     fn repair_block(&mut self, block: &mut [u8]) -> Option<()> {
         let mut at = 0;
         while let Some(&first) = block.get(at) {
-            // The first bits give the field's type, and with it the width of its index. 7: an indexed field, and 5: a
-            // table size update, neither of which has a value. 6: a literal that is added to the dynamic table. 4: a
-            // literal that is not.
+            // The first bits give the field's type, and with it the width of its index. 7: an
+            // indexed field, and 5: a table size update, neither of which has a value. 6: a literal
+            // that is added to the dynamic table. 4: a literal that is not.
             let prefix_bits = [7, 6, 5].get(first.leading_zeros() as usize).copied().unwrap_or(4);
-            // Index 0 means that the name follows as a string. The dynamic table's 128 entries end before index 190.
+            // Index 0 means that the name follows as a string. The dynamic table's 128 entries end
+            // before index 190.
             let is_authority = match read_integer(block, &mut at, prefix_bits)? {
                 _ if prefix_bits == 7 || prefix_bits == 5 => continue,
                 0 => {
                     let (name, is_huffman) = read_string(block, &mut at)?;
-                    decode_string(&block[name], is_huffman).is_some_and(|name| name == b":authority")
+                    decode_string(&block[name], is_huffman)
+                        .is_some_and(|name| name == b":authority")
                 }
                 index @ DYNAMIC_INDEX..190 => self.entries >> (index - DYNAMIC_INDEX) & 1 == 1,
                 index => index == STATIC_INDEX,
@@ -147,14 +153,16 @@ impl AuthorityRewriter {
     }
 }
 
-/// The type, the flags and the payload's range of the frame at this offset. The payload may not have arrived.
+/// The type, the flags and the payload's range of the frame at this offset. The payload may not
+/// have arrived.
 fn parse_frame(input: &[u8], at: usize) -> Option<(u8, u8, Range<usize>)> {
     let [a, b, c, kind, flags, ..] = *input.get(at..)?.first_chunk::<FRAME_HEAD_BYTES>()?;
     let start = at + FRAME_HEAD_BYTES;
     Some((kind, flags, start..start + u32::from_be_bytes([0, a, b, c]) as usize))
 }
 
-/// Reads an HPACK integer that starts in the low `prefix_bits` of a byte (RFC 7541, section 5.1), and advances `at`.
+/// Reads an HPACK integer that starts in the low `prefix_bits` of a byte (RFC 7541, section 5.1),
+/// and advances `at`.
 fn read_integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(*block.get(*at)?) & mask;
@@ -200,7 +208,8 @@ fn decode_string(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Overwrites an invalid authority with a valid one that has the same number of bytes and of symbols.
+/// Overwrites an invalid authority with a valid one that has the same number of bytes and of
+/// symbols.
 fn repair_value(value: &mut [u8], is_huffman: bool) {
     let Some(text) = decode_string(value, is_huffman) else { return };
     if http::uri::Authority::try_from(&text[..]).is_ok() {
@@ -209,11 +218,13 @@ fn repair_value(value: &mut [u8], is_huffman: bool) {
     if !is_huffman {
         return value.fill(b'x');
     }
-    // For each symbol, take the longest filler that leaves 5 bits, the shortest code, for every remaining symbol.
+    // For each symbol, take the longest filler that leaves 5 bits, the shortest code, for every
+    // remaining symbol.
     let mut bits = Vec::new();
     for symbols_left in (0..text.len()).rev() {
         let available = 8 * value.len() - bits.len() - 5 * symbols_left;
-        let Some((length, code)) = FILLERS.into_iter().find(|(length, _)| *length <= available) else {
+        let Some((length, code)) = FILLERS.into_iter().find(|(length, _)| *length <= available)
+        else {
             return;
         };
         bits.extend((0..length).rev().map(|shift| (code >> shift & 1) as u8));
@@ -259,7 +270,8 @@ mod tests {
 
     /// Feeds the frames in pieces of this size.
     fn scanned(frames: &[u8], piece_bytes: usize) -> Vec<u8> {
-        let (mut repair, mut pending, mut output) = (AuthorityRewriter::new(), Vec::new(), Vec::new());
+        let (mut repair, mut pending, mut output) =
+            (AuthorityRewriter::new(), Vec::new(), Vec::new());
         for piece in [&[0; PREFACE_BYTES], frames].concat().chunks(piece_bytes) {
             pending.extend_from_slice(piece);
             let done = repair.scan(&mut pending);
@@ -280,7 +292,9 @@ mod tests {
 
     #[test]
     fn replacements_are_valid_and_have_the_same_lengths() {
-        for text in [GO, b"10.0.0.1:2379,10.0.0.2:2379", b"/tmp/a.sock", b"#", b"[::1]:1,[::2]:2", b"a b"] {
+        for text in
+            [GO, b"10.0.0.1:2379,10.0.0.2:2379", b"/tmp/a.sock", b"#", b"[::1]:1,[::2]:2", b"a b"]
+        {
             for is_huffman in [false, true] {
                 let mut value = literal(text, is_huffman).split_off(1);
                 repair_value(&mut value, is_huffman);
@@ -321,8 +335,11 @@ mod tests {
         };
         let frames = |block: &[u8], cut: usize| {
             let first = [&[3, 0, 0, 0, 0, 9][..], &block[..cut], &[0; 3]].concat();
-            let data =
-                framed(0, 0, &framed(HEADERS, END_HEADERS, &[&[0x01][..], &literal(GO, false)].concat()));
+            let data = framed(
+                0,
+                0,
+                &framed(HEADERS, END_HEADERS, &[&[0x01][..], &literal(GO, false)].concat()),
+            );
             [
                 data,
                 framed(HEADERS, PADDED | PRIORITY, &first),

@@ -6,9 +6,11 @@
 //!
 //! Memory is bounded by back-pressure. These rules keep one stream from blocking the others:
 //!
-//! - A large request waits for its share of memory. Data that it receives while waiting does not count against the
-//!   connection's flow-control window. While much data is held this way, each stream gets only a narrow window.
-//! - Streams take turns to hand small chunks to h2, which buffers whatever the socket does not accept.
+//! - A large request waits for its share of memory. Data that it receives while waiting does not
+//!   count against the connection's flow-control window. While much data is held this way, each
+//!   stream gets only a narrow window.
+//! - Streams take turns to hand small chunks to h2, which buffers whatever the socket does not
+//!   accept.
 //! - A stream is reset only if its client has stalled while others wait for its memory.
 
 mod authority;
@@ -17,29 +19,37 @@ mod transport;
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
+use std::net::IpAddr;
+use std::pin::pin;
+use std::rc::Rc;
 use std::task::{Poll, Waker};
-use std::{net::IpAddr, pin::pin, rc::Rc, time::Duration};
+use std::time::Duration;
 
 use async_io::Timer;
 use bytes::Bytes;
 use futures_lite::future::or;
 use h2::server::Builder;
 use smol::LocalExecutor;
-
-pub use self::stream::{MessageProgress, Stream};
-use self::{stream::ConnectionProgress, transport::Http2Transport};
-use super::socket::{ClientSocket, Phase};
-use super::{Handler, Limits, connection::Connection, shared::ServerState};
 use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
+
+use self::stream::ConnectionProgress;
+pub use self::stream::{MessageProgress, Stream};
+use self::transport::Http2Transport;
+use super::connection::Connection;
+use super::shared::ServerState;
+use super::socket::{ClientSocket, Phase};
+use super::{Handler, Limits};
 
 /// The streams that a client may have open on one connection. Clients queue further calls.
 const STREAMS_MAX: u32 = 1024;
 
-/// At most one connection in this many may use HTTP/2. Each takes about 20 KB, compared with 1 KB for HTTP/1.1.
+/// At most one connection in this many may use HTTP/2. Each takes about 20 KB, compared with 1 KB
+/// for HTTP/1.1.
 const CONNECTIONS_DIVISOR: usize = 4;
 
-/// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max` streams in total.
+/// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max`
+/// streams in total.
 const STREAM_BYTES: usize = 4 << 10;
 const STREAMS_PER_CONNECTION: usize = 16;
 
@@ -72,7 +82,8 @@ pub(super) struct Http2Budgets {
 
 impl Http2Budgets {
     pub(super) fn new(limits: &Limits) -> Http2Budgets {
-        let streams = (limits.connections_max * STREAMS_PER_CONNECTION).max(2 * STREAMS_MAX as usize);
+        let streams =
+            (limits.connections_max * STREAMS_PER_CONNECTION).max(2 * STREAMS_MAX as usize);
         Http2Budgets {
             connections: Budget::new((limits.connections_max / CONNECTIONS_DIVISOR).max(1)),
             streams: Budget::new(streams.saturating_mul(STREAM_BYTES)),
@@ -101,8 +112,8 @@ struct Http2Session {
 }
 
 impl Http2Session {
-    /// Records that a waiting request now holds `now` bytes instead of `before`, and wakes the connection's task to
-    /// adjust the windows.
+    /// Records that a waiting request now holds `now` bytes instead of `before`, and wakes the
+    /// connection's task to adjust the windows.
     fn update_held(&self, before: usize, now: usize) {
         for held in [&self.held, &self.shared.http2.held] {
             held.set(held.get() + now - before);
@@ -110,13 +121,18 @@ impl Http2Session {
         self.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data would block the
-    /// requests that they are waiting for.
+    /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data
+    /// would block the requests that they are waiting for.
     ///
-    /// Stream windows become narrow if this connection holds such data and the server's total exceeds
-    /// `NARROW_THRESHOLD_BYTES`. They stay narrow until this connection holds none. The connection's window is left
-    /// alone while a needed narrowing has not been applied, or if the held data is excessive.
-    fn adjust_windows(&self, h2: &mut h2::server::Connection<Http2Transport, Bytes>, is_narrow: &mut bool) {
+    /// Stream windows become narrow if this connection holds such data and the server's total
+    /// exceeds `NARROW_THRESHOLD_BYTES`. They stay narrow until this connection holds none. The
+    /// connection's window is left alone while a needed narrowing has not been applied, or if the
+    /// held data is excessive.
+    fn adjust_windows(
+        &self,
+        h2: &mut h2::server::Connection<Http2Transport, Bytes>,
+        is_narrow: &mut bool,
+    ) {
         let (held, budgets) = (self.held.get(), &self.shared.http2);
         let wants_narrow = held > 0 && (*is_narrow || budgets.held.get() > NARROW_THRESHOLD_BYTES);
         let window = if wants_narrow { NARROW_WINDOW } else { STREAM_WINDOW };
@@ -142,14 +158,17 @@ fn builder() -> Builder {
         .max_frame_size(FRAME_BYTES as u32)
         .max_send_buffer_size(STREAM_WINDOW as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
-        // A cancelled call takes at least 25 bytes, and all calls are accepted before the next turn.
+        // A cancelled call takes at least 25 bytes, and all calls are accepted before the next
+        // turn.
         .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
-        // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with keep-alives of 8 bytes.
+        // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with
+        // keep-alives of 8 bytes.
         .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
-        // This counts over the life of a connection. It includes calls that were sent before the client knew
-        // `STREAMS_MAX`.
+        // This counts over the life of a connection. It includes calls that were sent before the
+        // client knew `STREAMS_MAX`.
         .max_local_error_reset_streams(Some(64 * STREAMS_MAX as usize))
-        // Late frames are ignored for this many streams that the server has ended, and for this long.
+        // Late frames are ignored for this many streams that the server has ended, and for this
+        // long.
         .max_concurrent_reset_streams(STREAMS_MAX as usize)
         .reset_stream_duration(Duration::from_secs(10));
     builder
@@ -185,7 +204,10 @@ pub(super) async fn run<H: Handler>(
     session.queued.take();
     match result {
         Err(error) if error.is_go_away() => {
-            shared.warn("goaway", format_args!("gRPC connection from {from} ended with GOAWAY: {error}"));
+            shared.warn(
+                "goaway",
+                format_args!("gRPC connection from {from} ended with GOAWAY: {error}"),
+            );
         }
         Err(error) => log::debug!("gRPC connection from {from} ended: {error}"),
         Ok(()) => {}
@@ -194,8 +216,8 @@ pub(super) async fn run<H: Handler>(
 
 /// Drives the connection, and spawns a task for each request. Sends GOAWAY when the server stops.
 ///
-/// A connection without a slot is not *admitted*. It is served only to tell the client why its call is rejected, and
-/// gets GOAWAY after its first request or after `head_timeout`.
+/// A connection without a slot is not *admitted*. It is served only to tell the client why its call
+/// is rejected, and gets GOAWAY after its first request or after `head_timeout`.
 async fn accept_streams(
     session: &Rc<Http2Session>,
     transport: Http2Transport,
@@ -206,14 +228,19 @@ async fn accept_streams(
     let mut h2 = Box::pin(builder().handshake(transport)).await?;
     shared.set_phase(&session.socket, Phase::Streams);
     let mut closing = pin!(or(shared.stopped(), async {
-        if is_admitted { pending().await } else { _ = Timer::after(shared.limits.head_timeout).await }
+        if is_admitted {
+            pending().await
+        } else {
+            _ = Timer::after(shared.limits.head_timeout).await
+        }
     }));
     let (mut is_narrow, mut is_closing, mut must_close) = (false, false, false);
     poll_fn(|context| {
         session.waker.set(Some(context.waker().clone()));
         loop {
             if !is_closing && (must_close || closing.as_mut().poll(context).is_ready()) {
-                let reason = if is_admitted { "the server is stopping" } else { "too many connections" };
+                let reason =
+                    if is_admitted { "the server is stopping" } else { "too many connections" };
                 log::debug!("sending GOAWAY to the gRPC client at {}: {reason}", session.from);
                 is_closing = true;
                 h2.graceful_shutdown();
@@ -225,7 +252,8 @@ async fn accept_streams(
                     if response.poll_reset(context).is_pending() {
                         spawn(Stream::new(request, response, session.clone()));
                     }
-                    // The client's next call then gets a new connection, for which there may be a slot.
+                    // The client's next call then gets a new connection, for which there may be a
+                    // slot.
                     must_close = !is_admitted;
                 }
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
@@ -233,7 +261,8 @@ async fn accept_streams(
             }
         }
         session.read_quota.set(READ_QUOTA_BYTES);
-        // Unless the socket is full, h2 has written all queued chunks, so release their shares of `queue`.
+        // Unless the socket is full, h2 has written all queued chunks, so release their shares of
+        // `queue`.
         if session.socket.phase() != Phase::Write {
             session.queued.take();
         }

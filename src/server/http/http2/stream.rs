@@ -1,24 +1,30 @@
 //! One HTTP/2 request and its response.
 //!
-//! A large message needs a *share*: a reservation from the server's memory budget. A stream has no fixed timeout. It
-//! fails only if its client stalls while the stream's memory is *contended*, which means that other requests are
-//! waiting for it.
+//! A large message needs a *share*: a reservation from the server's memory budget. A stream has no
+//! fixed timeout. It fails only if its client stalls while the stream's memory is *contended*,
+//! which means that other requests are waiting for it.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
 use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
-use std::{borrow::Cow, future::poll_fn, rc::Rc};
 
 use async_io::Timer;
 use bytes::Bytes;
 use futures_lite::future::or;
-use h2::{Reason, RecvStream, SendStream, server::SendResponse};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
-use solder_base::{budget::BudgetPermit, signal::returning};
+use h2::server::SendResponse;
+use h2::{Reason, RecvStream, SendStream};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use solder_base::budget::BudgetPermit;
+use solder_base::signal::returning;
 
 use super::{FRAME_BYTES, Http2Session, STREAM_BYTES};
+use crate::http::limits::PROGRESS_BYTES_MIN;
 use crate::http::requester::{Headers, Requester};
-use crate::http::{Backpressure, BodyError, Closed, limits::PROGRESS_BYTES_MIN};
+use crate::http::{Backpressure, BodyError, Closed};
 
 /// What h2 allocates for each frame in its queue.
 const FRAME_OVERHEAD_BYTES: usize = 320;
@@ -31,11 +37,13 @@ const TOO_MANY_CONNECTIONS: &str =
 const TOO_MANY_STREAMS: &str =
     "too many open gRPC calls: close some watches, or raise the server's --max-connections";
 
-/// The handler's interface to one HTTP/2 request. It accounts for the memory that the request and response hold.
+/// The handler's interface to one HTTP/2 request. It accounts for the memory that the request and
+/// response hold.
 pub struct Stream {
     head: Parts,
     input: RecvStream,
-    /// Data received while the request waited for memory. Its flow-control capacity has not been released yet.
+    /// Data received while the request waited for memory. Its flow-control capacity has not been
+    /// released yet.
     held: Vec<u8>,
     response: SendResponse<Bytes>,
     /// Set once the response has begun.
@@ -62,14 +70,16 @@ impl Stream {
         Stream { head, input, held, response, output: None, session, slot, share }
     }
 
-    /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only three quarters of the
-    /// stream slots, which leaves the rest for short calls.
+    /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only
+    /// three quarters of the stream slots, which leaves the rest for short calls.
     pub fn check_limits(&self, is_long: bool) -> Result<(), &'static str> {
         let Http2Session { shared, from, slot, .. } = &*self.session;
         let streams = &shared.http2.streams;
         let reason = match (slot, &self.slot) {
             (None, _) => TOO_MANY_CONNECTIONS,
-            (_, Some(_)) if !is_long || streams.used() <= streams.capacity() / 4 * 3 => return Ok(()),
+            (_, Some(_)) if !is_long || streams.used() <= streams.capacity() / 4 * 3 => {
+                return Ok(());
+            }
             _ => TOO_MANY_STREAMS,
         };
         shared.warn(reason, format_args!("refused a gRPC client at {from}: {reason}"));
@@ -115,8 +125,9 @@ impl Stream {
     pub(crate) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.hold_memory(None);
         let Stream { input, held, session, .. } = self;
-        // Keep receiving during the wait, and record the bytes as held, so that they do not use up the window that all
-        // streams of the connection share. This future completes only if the stream fails.
+        // Keep receiving during the wait, and record the bytes as held, so that they do not use up
+        // the window that all streams of the connection share. This future completes only if the
+        // stream fails.
         let collect = poll_fn(|context| {
             loop {
                 match ready!(input.poll_data(context)) {
@@ -138,7 +149,8 @@ impl Stream {
         self.session.shared.is_stopping()
     }
 
-    /// Returns some received bytes. `None`: the client sends no more, or the server is stopping. Cancel-safe.
+    /// Returns some received bytes. `None`: the client sends no more, or the server is stopping.
+    /// Cancel-safe.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Closed> {
         let bytes = if self.held.is_empty() {
             let stopped = returning(self.session.shared.stopped(), None);
@@ -154,18 +166,24 @@ impl Stream {
         Ok(Some(bytes))
     }
 
-    /// Like `receive`, for the rest of a partial message. Fails if the client stalls while others need its memory.
-    pub async fn receive_rest(&mut self, progress: &mut MessageProgress) -> Result<Option<Bytes>, Closed> {
+    /// Like `receive`, for the rest of a partial message. Fails if the client stalls while others
+    /// need its memory.
+    pub async fn receive_rest(
+        &mut self,
+        progress: &mut MessageProgress,
+    ) -> Result<Option<Bytes>, Closed> {
         let (session, share) = (self.session.clone(), self.share.borrow().clone());
         // The client could not send while this message waited for memory.
         let since = *progress.since.get_or_insert_with(|| session.receiving.record(Instant::now()));
         let is_contended = || share.as_deref().is_some_and(BudgetPermit::has_waiters);
-        let bytes = or(self.receive(), session.receiving.stalled(&session, since, is_contended)).await?;
+        let bytes =
+            or(self.receive(), session.receiving.stalled(&session, since, is_contended)).await?;
         progress.record(&session.receiving, bytes.as_ref().map_or(0, Bytes::len));
         Ok(bytes)
     }
 
-    /// Returns when the client cancels this request or disconnects, or when the server stops. Cancel-safe.
+    /// Returns when the client cancels this request or disconnects, or when the server stops.
+    /// Cancel-safe.
     pub async fn cancelled(&mut self) {
         let cancelled = poll_fn(|cx| match &mut self.output {
             Some(output) => output.poll_reset(cx),
@@ -201,7 +219,8 @@ impl Stream {
         self.response.send_response(response, is_end).map_err(|_| Closed)
     }
 
-    /// Sends a part of the body. Borrowed bytes must be covered by the share that `hold_memory` was given.
+    /// Sends a part of the body. Borrowed bytes must be covered by the share that `hold_memory` was
+    /// given.
     ///
     /// h2 gets copies of small chunks, so a large message is freed as soon as this returns.
     pub async fn send(&mut self, mut bytes: Cow<'_, [u8]>) -> Result<(), Closed> {
@@ -209,25 +228,29 @@ impl Stream {
         let output = self.output.as_mut().expect("the response has begun");
         let unsent_bytes = if share.is_some() { length.min(FRAME_BYTES) } else { length };
         let unsent = session.shared.track_unsent(None, unsent_bytes);
-        // Others are waiting for this message's share, or its data counts as unsent while the server has too much.
+        // Others are waiting for this message's share, or its data counts as unsent while the
+        // server has too much.
         let is_contended = || {
             share.as_deref().is_some_and(BudgetPermit::has_waiters)
                 || unsent.is_some() && !session.shared.has_capacity()
         };
         let (mut sent, mut progress) = (0, MessageProgress::default());
         while sent < length {
-            // Each round waits for the client's flow-control window, then for space in the connection's queue, and
-            // sends at most one frame.
+            // Each round waits for the client's flow-control window, then for space in the
+            // connection's queue, and sends at most one frame.
             let wanted = (length - sent).min(FRAME_BYTES);
             let since = *progress.since.get_or_insert_with(Instant::now);
             output.reserve_capacity(wanted);
             if output.capacity() == 0 {
-                let capacity =
-                    async { poll_fn(|cx| output.poll_capacity(cx)).await.and_then(Result::ok).ok_or(Closed) };
+                let capacity = async {
+                    poll_fn(|cx| output.poll_capacity(cx)).await.and_then(Result::ok).ok_or(Closed)
+                };
                 // Boxed, because most responses do not wait.
-                or(capacity, Box::pin(session.sending.stalled(session, since, is_contended))).await?;
+                or(capacity, Box::pin(session.sending.stalled(session, since, is_contended)))
+                    .await?;
             }
-            let queued = session.queue.acquire(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
+            let queued =
+                session.queue.acquire(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
             // The client may have reduced the window during the wait.
             let chunk = match output.capacity().min(queued.bytes() - FRAME_OVERHEAD_BYTES) {
                 0 => continue,
@@ -236,7 +259,10 @@ impl Stream {
             };
             sent += chunk.len();
             // Finishing a message counts as progress, however small its last chunk is.
-            progress.record(&session.sending, if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() });
+            progress.record(
+                &session.sending,
+                if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() },
+            );
             output.send_data(chunk.into(), false).map_err(|_| Closed)?;
             session.queued.borrow_mut().push(queued);
         }
@@ -249,8 +275,8 @@ impl Stream {
         output.send_trailers(header_map(trailers)).map_err(|_| Closed)
     }
 
-    /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat it (RFC 9113,
-    /// section 8.7).
+    /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat
+    /// it (RFC 9113, section 8.7).
     pub(super) fn abort(&mut self) {
         self.response.send_reset(Reason::INTERNAL_ERROR);
     }
@@ -278,7 +304,8 @@ fn header_map(headers: &[(&'static str, &str)]) -> HeaderMap {
 /// The progress of one message.
 #[derive(Default)]
 pub struct MessageProgress {
-    /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been transferred.
+    /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been
+    /// transferred.
     since: Option<Instant>,
     bytes: usize,
 }
@@ -295,7 +322,8 @@ impl MessageProgress {
 /// The progress of a connection in one direction.
 pub(super) struct ConnectionProgress {
     last_progress: Cell<Instant>,
-    /// The latest start time of any completed wait. A stream that has been waiting since earlier was overtaken.
+    /// The latest start time of any completed wait. A stream that has been waiting since earlier
+    /// was overtaken.
     served_since: Cell<Instant>,
 }
 
@@ -311,10 +339,11 @@ impl ConnectionProgress {
         self.last_progress.get()
     }
 
-    /// Fails once the client has stalled a stream and other requests need its memory. The wait began at `since`.
+    /// Fails once the client has stalled a stream and other requests need its memory. The wait
+    /// began at `since`.
     ///
-    /// On a slow link, a stream may wait a long time for its turn. It counts as stalled only if another stream overtook
-    /// it, or if the whole connection makes no progress.
+    /// On a slow link, a stream may wait a long time for its turn. It counts as stalled only if
+    /// another stream overtook it, or if the whole connection makes no progress.
     async fn stalled<T>(
         &self,
         session: &Http2Session,
@@ -326,8 +355,11 @@ impl ConnectionProgress {
             Timer::after(since.elapsed().clamp(timeout / 40, timeout / 10)).await;
             let is_overtaken = since.elapsed() >= timeout && self.served_since.get() > since;
             if is_contended() && (is_overtaken || self.last_progress.get().elapsed() >= timeout) {
-                let (from, reason) = (session.from, "it has stalled, and other clients need its memory");
-                session.shared.warn("stalled", format_args!("aborted a gRPC call from {from}: {reason}"));
+                let (from, reason) =
+                    (session.from, "it has stalled, and other clients need its memory");
+                session
+                    .shared
+                    .warn("stalled", format_args!("aborted a gRPC call from {from}: {reason}"));
                 return Err(Closed);
             }
         }

@@ -1,12 +1,15 @@
-//! Adapts a client's socket to the tokio I/O traits that h2 requires. The traits do not need the tokio runtime.
+//! Adapts a client's socket to the tokio I/O traits that h2 requires. The traits do not need the
+//! tokio runtime.
 
 use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
-use std::{pin::Pin, rc::Rc};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{FRAME_BYTES, Http2Session, authority::AuthorityRewriter};
+use super::authority::AuthorityRewriter;
+use super::{FRAME_BYTES, Http2Session};
 use crate::http::socket::Phase;
 
 /// Most requests are short. The buffer is larger only while more data keeps arriving.
@@ -18,7 +21,8 @@ pub(super) struct Http2Transport {
     /// The range of `input` that h2 may read. Any bytes after it are an incomplete header block.
     ready: std::ops::Range<usize>,
     rewriter: AuthorityRewriter,
-    /// True if the last read emptied the socket. h2 tries to read after each response, and this saves the system call.
+    /// True if the last read emptied the socket. h2 tries to read after each response, and this
+    /// saves the system call.
     is_drained: bool,
 }
 
@@ -75,7 +79,11 @@ impl AsyncRead for Http2Transport {
 }
 
 impl AsyncWrite for Http2Transport {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
@@ -85,7 +93,9 @@ impl AsyncWrite for Http2Transport {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, .. } = &*self.session;
-        shared.poll_output(socket, cx, || socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes)))
+        shared.poll_output(socket, cx, || {
+            socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes))
+        })
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -2,7 +2,8 @@
 
 use std::io::Write as _;
 
-use flate2::{Compression, write::GzEncoder};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use smol::{LocalExecutor, Timer};
 
 use super::*;
@@ -25,7 +26,8 @@ async fn together<T>(
     call: impl AsyncFn(Connection, usize) -> T,
 ) -> Vec<T> {
     let executor = LocalExecutor::new();
-    let tasks: Vec<_> = (0..count).map(|number| executor.spawn(call(connection.clone(), number))).collect();
+    let tasks: Vec<_> =
+        (0..count).map(|number| executor.spawn(call(connection.clone(), number))).collect();
     let mut results = Vec::new();
     for task in tasks {
         results.push(executor.run(task).await);
@@ -44,7 +46,10 @@ fn clients_that_read_get_all_large_responses() {
     json::<rpc::PutResponse>(&server, "/v3/kv/put", &put("large", vec![b'x'; 1_000_000]));
     run(&server, async |connection| {
         let txn = async |mut connection: Connection, number: usize| {
-            connection.unary::<rpc::TxnResponse>(TXN, &put_and_get(&number.to_string())).await.map(drop)
+            connection
+                .unary::<rpc::TxnResponse>(TXN, &put_and_get(&number.to_string()))
+                .await
+                .map(drop)
         };
         assert_eq!(together(&connection, 40, txn).await, vec![Ok(()); 40]);
     });
@@ -56,7 +61,9 @@ fn all_watchers_get_a_large_event() {
     run(&server, async |mut connection| {
         let mut watches = Vec::new();
         for _ in 0..50 {
-            watches.push(connection.call(WATCH, &[], framed(&proto::encode(&watch("a", 1))), false).await);
+            watches.push(
+                connection.call(WATCH, &[], framed(&proto::encode(&watch("a", 1))), false).await,
+            );
         }
         connection.unary::<rpc::PutResponse>(PUT, &put("a", vec![b'x'; 1_000_000])).await.unwrap();
         for mut watch in watches {
@@ -71,7 +78,8 @@ fn all_watchers_get_a_large_event() {
 #[test]
 fn large_puts_on_one_connection_do_not_block_each_other() {
     // No stream is given up in time to resolve a deadlock.
-    let limits = Limits { bodies_bytes_max: 500_000, body_timeout: 10 * PATIENCE, ..Limits::default() };
+    let limits =
+        Limits { bodies_bytes_max: 500_000, body_timeout: 10 * PATIENCE, ..Limits::default() };
     let server = Server::with_limits(limits);
     run(&server, async |connection| {
         let put = async |mut connection: Connection, number: usize| {
@@ -87,7 +95,8 @@ fn large_puts_on_one_connection_do_not_block_each_other() {
     });
 }
 
-/// A stream that is not read stays open until others need its memory. Then it ends with a code that clients do not retry.
+/// A stream that is not read stays open until others need its memory. Then it ends with a code that
+/// clients do not retry.
 #[test]
 fn a_stalled_write_is_aborted_only_for_others_and_not_as_refused() {
     let body_timeout = Duration::from_millis(500);
@@ -99,7 +108,8 @@ fn a_stalled_write_is_aborted_only_for_others_and_not_as_refused() {
         Timer::after(3 * body_timeout).await;
         assert!(paused.response::<rpc::TxnResponse>().await.is_ok());
 
-        // Their responses need more than all the memory, so the last ones begin only after some were aborted.
+        // Their responses need more than all the memory, so the last ones begin only after some
+        // were aborted.
         let mut stalled = Vec::new();
         for _ in 0..14 {
             stalled.push(connection.call(TXN, &[], request.clone(), true).await);
@@ -118,17 +128,26 @@ fn bursts_of_cancelled_calls_and_tiny_messages_keep_the_connection() {
     let server = Server::start();
     run(&server, async |mut connection| {
         let lease = rpc::LeaseGrantRequest { ttl: 600, id: 7 };
-        connection.unary::<rpc::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", &lease).await.unwrap();
+        connection
+            .unary::<rpc::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", &lease)
+            .await
+            .unwrap();
         let renewal = framed(&proto::encode(&rpc::LeaseKeepAliveRequest { id: 7 }));
-        let mut renewals =
-            connection.call("/etcdserverpb.Lease/LeaseKeepAlive", &[], renewal.clone(), false).await;
+        let mut renewals = connection
+            .call("/etcdserverpb.Lease/LeaseKeepAlive", &[], renewal.clone(), false)
+            .await;
         for _ in 0..4000 {
             renewals.requests.send_data(renewal.clone(), false).unwrap();
         }
         for _ in 0..3000 {
             poll_fn(|cx| connection.requests.poll_ready(cx)).await.unwrap();
             let request = Request::post(format!("http://board{RANGE}")).body(()).unwrap();
-            connection.requests.send_request(request, false).unwrap().1.send_reset(h2::Reason::CANCEL);
+            connection
+                .requests
+                .send_request(request, false)
+                .unwrap()
+                .1
+                .send_reset(h2::Reason::CANCEL);
         }
         for _ in 0..=4000 {
             assert_eq!(renewals.response::<rpc::LeaseKeepAliveResponse>().await.unwrap().id, 7);
@@ -184,13 +203,18 @@ fn long_lists_are_rejected_while_they_are_decoded() {
 #[test]
 fn a_connection_too_many_is_told_why() {
     let server = Server::with_limits(Limits { connections_max: 4, ..Limits::default() });
-    let ask =
-        async |mut connection: Connection| connection.unary::<rpc::RangeResponse>(RANGE, &get("a")).await;
+    let ask = async |mut connection: Connection| {
+        connection.unary::<rpc::RangeResponse>(RANGE, &get("a")).await
+    };
     run(&server, async |first| {
         ask(first.clone()).await.unwrap();
         let (code, message) =
-            std::thread::scope(|scope| scope.spawn(|| run(&server, ask)).join().unwrap()).unwrap_err();
-        assert!(code == RESOURCE_EXHAUSTED && message.contains("--max-connections"), "{code} {message}");
+            std::thread::scope(|scope| scope.spawn(|| run(&server, ask)).join().unwrap())
+                .unwrap_err();
+        assert!(
+            code == RESOURCE_EXHAUSTED && message.contains("--max-connections"),
+            "{code} {message}"
+        );
         ask(first).await.unwrap();
     });
 }
@@ -202,7 +226,9 @@ fn the_number_of_watch_streams_is_bounded() {
     let open = async |connection: &mut Connection, count| {
         let mut watches = Vec::new();
         for _ in 0..count {
-            watches.push(connection.call(WATCH, &[], framed(&proto::encode(&watch("a", 1))), false).await);
+            watches.push(
+                connection.call(WATCH, &[], framed(&proto::encode(&watch("a", 1))), false).await,
+            );
         }
         watches
     };

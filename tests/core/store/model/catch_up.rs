@@ -1,6 +1,6 @@
-//! One seed: a board that is far behind gets the store's content from two senders in turns, while these apply, flush and remove,
-//! and all of them crash now and then. At the end it must have the same content as the senders. Then it becomes a sender itself,
-//! for one of those two.
+//! One seed: a board that is far behind gets the store's content from two senders in turns, while
+//! these apply, flush and remove, and all of them crash now and then. At the end it must have the
+//! same content as the senders. Then it becomes a sender itself, for one of those two.
 
 use solder_base::types::*;
 use solder_core::store::*;
@@ -67,7 +67,9 @@ impl Scene {
             self.flush_some();
         }
         self.apply_in_part(self.receiver);
-        if self.boards[self.receiver].store.applied() == self.boards[self.senders[0]].store.applied() {
+        if self.boards[self.receiver].store.applied()
+            == self.boards[self.senders[0]].store.applied()
+        {
             // Transfers are only for boards that are behind.
             self.apply_one();
         }
@@ -94,7 +96,9 @@ impl Scene {
     fn apply_in_part(&mut self, board: Who) {
         let Subject { store, .. } = &mut self.boards[board];
         let (applied, entries) = (store.applied().index.0 as usize, self.machine.log.entries.len());
-        self.machine.log.replay_up_to(store, (applied + self.machine.chance.rng.usize(..4)).min(entries));
+        self.machine
+            .log
+            .replay_up_to(store, (applied + self.machine.chance.rng.usize(..4)).min(entries));
         for _ in 0..self.machine.chance.rng.usize(..4) {
             let next = self.machine.log.entries.get(store.applied().index.0 as usize);
             if let Some(entry) = next
@@ -155,14 +159,19 @@ impl Scene {
             return false;
         }
         if self.machine.chance.one_in(10) {
-            // The slice is lost. The receiver must accept neither the next one nor a tail in its place.
+            // The slice is lost. The receiver must accept neither the next one nor a tail in its
+            // place.
             let lost = !slice.records.is_empty();
-            let next = self.boards[sender].store.transfer_slice(slice.next, bytes_max).expect("readable");
+            let next =
+                self.boards[sender].store.transfer_slice(slice.next, bytes_max).expect("readable");
             let receiver = &mut self.boards[self.receiver].store;
             assert!(!lost || receiver.receive_slice(&next).expect("room") < slice.next);
             if let Some(tail) = tail.filter(|_| lost) {
                 let end = receiver.receive_finish(&tail).expect("room");
-                assert!(matches!(end, ReceiveResult::SliceMissing | ReceiveResult::SenderBehind), "{end:?}");
+                assert!(
+                    matches!(end, ReceiveResult::SliceMissing | ReceiveResult::SenderBehind),
+                    "{end:?}"
+                );
             }
             return false;
         }
@@ -209,7 +218,8 @@ impl Scene {
     }
 
     fn finish(&mut self, sender: Who, tail: &TransferTail) -> bool {
-        if self.boards[self.receiver].store.receive_finish(tail).expect("room") == ReceiveResult::SenderBehind
+        if self.boards[self.receiver].store.receive_finish(tail).expect("room")
+            == ReceiveResult::SenderBehind
         {
             // The sender will have applied more when it is asked again.
             self.machine.log.replay(&mut self.boards[sender].store);
@@ -257,7 +267,10 @@ impl Scene {
         self.compact_all();
         self.check_equal();
         let counts = self.boards.each_ref().map(count);
-        assert!(counts.iter().all(|count| *count == counts[0]), "records that are never removed: {counts:?}");
+        assert!(
+            counts.iter().all(|count| *count == counts[0]),
+            "records that are never removed: {counts:?}"
+        );
     }
 
     fn check_equal(&mut self) {
@@ -268,7 +281,11 @@ impl Scene {
         for revision in oldest..=self.machine.model.revision.0 {
             let revision = Revision(revision);
             let expected = hash(&self.boards[0].store, revision, LIMITS);
-            assert_eq!(hash(&self.boards[self.receiver].store, revision, LIMITS), expected, "at {revision}");
+            assert_eq!(
+                hash(&self.boards[self.receiver].store, revision, LIMITS),
+                expected,
+                "at {revision}"
+            );
         }
         for _ in 0..40 {
             self.machine.check_all(&self.boards[self.receiver].store);
@@ -282,8 +299,8 @@ impl Scene {
         }
     }
 
-    /// Compacts twice, because a tombstone at the compacted revision is removed only by the next compaction. Then waits for
-    /// removal.
+    /// Compacts twice, because a tombstone at the compacted revision is removed only by the next
+    /// compaction. Then waits for removal.
     fn compact_all(&mut self) {
         for key in ["x", "y"] {
             let put = PutRequest { key: key.into(), ..PutRequest::default() };

@@ -1,4 +1,5 @@
-//! Commands and reads drawn from a seed. The set of keys is small, so that commands often concern the same keys.
+//! Commands and reads drawn from a seed. The set of keys is small, so that commands often concern
+//! the same keys.
 
 use fastrand::Rng;
 use solder_base::types::*;
@@ -96,13 +97,15 @@ impl Chance {
     }
 
     pub(crate) fn read(&mut self, newest: Revision) -> RangeRequest {
-        let mut bound = |rare: u32| if self.one_in(rare) { self.revision(newest) } else { Revision(0) };
+        let mut bound =
+            |rare: u32| if self.one_in(rare) { self.revision(newest) } else { Revision(0) };
         let (min_mod, max_mod, min_create, max_create) = (bound(8), bound(8), bound(8), bound(8));
         RangeRequest {
             range: self.range(),
             limit: if self.rng.bool() { self.rng.i64(-1..6) } else { 0 },
             revision: self.revision(newest),
-            sort_order: [SortOrder::None, SortOrder::Ascend, SortOrder::Descend][self.rng.usize(..3)],
+            sort_order: [SortOrder::None, SortOrder::Ascend, SortOrder::Descend]
+                [self.rng.usize(..3)],
             sort_target: [
                 SortTarget::Key,
                 SortTarget::Version,
@@ -166,12 +169,19 @@ impl Chance {
             55..=58 => Command::LeaseGrant { id: self.lease(), ttl_s: self.rng.i64(1..100) },
             59 | 60 => Command::LeaseRevoke { id: self.lease(), only_in },
             61 => Command::LeaseCheckpoint {
-                leases: (0..3).map(|n| LeaseRemaining { id: self.lease(), remaining_s: n }).collect(),
+                leases: (0..3)
+                    .map(|n| LeaseRemaining { id: self.lease(), remaining_s: n })
+                    .collect(),
                 only_in,
             },
             62 => Command::Alarm(AlarmRequest {
-                // `Deactivate` is drawn more often than `Activate`, because little happens while an alarm is active.
-                action: if self.one_in(6) { AlarmAction::Activate } else { AlarmAction::Deactivate },
+                // `Deactivate` is drawn more often than `Activate`, because little happens while an
+                // alarm is active.
+                action: if self.one_in(6) {
+                    AlarmAction::Activate
+                } else {
+                    AlarmAction::Deactivate
+                },
                 member: NodeId(1),
                 kind: if self.rng.bool() { AlarmKind::NoSpace } else { AlarmKind::Corrupt },
             }),
@@ -184,7 +194,8 @@ impl Chance {
         }
     }
 
-    /// Commands about members, of which some do not exist. No member has the id 0; its row holds the cluster's settings.
+    /// Commands about members, of which some do not exist. No member has the id 0; its row holds
+    /// the cluster's settings.
     fn about_members(&mut self) -> Command {
         let member = NodeId(self.rng.u64(..5));
         match self.rng.u8(..9) {

@@ -1,17 +1,15 @@
-//! Runs one seed: two stores apply the same entries, and each flushes, crashes and compacts at its own times.
+//! Runs one seed: two stores apply the same entries, and each flushes, crashes and compacts at its
+//! own times.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::Arc,
-};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 
 use solder_base::types::*;
-use solder_core::{
-    snapshot::{SnapshotCursor, SnapshotScope, next_chunk},
-    store::*,
-};
+use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
+use solder_core::store::*;
 
-use super::{chance::Chance, reference::Model};
+use super::chance::Chance;
+use super::reference::Model;
 
 const OPERATIONS: u64 = 800;
 
@@ -42,7 +40,11 @@ impl Subject {
             // The map is so small that it has to grow.
             (
                 dir.expect("a directory"),
-                LmdbOptions { map_bytes: 1 << 16, headroom_bytes: 1 << 16, ..LmdbOptions::default() },
+                LmdbOptions {
+                    map_bytes: 1 << 16,
+                    headroom_bytes: 1 << 16,
+                    ..LmdbOptions::default()
+                },
             )
         });
         let backend = open_backend(&twin, lmdb.as_ref());
@@ -52,11 +54,16 @@ impl Subject {
         Subject { store, backend, twin, options, crashes: 0, lmdb }
     }
 
-    /// A flush that may end well, find the disk full, or be interrupted. True if the store has crashed.
+    /// A flush that may end well, find the disk full, or be interrupted. True if the store has
+    /// crashed.
     pub(crate) fn flush(&mut self, chance: &mut Chance) -> bool {
-        let applied = self.store.partly_applied().map_or(self.store.applied(), |(entry, _)| entry).index;
-        let durable =
-            Index(applied.0.saturating_sub(if chance.one_in(3) { chance.rng.u64(..20) } else { 0 }));
+        let applied =
+            self.store.partly_applied().map_or(self.store.applied(), |(entry, _)| entry).index;
+        let durable = Index(applied.0.saturating_sub(if chance.one_in(3) {
+            chance.rng.u64(..20)
+        } else {
+            0
+        }));
         let flushed = self.store.flushed();
         let Some(job) = self.store.start_flush(durable) else { return false };
         assert!(self.store.start_flush(durable).is_none(), "one job at a time");
@@ -81,15 +88,21 @@ impl Subject {
         match self.store.finish_flush(result) {
             Ok(()) => {
                 let now = self.store.flushed();
-                assert!(now == flushed || now.index <= durable, "{now} is flushed, the log has {durable}");
+                assert!(
+                    now == flushed || now.index <= durable,
+                    "{now} is flushed, the log has {durable}"
+                );
             }
-            Err(StoreError::Full { .. }) => assert!(fault.is_some(), "full without having been told to"),
+            Err(StoreError::Full { .. }) => {
+                assert!(fault.is_some(), "full without having been told to")
+            }
             Err(error) => panic!("{error}"),
         }
         false
     }
 
-    /// The same for a defragmentation: it may end well or fail, or the store may crash before or after the files are exchanged.
+    /// The same for a defragmentation: it may end well or fail, or the store may crash before or
+    /// after the files are exchanged.
     pub(crate) fn defragment(&mut self, chance: &mut Chance) -> bool {
         let Some(job) = self.store.start_defragment() else { return false };
         assert!(self.store.start_flush(Index(u64::MAX)).is_none(), "one job at a time");
@@ -125,7 +138,10 @@ impl Subject {
     }
 }
 
-fn open_backend(twin: &SimBackend, lmdb: Option<&(tempfile::TempDir, LmdbOptions)>) -> Arc<dyn Backend> {
+fn open_backend(
+    twin: &SimBackend,
+    lmdb: Option<&(tempfile::TempDir, LmdbOptions)>,
+) -> Arc<dyn Backend> {
     match lmdb {
         Some((dir, options)) => Arc::new(Lmdb::open(dir.path(), options).expect("LMDB opens")),
         None => Arc::new(twin.clone()),
@@ -141,7 +157,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Applies the log to a store up to its end. An entry that is applied a second time must have the same outcome again.
+    /// Applies the log to a store up to its end. An entry that is applied a second time must have
+    /// the same outcome again.
     pub(crate) fn replay(&self, store: &mut Store) {
         self.replay_up_to(store, self.entries.len());
     }
@@ -152,7 +169,12 @@ impl Log {
             let at = entry.index().0 as usize - 1;
             let outcome = store.apply_fully(entry).expect("an entry");
             assert_eq!(outcome, self.outcomes[at], "entry {}, again", entry.id);
-            assert_eq!(store.state_hash(), self.hashes[at], "state after entry {}, again", entry.id);
+            assert_eq!(
+                store.state_hash(),
+                self.hashes[at],
+                "state after entry {}, again",
+                entry.id
+            );
         }
     }
 }
@@ -166,7 +188,12 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(seed: u64) -> Machine {
-        Machine { chance: Chance::new(seed), model: Model::new(), log: Log::default(), term: Term(1) }
+        Machine {
+            chance: Chance::new(seed),
+            model: Model::new(),
+            log: Log::default(),
+            term: Term(1),
+        }
     }
 
     fn next_entry(&mut self) -> Entry {
@@ -178,7 +205,8 @@ impl Machine {
         if self.chance.one_in(40)
             && let Some(change) = self.chance.member_change(&self.model.membership)
         {
-            let is_of_role = matches!(change, MembershipChange::Promote(_) | MembershipChange::Demote(_));
+            let is_of_role =
+                matches!(change, MembershipChange::Promote(_) | MembershipChange::Demote(_));
             let info = match is_of_role && self.chance.one_in(2) {
                 true => RoleChange { since_s: id.index.0, why: "why".into() }.encode(),
                 false => Bytes::from(format!("member of entry {}", id.index).into_bytes()),
@@ -216,7 +244,8 @@ impl Machine {
     }
 
     fn apply_entry(&mut self, entry: Entry, subjects: &mut [Subject]) {
-        let outcomes: Vec<_> = subjects.iter_mut().map(|subject| self.apply_to(&entry, subject)).collect();
+        let outcomes: Vec<_> =
+            subjects.iter_mut().map(|subject| self.apply_to(&entry, subject)).collect();
         let expected = self.expect(&entry);
         for outcome in outcomes {
             assert_eq!(outcome, expected, "{:?}", command_of(&entry));
@@ -231,8 +260,8 @@ impl Machine {
         self.log.hashes.push(hash);
     }
 
-    /// Applies the entry in as many parts as it takes. Between the parts the store must look as it did before the entry, whatever
-    /// else happens to it.
+    /// Applies the entry in as many parts as it takes. Between the parts the store must look as it
+    /// did before the entry, whatever else happens to it.
     fn apply_to(&mut self, entry: &Entry, subject: &mut Subject) -> Outcome {
         loop {
             if let ApplyStatus::Done(outcome) = subject.store.apply(entry).expect("an entry") {
@@ -253,16 +282,24 @@ impl Machine {
             if crashes {
                 subject.crash();
                 self.log.replay(&mut subject.store);
-                assert!(subject.store.partly_applied().is_none_or(|(half_done, _)| half_done == entry.id));
+                assert!(
+                    subject
+                        .store
+                        .partly_applied()
+                        .is_none_or(|(half_done, _)| half_done == entry.id)
+                );
             }
         }
     }
 
-    /// An outcome names rows by revision instead of holding them. Checks that the store can still read these rows.
+    /// An outcome names rows by revision instead of holding them. Checks that the store can still
+    /// read these rows.
     fn check_named(&mut self, store: &Store, outcome: &Outcome) {
         match outcome {
             Outcome::Put(PutOutcome { prev: Some(rev), .. }) => self.check_record(store, *rev),
-            Outcome::Delete(DeleteOutcome { prev: Some(range), .. }) => self.check_range_at(store, range),
+            Outcome::Delete(DeleteOutcome { prev: Some(range), .. }) => {
+                self.check_range_at(store, range)
+            }
             Outcome::Txn(txn) => self.check_parts(store, &txn.parts),
             _ => {}
         }
@@ -272,7 +309,9 @@ impl Machine {
         for part in parts {
             match part {
                 OpOutcome::Range { range, .. } => self.check_range_at(store, range),
-                OpOutcome::Put(PutOutcome { prev: Some(rev), .. }) => self.check_record(store, *rev),
+                OpOutcome::Put(PutOutcome { prev: Some(rev), .. }) => {
+                    self.check_record(store, *rev)
+                }
                 OpOutcome::Delete(DeleteOutcome { prev: Some(range), .. }) => {
                     self.check_range_at(store, range)
                 }
@@ -298,8 +337,14 @@ impl Machine {
         let mut cursor = RangeCursor::new(range.clone());
         let mut rows = Vec::new();
         let end = loop {
-            let slice = store.range(&mut cursor, limits).unwrap_or_else(|error| panic!("{range:?}: {error}"));
-            assert!(slice.rows.len() <= limits.rows.max(1) as usize, "{} rows, {limits:?}", slice.rows.len());
+            let slice = store
+                .range(&mut cursor, limits)
+                .unwrap_or_else(|error| panic!("{range:?}: {error}"));
+            assert!(
+                slice.rows.len() <= limits.rows.max(1) as usize,
+                "{} rows, {limits:?}",
+                slice.rows.len()
+            );
             rows.extend(slice.rows.iter().map(RevRecord::from));
             if let Some(end) = slice.end {
                 break end;
@@ -317,10 +362,15 @@ impl Machine {
         let revision = if request.revision.0 > 0 { request.revision } else { self.model.revision };
         match store.range_at(&request) {
             Err(Error::FutureRevision) => assert!(revision > self.model.revision, "{request:?}"),
-            Err(Error::Compacted(at)) => assert!(at == self.model.compacted && revision < at, "{request:?}"),
+            Err(Error::Compacted(at)) => {
+                assert!(at == self.model.compacted && revision < at, "{request:?}")
+            }
             Err(error) => panic!("{error}"),
             Ok(range) => {
-                assert!(revision <= self.model.revision && revision >= self.model.compacted, "{request:?}");
+                assert!(
+                    revision <= self.model.revision && revision >= self.model.compacted,
+                    "{request:?}"
+                );
                 assert_eq!(range.at, KeyRev::end_of(revision));
                 self.check_range_at(store, &range);
             }
@@ -367,12 +417,16 @@ impl Machine {
 
     fn check_leases(&mut self, store: &Store) {
         let leases = store.leases().expect("readable");
-        assert_eq!(leases, self.model.leases.iter().map(|(id, lease)| (*id, *lease)).collect::<Vec<_>>());
+        assert_eq!(
+            leases,
+            self.model.leases.iter().map(|(id, lease)| (*id, *lease)).collect::<Vec<_>>()
+        );
         for id in [1, 2, 3, -4, i64::MAX].map(LeaseId) {
             assert_eq!(store.lease(id).expect("readable").as_ref(), self.model.leases.get(&id));
             let (mut keys, rows): (Vec<Bytes>, _) = (Vec::new(), self.chance.rng.usize(1..4));
             loop {
-                let some = store.lease_keys(id, keys.last().map(|key| &key[..]), rows).expect("readable");
+                let some =
+                    store.lease_keys(id, keys.last().map(|key| &key[..]), rows).expect("readable");
                 let last = some.len() < rows;
                 keys.extend(some);
                 if last {
@@ -383,15 +437,20 @@ impl Machine {
                 assert_eq!(keys, self.model.lease_keys(id), "keys of lease {id}");
             }
         }
-        let members: Vec<_> = self.model.members.iter().map(|(id, info)| (*id, info.clone())).collect();
+        let members: Vec<_> =
+            self.model.members.iter().map(|(id, info)| (*id, info.clone())).collect();
         assert_eq!(store.members().expect("readable"), members);
-        assert_eq!(store.alarms().collect::<Vec<_>>(), self.model.alarms.iter().copied().collect::<Vec<_>>());
+        assert_eq!(
+            store.alarms().collect::<Vec<_>>(),
+            self.model.alarms.iter().copied().collect::<Vec<_>>()
+        );
     }
 
     pub(crate) fn check_hash(&mut self, subjects: &[Subject]) {
         let revision = self.chance.revision(self.model.revision);
         let limits = self.limits();
-        let hashes: Vec<_> = subjects.iter().map(|subject| hash(&subject.store, revision, limits)).collect();
+        let hashes: Vec<_> =
+            subjects.iter().map(|subject| hash(&subject.store, revision, limits)).collect();
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "at {revision}: {hashes:?}");
     }
 
@@ -408,10 +467,16 @@ impl Machine {
     }
 }
 
-pub(crate) fn hash(store: &Store, revision: Revision, limits: SliceLimits) -> Result<RevisionHash, Error> {
+pub(crate) fn hash(
+    store: &Store,
+    revision: Revision,
+    limits: SliceLimits,
+) -> Result<RevisionHash, Error> {
     let mut cursor = store.hash_at(revision)?;
     loop {
-        if let Some(hash) = store.hash(&mut cursor, limits).unwrap_or_else(|error| panic!("{error}")) {
+        if let Some(hash) =
+            store.hash(&mut cursor, limits).unwrap_or_else(|error| panic!("{error}"))
+        {
             return Ok(hash);
         }
     }
@@ -428,8 +493,8 @@ fn entry_of(id: EntryId, command: &Command) -> Entry {
     Entry { id, payload: Payload::Command { id: ProposalId::default(), data: command.encode() } }
 }
 
-/// A range, a hash and a snapshot that are read in many slices while the store goes on. They are pinned, so they must end with
-/// the same result as if they had been read at once.
+/// A range, a hash and a snapshot that are read in many slices while the store goes on. They are
+/// pinned, so they must end with the same result as if they had been read at once.
 struct Long {
     pin: PinId,
     range: RangeAt,
@@ -477,20 +542,31 @@ impl Long {
         })
     }
 
-    /// Reads one slice of each. Once the range has ended, it reads the rest of the others, compares everything, and gives true.
+    /// Reads one slice of each. Once the range has ended, it reads the rest of the others, compares
+    /// everything, and gives true.
     fn go_on(&mut self, machine: &Machine, store: &mut Store) -> bool {
         let limits = SliceLimits { rows: 2, bytes: 300 };
         let slice = store.range(&mut self.cursor, limits).expect("pinned");
         self.rows.extend(slice.rows.iter().map(RevRecord::from));
         let Some(end) = slice.end else {
-            self.stream
-                .extend(next_chunk(store, &mut self.snapshot, 100).expect("pinned").unwrap_or_default());
+            self.stream.extend(
+                next_chunk(store, &mut self.snapshot, 100).expect("pinned").unwrap_or_default(),
+            );
             let hash = store.hash(&mut self.hash, limits).expect("pinned");
-            assert!(hash.is_none_or(|hash| hash == self.expected_hash), "{hash:?}, {:?}", self.expected_hash);
+            assert!(
+                hash.is_none_or(|hash| hash == self.expected_hash),
+                "{hash:?}, {:?}",
+                self.expected_hash
+            );
             return false;
         };
         let rows = std::mem::take(&mut self.rows);
-        assert_eq!((rows, end), machine.model.range(&self.range), "{:?} in the long run", self.range);
+        assert_eq!(
+            (rows, end),
+            machine.model.range(&self.range),
+            "{:?} in the long run",
+            self.range
+        );
         let hash = loop {
             if let Some(hash) = store.hash(&mut self.hash, limits).expect("pinned") {
                 break hash;
@@ -507,7 +583,8 @@ impl Long {
 /// Returns the number of operations: entries applied and answers compared.
 pub(crate) fn run(seed: u64, bugs: Bugs) -> u64 {
     let mut machine = Machine::new(seed);
-    let operations = std::env::var("OPERATIONS").map_or(OPERATIONS, |n| n.parse().expect("a number"));
+    let operations =
+        std::env::var("OPERATIONS").map_or(OPERATIONS, |n| n.parse().expect("a number"));
     // Only some seeds run on LMDB: it is slower, and the store above it is the same.
     let on_lmdb = seed.is_multiple_of(16);
     let chance = &mut machine.chance;

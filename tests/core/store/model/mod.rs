@@ -1,8 +1,8 @@
-//! Compares the store with a model that is too simple to be wrong. Both must give the same answers, whatever happens to the
-//! store: flushes, crashes, compaction, full disks and full maps.
+//! Compares the store with a model that is too simple to be wrong. Both must give the same answers,
+//! whatever happens to the store: flushes, crashes, compaction, full disks and full maps.
 //!
-//! `SEED=n` runs one seed, `SEEDS=a..b` runs several, and `OPERATIONS=n` sets the number of operations in a seed. For a seed that
-//! fails, the test prints the command line that repeats it.
+//! `SEED=n` runs one seed, `SEEDS=a..b` runs several, and `OPERATIONS=n` sets the number of
+//! operations in a seed. For a seed that fails, the test prints the command line that repeats it.
 
 use crate::support::seeds;
 
@@ -11,14 +11,19 @@ mod chance;
 mod machine;
 mod reference;
 
-use std::{ops::Range, panic};
+use std::ops::Range;
+use std::panic;
 
 use solder_base::types::{Bug, Bugs};
 
 /// CI runs more seeds. A thousand of them have more than half a million operations.
 const SEEDS: Range<u64> = 0..150;
 
-fn for_each_seed(test: &str, all: Range<u64>, run: impl Fn(u64) -> u64 + panic::RefUnwindSafe) -> u64 {
+fn for_each_seed(
+    test: &str,
+    all: Range<u64>,
+    run: impl Fn(u64) -> u64 + panic::RefUnwindSafe,
+) -> u64 {
     seeds::asked_for(all)
         .map(|seed| match panic::catch_unwind(|| run(seed)) {
             Ok(operations) => operations,
@@ -48,12 +53,16 @@ fn a_board_that_catches_up_ends_with_the_same_content() {
     });
 }
 
-/// Checks that the tests above can find a bug: with one bug put into the store on purpose, some seed must fail.
+/// Checks that the tests above can find a bug: with one bug put into the store on purpose, some
+/// seed must fail.
 fn is_found(bug: Bug, run: impl Fn(u64, Bugs) -> u64 + panic::RefUnwindSafe) {
     let fails = |seed: &u64| panic::catch_unwind(|| run(*seed, Bugs::only(bug))).is_err();
     // About one seed in a hundred finds the rarest bug.
     let found = (0..2000).find(fails);
-    println!("{bug:?} is found by seed {}", found.unwrap_or_else(|| panic!("{bug:?} is not found")));
+    println!(
+        "{bug:?} is found by seed {}",
+        found.unwrap_or_else(|| panic!("{bug:?} is not found"))
+    );
 }
 
 #[test]

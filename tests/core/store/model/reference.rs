@@ -7,7 +7,8 @@ use solder_core::store::{self, Lease, RangeTotals, RevRecord};
 
 #[derive(Clone)]
 pub(crate) struct Model {
-    /// All changes, in order. The list is never compacted; `compacted` only says which revisions may not be read.
+    /// All changes, in order. The list is never compacted; `compacted` only says which revisions
+    /// may not be read.
     pub(crate) changes: Vec<RevRecord>,
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
@@ -36,13 +37,16 @@ impl Model {
 
     /// The newest change of a key up to and including `at`, if it is a value and not a tombstone.
     pub(crate) fn get(&self, key: &[u8], at: KeyRev) -> Option<&RevRecord> {
-        let newest = self.changes.iter().rev().find(|change| change.rev <= at && change.key[..] == *key);
+        let newest =
+            self.changes.iter().rev().find(|change| change.rev <= at && change.key[..] == *key);
         newest.filter(|change| !change.tombstone)
     }
 
     pub(crate) fn all(&self, range: &KeyRange, at: KeyRev) -> Vec<RevRecord> {
         let mut newest = BTreeMap::new();
-        for change in self.changes.iter().filter(|change| change.rev <= at && range.contains(&change.key)) {
+        for change in
+            self.changes.iter().filter(|change| change.rev <= at && range.contains(&change.key))
+        {
             newest.insert(&change.key, change);
         }
         newest.into_values().filter(|change| !change.tombstone).cloned().collect()
@@ -62,7 +66,8 @@ impl Model {
             request.min_create_revision,
             request.max_create_revision,
         ];
-        let fetch_all = request.sort_order != SortOrder::None || bounds.iter().any(|bound| bound.0 != 0);
+        let fetch_all =
+            request.sort_order != SortOrder::None || bounds.iter().any(|bound| bound.0 != 0);
         if let (Some(limit), false) = (limit, fetch_all) {
             rows.truncate(limit + 1);
         }
@@ -81,7 +86,8 @@ impl Model {
     }
 
     pub(crate) fn history(&self, from: KeyRev, range: &KeyRange) -> Vec<RevRecord> {
-        let wanted = self.changes.iter().filter(|change| change.rev >= from && range.contains(&change.key));
+        let wanted =
+            self.changes.iter().filter(|change| change.rev >= from && range.contains(&change.key));
         wanted.cloned().collect()
     }
 
@@ -121,8 +127,11 @@ impl Model {
             }
             MembershipChange::Promote(id) | MembershipChange::Demote(id) => {
                 if let Some(role) = RoleChange::decode(info) {
-                    let mut row =
-                        self.members.get(&id).and_then(|row| MemberRow::decode(row).ok()).unwrap_or_default();
+                    let mut row = self
+                        .members
+                        .get(&id)
+                        .and_then(|row| MemberRow::decode(row).ok())
+                        .unwrap_or_default();
                     row.since_s = role.since_s;
                     self.members.insert(id, row.encode());
                 }
@@ -139,7 +148,9 @@ impl Model {
                 if !put.lease.is_none() && !self.leases.contains_key(&put.lease) {
                     return Err(Error::LeaseNotFound);
                 }
-                if (put.ignore_lease || put.ignore_value) && self.get(&put.key, self.end()).is_none() {
+                if (put.ignore_lease || put.ignore_value)
+                    && self.get(&put.key, self.end()).is_none()
+                {
                     return Err(Error::KeyNotFound);
                 }
                 Outcome::Put(self.put(put))
@@ -208,7 +219,8 @@ impl Model {
                 if ![0, *incarnation].contains(&row.incarnation) {
                     return Err(Error::MemberNotFound);
                 }
-                (row.name, row.client_urls, row.level) = (name.clone(), client_urls.clone(), *level);
+                (row.name, row.client_urls, row.level) =
+                    (name.clone(), client_urls.clone(), *level);
                 row.incarnation = *incarnation;
                 self.members.insert(*member, row.encode());
                 Outcome::ClusterChanged { revision }
@@ -227,7 +239,8 @@ impl Model {
             }
             Command::Autopilot(change) => {
                 let mut row = self.cluster_row();
-                let AutopilotChange { voters_max, replace_after_s, learners_max, forming } = *change;
+                let AutopilotChange { voters_max, replace_after_s, learners_max, forming } =
+                    *change;
                 row.voters_max = voters_max.unwrap_or(row.voters_max);
                 row.replace_after_s = replace_after_s.unwrap_or(row.replace_after_s);
                 row.learners_max = learners_max.unwrap_or(row.learners_max);
@@ -238,7 +251,8 @@ impl Model {
             Command::Amend { members, since_s, board } => {
                 for id in members {
                     let Ok(mut row) = self.member_row(*id) else { continue };
-                    row.since_s = if row.since_s == 0 { since_s.unwrap_or_default() } else { row.since_s };
+                    row.since_s =
+                        if row.since_s == 0 { since_s.unwrap_or_default() } else { row.since_s };
                     row.board = board.clone().unwrap_or(row.board);
                     self.members.insert(*id, row.encode());
                 }
@@ -253,7 +267,8 @@ impl Model {
                 Outcome::ClusterChanged { revision }
             }
             Command::Auth(change) => {
-                let known = self.members.get(&USERS_ROW).map(|row| AuthState::decode(row).expect("a row"));
+                let known =
+                    self.members.get(&USERS_ROW).map(|row| AuthState::decode(row).expect("a row"));
                 let mut users = known.unwrap_or_default();
                 if users.apply(change)? {
                     self.members.insert(USERS_ROW, users.encode());
@@ -278,12 +293,16 @@ impl Model {
 
     fn check_alarms(&self, command: &Command) -> Result<(), Error> {
         let on = |kind| self.alarms.iter().any(|alarm| alarm.1 == kind);
-        let ops = |txn: &TxnRequest| txn.success.iter().chain(&txn.failure).cloned().collect::<Vec<_>>();
+        let ops =
+            |txn: &TxnRequest| txn.success.iter().chain(&txn.failure).cloned().collect::<Vec<_>>();
         let writes = match command {
             Command::Txn(txn) => ops(txn).iter().any(|op| !matches!(op, TxnOp::Range(_))),
             Command::Alarm(_) | Command::LeaseCheckpoint { .. } => false,
-            // Commands about members are allowed during a `Corrupt` alarm, as in etcd's applierV3Corrupt.
-            Command::Publish { .. } | Command::UpdateMember { .. } | Command::UpdateCluster(_) => false,
+            // Commands about members are allowed during a `Corrupt` alarm, as in etcd's
+            // applierV3Corrupt.
+            Command::Publish { .. } | Command::UpdateMember { .. } | Command::UpdateCluster(_) => {
+                false
+            }
             Command::Identify { .. } | Command::Autopilot(_) | Command::Amend { .. } => false,
             Command::Auth(_) => false,
             _ => true,
@@ -300,7 +319,8 @@ impl Model {
         }
     }
 
-    /// The revision that the next operation of a transaction sees, and the newest place in the history.
+    /// The revision that the next operation of a transaction sees, and the newest place in the
+    /// history.
     fn here(&self) -> (Revision, KeyRev) {
         match self.changes.last() {
             Some(last) if last.rev.main > self.revision => (last.rev.main, last.rev),
@@ -310,7 +330,8 @@ impl Model {
 
     fn push(&mut self, change: RevRecord) {
         let main = self.revision.next();
-        let sub = self.changes.iter().rev().take_while(|change| change.rev.main == main).count() as u32;
+        let sub =
+            self.changes.iter().rev().take_while(|change| change.rev.main == main).count() as u32;
         self.changes.push(RevRecord { rev: KeyRev { main, sub }, ..change });
     }
 
@@ -359,7 +380,8 @@ impl Model {
         (succeeded, if succeeded { &txn.success } else { &txn.failure })
     }
 
-    /// `emptied` collects the start keys of deletes without an end, each of which has deleted all keys from there on.
+    /// `emptied` collects the start keys of deletes without an end, each of which has deleted all
+    /// keys from there on.
     fn check_path<'r>(
         &self,
         txn: &'r TxnRequest,
@@ -403,7 +425,11 @@ impl Model {
             parts.push(match op {
                 TxnOp::Range(request) => {
                     let (revision, here) = self.here();
-                    let at = if request.revision.0 > 0 { KeyRev::end_of(request.revision) } else { here };
+                    let at = if request.revision.0 > 0 {
+                        KeyRev::end_of(request.revision)
+                    } else {
+                        here
+                    };
                     OpOutcome::Range { revision, range: RangeAt { request: request.clone(), at } }
                 }
                 TxnOp::Put(put) => OpOutcome::Put(self.put(put)),

@@ -13,8 +13,8 @@ pub(in super::super) struct Content {
 }
 
 impl Board {
-    /// The content of the store, as clients can see it. While a command is half applied, the keys that a lease holds may
-    /// already show it, so they can be left out.
+    /// The content of the store, as clients can see it. While a command is half applied, the keys
+    /// that a lease holds may already show it, so they can be left out.
     pub(in super::super) fn content(&self, with_held_keys: bool) -> Result<Content, String> {
         let store = &self.running.as_ref().ok_or("it is not running")?.store;
         let mut text = format!(

@@ -1,12 +1,12 @@
 //! Does the work of the flush thread: one transaction at a time.
 
 use solder_base::types::{Index, NodeId};
-use solder_core::{replica::Event, store::StoreError};
+use solder_core::replica::Event;
+use solder_core::store::StoreError;
 
-use super::{
-    super::{checkers::Verdict, world::World},
-    Flush, Step,
-};
+use super::super::checkers::Verdict;
+use super::super::world::World;
+use super::{Flush, Step};
 
 impl World {
     pub(super) fn flush_due(&mut self, id: NodeId) -> Verdict {
@@ -46,7 +46,9 @@ impl World {
 
     pub(super) fn flush_ends(&mut self, id: NodeId) -> Verdict {
         let running = self.running(id).expect("it runs");
-        let Some(Flush::Done(result)) = running.flush.take() else { unreachable!("a flush has run") };
+        let Some(Flush::Done(result)) = running.flush.take() else {
+            unreachable!("a flush has run")
+        };
         match running.store.finish_flush(result) {
             // Nothing was changed, and the next flush tries the same again.
             Err(StoreError::Full { .. }) => Ok(()),

@@ -3,20 +3,14 @@
 use std::mem;
 
 use solder_base::types::NodeId;
-use solder_core::{
-    replica::{Append, Event},
-    wal::{Record, WalError},
-};
+use solder_core::replica::{Append, Event};
+use solder_core::wal::{Record, WalError};
 
-use super::{
-    super::{
-        Micros,
-        checkers::Verdict,
-        knobs::{MILLI, SECOND},
-        world::World,
-    },
-    Step,
-};
+use super::super::Micros;
+use super::super::checkers::Verdict;
+use super::super::knobs::{MILLI, SECOND};
+use super::super::world::World;
+use super::Step;
 
 impl World {
     pub(super) fn pump_log(&mut self, id: NodeId) -> Verdict {
@@ -55,8 +49,10 @@ impl World {
     /// The leader needs a moment to learn that the card is full, and so does the next one.
     pub(super) fn count_if_fed(&mut self, id: NodeId, append: &Append) {
         let since = self.boards[&id].full_since.map(|since| since.max(self.last_elected));
-        let is_fed = since.is_some_and(|since| self.now - since > 3 * SECOND) && !append.entries.is_empty();
-        // Boards check their free space once a second. Until a freed board has, the leader may see no majority with space.
+        let is_fed =
+            since.is_some_and(|since| self.now - since > 3 * SECOND) && !append.entries.is_empty();
+        // Boards check their free space once a second. Until a freed board has, the leader may see
+        // no majority with space.
         let is_majority_known = self.now - self.last_freed > 3 * SECOND / 2;
         self.report.fed_full += u64::from(is_fed && is_majority_known);
     }

@@ -1,11 +1,12 @@
-//! Boards: each has the real replica, log and store, and simulated versions of the threads that run them.
+//! Boards: each has the real replica, log and store, and simulated versions of the threads that run
+//! them.
 //!
-//! Log, store and flush each do one thing at a time, in order, and each needs time for it. The power can fail between any two of
-//! these steps.
+//! Log, store and flush each do one thing at a time, in order, and each needs time for it. The
+//! power can fail between any two of these steps.
 //!
-//! This file defines a board, and carries events to its replica and effects from it. The other files contain what the threads do
-//! (`log`, `work`, `flush`), the power supply (`power`), news about other boards (`news`), and a comparison of stores
-//! (`content`).
+//! This file defines a board, and carries events to its replica and effects from it. The other
+//! files contain what the threads do (`log`, `work`, `flush`), the power supply (`power`), news
+//! about other boards (`news`), and a comparison of stores (`content`).
 
 mod content;
 mod flush;
@@ -14,30 +15,31 @@ mod news;
 mod power;
 mod work;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use solder_base::types::{Entry, EntryId, HardState, Membership, NodeId, ProcessStart, StartHistory};
-use solder_core::{
-    raft::{Envelope, Message, Node, Notice, PeerMemory, RelayMessage, Role, WriteTicket},
-    replica::{Append, Effect, Event, PeerMessage, Replica, TransferDone, TransferJob},
-    store::{Backend, FlushJob, FlushReport, Store, StoreError},
-    wal::{Record, Wal},
+use solder_base::types::{
+    Entry, EntryId, HardState, Membership, NodeId, ProcessStart, StartHistory,
 };
+use solder_core::raft::{
+    Envelope, Message, Node, Notice, PeerMemory, RelayMessage, Role, WriteTicket,
+};
+use solder_core::replica::{
+    Append, Effect, Event, PeerMessage, Replica, TransferDone, TransferJob,
+};
+use solder_core::store::{Backend, FlushJob, FlushReport, Store, StoreError};
+use solder_core::wal::{Record, Wal};
 
 pub(super) use self::content::Content;
-use super::{
-    Micros,
-    checkers::{Verdict, marks::Marks, promises::Promises, raft_safety::View},
-    database::Database,
-    knobs::Timing,
-    network,
-    pilot::Pilot,
-    trace,
-    world::{Happening, World},
-};
+use super::checkers::Verdict;
+use super::checkers::marks::Marks;
+use super::checkers::promises::Promises;
+use super::checkers::raft_safety::View;
+use super::database::Database;
+use super::knobs::Timing;
+use super::pilot::Pilot;
+use super::world::{Happening, World};
+use super::{Micros, network, trace};
 use crate::sim_disk::{Faults, SimDisk};
 
 /// The most writes that may wait for the disk, however long it does not respond.
@@ -60,7 +62,8 @@ pub(super) struct Board {
     pub(super) ticks: u64,
     /// The current start of the board, as other boards know it.
     start: ProcessStart,
-    /// Counts starts and ends, so that a step that was scheduled before a restart is not executed after it.
+    /// Counts starts and ends, so that a step that was scheduled before a restart is not executed
+    /// after it.
     life: u64,
     pub(super) running: Option<Running>,
     pub(super) paused_until: Micros,
@@ -103,10 +106,12 @@ pub(super) struct Running {
     work: VecDeque<Work>,
     working: bool,
     flush: Option<Flush>,
-    /// Finished work of the log and the store that the replica has not been told about yet. The reports arrive in order.
+    /// Finished work of the log and the store that the replica has not been told about yet. The
+    /// reports arrive in order.
     reports: VecDeque<Event>,
     last_report_at: Micros,
-    /// The records of the log's current write, which are not durable yet. `promises` knows what is durable.
+    /// The records of the log's current write, which are not durable yet. `promises` knows what is
+    /// durable.
     writing: Vec<Record>,
     promises: Promises,
     /// What this board remembers about others.
@@ -147,7 +152,8 @@ impl Board {
         self.timing.tick + self.timing.tick * self.slow_clock / 100
     }
 
-    /// How long a learner that has caught up may get no message from this board, if this board is the leader.
+    /// How long a learner that has caught up may get no message from this board, if this board is
+    /// the leader.
     pub(super) fn seldom(&self) -> Micros {
         self.tick() * u64::from(self.timing.election_ticks / 2)
     }
@@ -238,10 +244,12 @@ impl World {
         }
         let text = trace::is_on().then(|| format!("{event:?}"));
         let before = text.as_ref().map(|_| trace::state(running.node()));
-        let idle_ticks = if matches!(event, Event::Tick) { running.replica.idle_ticks() } else { 0 };
+        let idle_ticks =
+            if matches!(event, Event::Tick) { running.replica.idle_ticks() } else { 0 };
         let effects = running.replica.handle(event);
-        // A real member sleeps through idle ticks, and delivers them before its next event. That is indistinguishable from
-        // ticking on time if each of them has no effects, changes no leader, and leaves the remaining ones idle.
+        // A real member sleeps through idle ticks, and delivers them before its next event. That is
+        // indistinguishable from ticking on time if each of them has no effects, changes no leader,
+        // and leaves the remaining ones idle.
         if idle_ticks > 0 {
             let (left, leader) = (running.replica.idle_ticks(), running.node().leader());
             if !effects.is_empty() || leader != old_leader || left + 1 < idle_ticks {
@@ -292,7 +300,9 @@ impl World {
                 self.running(id).expect("it runs").work.push_back(Work::Transfer(job));
             }
             Effect::Respond { request, answer } => self.answered(id, request, answer)?,
-            Effect::Notify(notice @ Notice::SourceDiffers { .. }) => return Err(format!("{id}: {notice:?}")),
+            Effect::Notify(notice @ Notice::SourceDiffers { .. }) => {
+                return Err(format!("{id}: {notice:?}"));
+            }
             Effect::Notify(notice) => {
                 self.report.found_old += u64::from(matches!(notice, Notice::StorageIsOld { .. }));
                 if matches!(notice, Notice::StorageIsWhole { .. }) {
@@ -310,10 +320,13 @@ impl World {
         let is_closed = !(running.log_room && running.store_room);
         self.report.relieved += u64::from(*message == Message::TimeoutNow && is_closed);
         let verdict = match message {
-            // The promise is still true for a leader of an earlier term, but the log in memory can no longer prove it.
+            // The promise is still true for a leader of an earlier term, but the log in memory can
+            // no longer prove it.
             Message::AppendAccepted { .. } if *term < running.replica.node().term() => Ok(()),
             Message::AppendAccepted { matched } => match running.replica.node().term_at(*matched) {
-                Some(of) => running.promises.acknowledges(EntryId { term: of, index: *matched }, *term),
+                Some(of) => {
+                    running.promises.acknowledges(EntryId { term: of, index: *matched }, *term)
+                }
                 // The entry is older than the log in memory, so it is durable.
                 None => Ok(()),
             },

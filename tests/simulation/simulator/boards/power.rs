@@ -3,24 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use solder_base::types::{Bugs, ClusterId, Membership, NodeId, ProcessStart, StartHistory};
-use solder_core::{
-    raft,
-    replica::{self, Replica, boot},
-    store::{self, Store, StoreError},
-    wal::{self, Record, Recovered, Wal, WalError},
-};
+use solder_core::raft;
+use solder_core::replica::{self, Replica, boot};
+use solder_core::store::{self, Store, StoreError};
+use solder_core::wal::{self, Record, Recovered, Wal, WalError};
 
-use super::{
-    super::{
-        checkers::{Verdict, marks::Marks, promises::Promises},
-        database::Database,
-        knobs::{Bounds, MILLI, SECOND, Timing},
-        pilot::Pilot,
-        trace,
-        world::{Happening, World},
-    },
-    Board, Flush, Image, Probe, Running, Step,
-};
+use super::super::checkers::Verdict;
+use super::super::checkers::marks::Marks;
+use super::super::checkers::promises::Promises;
+use super::super::database::Database;
+use super::super::knobs::{Bounds, MILLI, SECOND, Timing};
+use super::super::pilot::Pilot;
+use super::super::trace;
+use super::super::world::{Happening, World};
+use super::{Board, Flush, Image, Probe, Running, Step};
 use crate::sim_disk::SimDisk;
 
 const CLUSTER: ClusterId = ClusterId(0x50_1d);
@@ -90,17 +86,23 @@ impl World {
         board.life += 1;
         board.starts.record_start(board.life);
         board.start = board.starts.last();
-        let starts = if self.knobs.network.greets { board.starts.clone() } else { StartHistory::default() };
+        let starts =
+            if self.knobs.network.greets { board.starts.clone() } else { StartHistory::default() };
         let backend = board.database.open()?;
         let is_tiny = self.knobs.tiny_flushes.is_some_and(|every| id.0.is_multiple_of(every));
         let flush_pages_max = if is_tiny { 1 } else { 64 };
-        let options = store::Options { pending_bytes_max: bounds.pending_bytes, flush_pages_max, bugs };
+        let options =
+            store::Options { pending_bytes_max: bounds.pending_bytes, flush_pages_max, bugs };
         let mut store = Store::open(backend.clone(), options)?;
         if !store.is_initialised() {
             store.init(CLUSTER, board.genesis.clone())?;
         }
-        let options =
-            wal::Options { segment_bytes: bounds.segment_bytes, cluster: CLUSTER, member: id, bugs };
+        let options = wal::Options {
+            segment_bytes: bounds.segment_bytes,
+            cluster: CLUSTER,
+            member: id,
+            bugs,
+        };
         let known = wal::StoreCheckpoint {
             applied: store.applied().index,
             catching_up: store.receive_mark().is_some(),
@@ -110,7 +112,8 @@ impl World {
         self.report.torn += u64::from(found.warning.is_some());
         let Recovered { hard_state, start, entries, committed, .. } = found;
         let log = boot::RecoveredLog { hard_state, start, entries, committed };
-        let mut boot = boot::reconcile(&store, log).map_err(|gap| Trouble::Fatal(gap.to_string()))?;
+        let mut boot =
+            boot::reconcile(&store, log).map_err(|gap| Trouble::Fatal(gap.to_string()))?;
         boot.restored.starts = starts;
         if let Some(start) = boot.log_start {
             wal.write(&[Record::LogStart(start)], store.membership())?;
@@ -189,8 +192,8 @@ impl World {
         Some(Image { disk, database, marks, starts: board.starts.clone() })
     }
 
-    /// Cuts the power, and replaces the storage with the earlier copy. Messages of the board that are still on their way are
-    /// lost.
+    /// Cuts the power, and replaces the storage with the earlier copy. Messages of the board that
+    /// are still on their way are lost.
     pub(in super::super) fn go_back_to(&mut self, id: NodeId, image: Image) {
         self.cut_power(id);
         self.forget_messages(id);

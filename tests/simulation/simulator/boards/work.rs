@@ -1,21 +1,17 @@
-//! Does the work of the store's thread: it applies entries and does the steps of transfers, one after the other.
+//! Does the work of the store's thread: it applies entries and does the steps of transfers, one
+//! after the other.
 
-use std::{collections::VecDeque, mem};
+use std::collections::VecDeque;
+use std::mem;
 
 use solder_base::types::{Entry, EntryId, KeyRange, KeyRev, NodeId, Payload};
-use solder_core::{
-    replica::{Event, TransferDone, TransferJob, jobs},
-    store::{SliceLimits, StoreError},
-};
+use solder_core::replica::{Event, TransferDone, TransferJob, jobs};
+use solder_core::store::{SliceLimits, StoreError};
 
-use super::{
-    super::{
-        checkers::{Verdict, truth},
-        knobs::MILLI,
-        world::World,
-    },
-    Step, Work,
-};
+use super::super::checkers::{Verdict, truth};
+use super::super::knobs::MILLI;
+use super::super::world::World;
+use super::{Step, Work};
 
 impl World {
     pub(super) fn pump_work(&mut self, id: NodeId) {
@@ -43,7 +39,8 @@ impl World {
     fn apply(&mut self, id: NodeId, mut entries: VecDeque<Entry>) -> Verdict {
         let mut outcomes = Vec::new();
         while let Some(entry) = entries.front() {
-            let running = self.boards.get_mut(&id).and_then(|board| board.running.as_mut()).expect("it runs");
+            let running =
+                self.boards.get_mut(&id).and_then(|board| board.running.as_mut()).expect("it runs");
             if running.store.pending_full() {
                 break;
             }
@@ -53,7 +50,9 @@ impl World {
                 self.report.parts += 1;
                 break;
             };
-            let Event::Applied { outcomes: more, index } = event else { unreachable!("it says so") };
+            let Event::Applied { outcomes: more, index } = event else {
+                unreachable!("it says so")
+            };
             outcomes.extend(more);
             let hash = running.store.state_hash();
             if let Payload::Membership { .. } = entry.payload {

@@ -1,6 +1,9 @@
-//! Inspects the boot partition of an operating system image: its architecture, and how it runs a script at boot.
+//! Inspects the boot partition of an operating system image: its architecture, and how it runs a
+//! script at boot.
 
-use std::{fs, path::Path, process::Command};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use super::read_if_exists;
 use crate::{CliError, CliResult};
@@ -37,7 +40,8 @@ pub(super) fn check_boot_partition(card: &Path) -> CliResult {
 /// The package architectures that the image may have.
 fn architectures(card: &Path) -> CliResult<&'static [&'static str]> {
     let config = read_if_exists(&card.join("config.txt"))?;
-    let is_64_bit = |file: &[u8]| String::from_utf8_lossy(file).lines().any(|line| line == "arm_64bit=1");
+    let is_64_bit =
+        |file: &[u8]| String::from_utf8_lossy(file).lines().any(|line| line == "arm_64bit=1");
     Ok(match config {
         // The 32-bit Raspberry Pi OS also has a 64-bit kernel.
         _ if has_any(card, &["kernel.img", "kernel7.img", "kernel7l.img"]) => &["armhf"],
@@ -55,21 +59,28 @@ pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
     let dpkg = |action: &str| Command::new("dpkg-deb").args([action, "--"]).arg(path).output().ok();
     let contents = dpkg("--contents");
     let is_usable = contents.is_none_or(|output| {
-        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("/solder-import.service")
+        output.status.success()
+            && String::from_utf8_lossy(&output.stdout).contains("/solder-import.service")
     });
     if !package.starts_with(b"!<arch>\ndebian-binary") || !is_usable {
-        return Err(error("is incomplete, too old, or not a Solder package. Use a current solder_*.deb"));
+        return Err(error(
+            "is incomplete, too old, or not a Solder package. Use a current solder_*.deb",
+        ));
     }
     let expected = architectures(card)?;
     let fields = dpkg("--field").map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     // Without dpkg-deb, only the file name tells the architecture.
     let is_for = |name: &&str| match &fields {
-        Some(fields) => fields.lines().any(|line| line.strip_prefix("Architecture: ") == Some(name)),
+        Some(fields) => {
+            fields.lines().any(|line| line.strip_prefix("Architecture: ") == Some(name))
+        }
         None => path.to_string_lossy().ends_with(&format!("_{name}.deb")),
     };
     if !expected.iter().any(is_for) {
         let names = expected.join(" or ");
-        return Err(error(&format!("does not match the card's architecture. Use the {names} package")));
+        return Err(error(&format!(
+            "does not match the card's architecture. Use the {names} package"
+        )));
     }
     Ok(package)
 }
@@ -77,26 +88,36 @@ pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
 /// The files that make the image run `solder-install.sh`, in the order in which to write them.
 pub(super) fn install_hooks(card: &Path) -> CliResult<Vec<(&'static str, String)>> {
     let unsupported = |problem: &str| {
-        CliError::other(format!("{problem}. Install Solder in the image yourself, and omit --package"))
+        CliError::other(format!(
+            "{problem}. Install Solder in the image yourself, and omit --package"
+        ))
     };
-    // After a failed installation, the board tries again at each boot, so it can still use a new package.
-    if read_text(card, "solder-status.txt")?.is_some_and(|text| !text.starts_with("Solder is not installed"))
+    // After a failed installation, the board tries again at each boot, so it can still use a new
+    // package.
+    if read_text(card, "solder-status.txt")?
+        .is_some_and(|text| !text.starts_with("Solder is not installed"))
     {
         let fix = "Omit --package, or flash the card again";
-        return Err(CliError::other(format!("the card has already booted with Solder installed. {fix}")));
+        return Err(CliError::other(format!(
+            "the card has already booted with Solder installed. {fix}"
+        )));
     }
     if has_any(card, &["user-data"]) {
         let old = read_text(card, "vendor-data")?.unwrap_or_default();
         if !old.trim().is_empty() && !old.lines().take(3).eq(VENDOR_DATA.lines().take(3)) {
-            return Err(unsupported("the card has its own vendor-data, which Solder does not replace"));
+            return Err(unsupported(
+                "the card has its own vendor-data, which Solder does not replace",
+            ));
         }
         return Ok(vec![("vendor-data", VENDOR_DATA.to_owned())]);
     }
-    let cmdline = read_text(card, "cmdline.txt")?
-        .ok_or_else(|| unsupported("the card has neither cloud-init's user-data nor cmdline.txt"))?;
+    let cmdline = read_text(card, "cmdline.txt")?.ok_or_else(|| {
+        unsupported("the card has neither cloud-init's user-data nor cmdline.txt")
+    })?;
     let mut script = read_text(card, "firstrun.sh")?.unwrap_or_else(|| FIRSTRUN.to_owned());
     if !script.contains(FIRSTRUN_HOOK) {
-        // The hook goes first, because Raspberry Pi OS replaces the end of the script before running it.
+        // The hook goes first, because Raspberry Pi OS replaces the end of the script before
+        // running it.
         let (shebang, rest) = script.split_once('\n').unwrap_or((&script, ""));
         script = format!("{shebang}\n{FIRSTRUN_HOOK}\n{rest}");
     }

@@ -1,4 +1,5 @@
-//! `solder invite --card`: prepares the boot partition of an SD card, so that the board joins at its first boot.
+//! `solder invite --card`: prepares the boot partition of an SD card, so that the board joins at
+//! its first boot.
 //!
 //! ```text
 //!   vendor-data or firstrun.sh --> solder-install.sh --> solder.deb --> solder-import.service --> solder.toml
@@ -14,10 +15,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use solder_base::{
-    input,
-    system::{if_exists, rename_durably},
-};
+use solder_base::input;
+use solder_base::system::{if_exists, rename_durably};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
 use solder_server::config::{self, Flags, HostInfo, Settings};
 
@@ -28,14 +27,15 @@ const CONFIG: &str = "solder.toml";
 
 #[derive(Args, Default, PartialEq)]
 pub(super) struct CardArgs {
-    /// Write a single-use invitation to the boot partition of an SD card, which is mounted at DIR. The board joins at
-    /// its first boot.
+    /// Write a single-use invitation to the boot partition of an SD card, which is mounted at DIR.
+    /// The board joins at its first boot.
     #[arg(long, value_name = "DIR", requires = "name", conflicts_with = "uses")]
     card: Option<PathBuf>,
     /// With --card, the name of the new board.
     #[arg(long, requires = "card")]
     name: Option<String>,
-    /// With --card, a .deb package that the board installs. Omit it if the image already has Solder.
+    /// With --card, a .deb package that the board installs. Omit it if the image already has
+    /// Solder.
     #[arg(long, value_name = "FILE", requires = "card")]
     package: Option<PathBuf>,
     /// With --card, the new board's config file [default: the card's solder.toml, if it has one].
@@ -44,16 +44,22 @@ pub(super) struct CardArgs {
 }
 
 /// Prepares the card. Returns false, and does nothing, without `--card`.
-pub(super) async fn prepare(args: &CardArgs, request: &InviteRequest, session: &Session) -> CliResult<bool> {
+pub(super) async fn prepare(
+    args: &CardArgs,
+    request: &InviteRequest,
+    session: &Session,
+) -> CliResult<bool> {
     let (Some(card), Some(name)) = (&args.card, &args.name) else { return Ok(false) };
     image::check_boot_partition(card)?;
     let previous = read_if_exists(&card.join(CONFIG))?;
     let source = args.config.clone().or_else(|| previous.is_some().then(|| card.join(CONFIG)));
     let (text, settings) = load_config(source.as_deref(), name)?;
-    let package = args.package.as_deref().map(|path| image::read_package(path, card)).transpose()?;
+    let package =
+        args.package.as_deref().map(|path| image::read_package(path, card)).transpose()?;
     let hooks = if package.is_some() { image::install_hooks(card)? } else { Vec::new() };
     let (list, _) = session.client.members().await?;
-    if settings.replaces.is_none() && list.members.iter().any(|member| member.name == settings.name) {
+    if settings.replaces.is_none() && list.members.iter().any(|member| member.name == settings.name)
+    {
         return Err(CliError::other(format!(
             "the cluster already has a board named {name}. Choose another name, or first run `solder member \
              remove {name}`"
@@ -67,14 +73,18 @@ pub(super) async fn prepare(args: &CardArgs, request: &InviteRequest, session: &
         write(card, "solder-install.sh", include_bytes!("install.sh"))?;
     }
     let invitation = session.client.invite(&InviteRequest { uses: 1, ..*request }).await?;
-    let text = config::with_setting(text.as_bytes(), "discovery", &invitation.url).map_err(CliError::other);
-    // The hooks come last. A board that installed the package without a config file would start its own cluster.
-    let written = text
-        .and_then(|text| write(card, CONFIG, text.as_bytes()))
-        .and_then(|()| hooks.iter().try_for_each(|(file, text)| write(card, file, text.as_bytes())));
+    let text = config::with_setting(text.as_bytes(), "discovery", &invitation.url)
+        .map_err(CliError::other);
+    // The hooks come last. A board that installed the package without a config file would start its
+    // own cluster.
+    let written = text.and_then(|text| write(card, CONFIG, text.as_bytes())).and_then(|()| {
+        hooks.iter().try_for_each(|(file, text)| write(card, file, text.as_bytes()))
+    });
     if let Err(failure) = written {
         let id = &invitation.id;
-        let Err(error) = session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await else {
+        let Err(error) =
+            session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await
+        else {
             return Err(failure);
         };
         return Err(CliError::other(format!(
@@ -85,18 +95,26 @@ pub(super) async fn prepare(args: &CardArgs, request: &InviteRequest, session: &
     }
     // An invitation for several boards may also be on other cards, so it stays valid.
     let previous = input::decode_text(&previous.unwrap_or_default()).unwrap_or_default();
-    for old in invites.into_iter().filter(|old| (old.uses, old.used) == (1, 0) && previous.contains(&old.id))
+    for old in invites
+        .into_iter()
+        .filter(|old| (old.uses, old.used) == (1, 0) && previous.contains(&old.id))
     {
         session.client.invite_revoke(&InviteRevokeRequest { id: old.id.clone() }).await?;
         errln!("Revoked the card's previous invitation, {}", old.id);
     }
     let ttl = time_left(if invitation.ttl == 0 { -1 } else { invitation.ttl }, "an unlimited time");
-    print_line(format!("The card is ready for {name}. Invitation {} is valid for {ttl}", invitation.id))?;
-    errln!("Eject the card and boot the board. If it does not join, read solder-status.txt on the card");
+    print_line(format!(
+        "The card is ready for {name}. Invitation {} is valid for {ttl}",
+        invitation.id
+    ))?;
+    errln!(
+        "Eject the card and boot the board. If it does not join, read solder-status.txt on the card"
+    );
     Ok(true)
 }
 
-/// Validates the config file as the board will load it. Returns its text with `name` set, and its settings.
+/// Validates the config file as the board will load it. Returns its text with `name` set, and its
+/// settings.
 fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)> {
     let placeholder = format!("https://127.0.0.1:2380/join/{0:016}#{0:032}.{0:064}", 0);
     let flags = Flags::from_pairs([
@@ -107,7 +125,9 @@ fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)>
     // This machine's SOLDER_... variables do not apply to the board.
     let host = HostInfo { environment: Default::default(), ..HostInfo::detect()? };
     let settings = config::resolve(&flags, &host)?;
-    let file = path.map(|path| fs::read(path).map_err(|error| CliError::file(path, &error))).transpose()?;
+    let file = path
+        .map(|path| fs::read(path).map_err(|error| CliError::file(path, &error)))
+        .transpose()?;
     let text = config::with_setting(&file.unwrap_or_default(), "name", &settings.name)?;
     Ok((config::with_setting(text.as_bytes(), "discovery", &placeholder)?, settings))
 }
@@ -116,11 +136,13 @@ fn read_if_exists(path: &Path) -> CliResult<Option<Vec<u8>>> {
     if_exists(fs::read(path)).map_err(|error| CliError::file(path, &error))
 }
 
-/// Replaces a file atomically and durably. It sets the mode only at creation, because FAT rejects `chmod`.
+/// Replaces a file atomically and durably. It sets the mode only at creation, because FAT rejects
+/// `chmod`.
 fn write(card: &Path, name: &str, content: &[u8]) -> CliResult {
     let (path, temporary) = (card.join(name), card.join(format!("{name}.new")));
     let mode = if name.ends_with(".sh") { 0o700 } else { 0o600 };
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary);
+    let file =
+        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary);
     let synced = file.and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()));
     synced.and_then(|()| rename_durably(&temporary, &path)).map_err(|error| {
         let _ = fs::remove_file(&temporary);

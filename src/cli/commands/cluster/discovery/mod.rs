@@ -1,5 +1,5 @@
-//! `solder discovery`: creates a discovery URL for a new cluster (`new`), or runs a standalone discovery service
-//! (`serve`).
+//! `solder discovery`: creates a discovery URL for a new cluster (`new`), or runs a standalone
+//! discovery service (`serve`).
 
 mod new;
 
@@ -12,9 +12,10 @@ use crate::{CliError, CliResult, GlobalArgs, Session};
 pub(crate) enum DiscoveryCommand {
     /// Create a discovery URL for a new cluster
     ///
-    /// Boards that start with this URL find each other. The part after the # is a 128-bit secret that the boards use
-    /// to authenticate each other. The secret is made on this machine and never sent over the network, either by this
-    /// command or by the boards. Members that run etcd 3.6 or older also accept the URL.
+    /// Boards that start with this URL find each other. The part after the # is a 128-bit secret
+    /// that the boards use to authenticate each other. The secret is made on this machine and never
+    /// sent over the network, either by this command or by the boards. Members that run etcd 3.6 or
+    /// older also accept the URL.
     New(new::DiscoveryNewArgs),
     /// Run a standalone discovery service
     ///
@@ -28,7 +29,8 @@ pub(crate) struct DiscoveryServeArgs {
     /// URLs to listen on for clients [default: http://[::]:2379].
     #[arg(long, value_name = "URLS")]
     listen_client_urls: Option<String>,
-    /// Base of the discovery URLs returned to clients that send no Host header [default: --listen-client-urls].
+    /// Base of the discovery URLs returned to clients that send no Host header [default:
+    /// --listen-client-urls].
     #[arg(long, value_name = "URLS")]
     advertise_client_urls: Option<String>,
     /// Additional URLs that serve only /metrics and /health.
@@ -46,7 +48,8 @@ pub(crate) struct DiscoveryServeArgs {
     /// Log level: debug, info, warn, error, panic or fatal [default: info].
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// Log format: 'console' for readable lines, or 'json' for one JSON object per line [default: console].
+    /// Log format: 'console' for readable lines, or 'json' for one JSON object per line [default:
+    /// console].
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
 }

@@ -42,7 +42,9 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     }
     let (size, days) = (args.size, limits::DISCOVERY_TTL_S / 86_400);
     let boards = if size == 1 { "board" } else { "boards" };
-    errln!("Run `solder serve --discovery 'URL'` on {size} {boards}. The URL expires in {days} days.");
+    errln!(
+        "Run `solder serve --discovery 'URL'` on {size} {boards}. The URL expires in {days} days."
+    );
     errln!(
         "Anyone with the URL can join the cluster. The part after the # is a secret that was generated on \
          this machine and never sent."
@@ -50,8 +52,8 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     Ok(())
 }
 
-/// Finds an address that other boards can use for a service that this command reached over loopback. The error explains
-/// why other boards cannot reach the service.
+/// Finds an address that other boards can use for a service that this command reached over
+/// loopback. The error explains why other boards cannot reach the service.
 async fn external_host(url: &DiscoveryUrl, session: &Session) -> Result<String, String> {
     let address = member::primary_address().ok_or_else(|| {
         format!(
@@ -61,7 +63,8 @@ async fn external_host(url: &DiscoveryUrl, session: &Session) -> Result<String, 
     })?;
     let host = url.with_address(address);
     let endpoint: Endpoint = host.parse()?;
-    let found = session.client.of(&endpoint).page("GET", &format!("/{}/_config/size", url.token)).await;
+    let found =
+        session.client.of(&endpoint).page("GET", &format!("/{}/_config/size", url.token)).await;
     match found {
         Ok(_) => Ok(host),
         Err(ClientError::Unreachable(_)) => Err(
@@ -78,14 +81,17 @@ impl DiscoveryUrl {
         let (host, token) = body.trim().strip_prefix("http://")?.split_once('/')?;
         let is_token = token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
         let is_host = host.parse::<Endpoint>().is_ok();
-        (is_token && is_host).then(|| DiscoveryUrl { host: host.to_owned(), token: token.to_owned() })
+        (is_token && is_host)
+            .then(|| DiscoveryUrl { host: host.to_owned(), token: token.to_owned() })
     }
 
     fn is_loopback(&self) -> bool {
         let Ok(endpoint) = self.host.parse::<Endpoint>() else { return false };
         let name = endpoint.name();
         name.eq_ignore_ascii_case("localhost")
-            || name.parse().is_ok_and(|address: std::net::IpAddr| address.to_canonical().is_loopback())
+            || name
+                .parse()
+                .is_ok_and(|address: std::net::IpAddr| address.to_canonical().is_loopback())
     }
 
     /// Returns `host:port` with the host replaced by `address`.
@@ -106,7 +112,8 @@ mod tests {
         let host = |body: String| DiscoveryUrl::parse(&body).map(|url| url.host);
         assert_eq!(host(format!("http://board:2379/{TOKEN}")).as_deref(), Some("board:2379"));
         assert_eq!(host(format!("http://[fd00::1]:1/{TOKEN}\n")).as_deref(), Some("[fd00::1]:1"));
-        for bad in ["", "404 page not found", "http://board/", "http://board/0123#x", "http://a b/"] {
+        for bad in ["", "404 page not found", "http://board/", "http://board/0123#x", "http://a b/"]
+        {
             assert_eq!(host(format!("{bad}{TOKEN}x")), None, "{bad}");
         }
         assert_eq!(host(format!("http://a\x1b[2J/{TOKEN}")), None);

@@ -1,4 +1,5 @@
-//! Edits the service's config file for `solder join`. Validates each change by loading it as the service would.
+//! Edits the service's config file for `solder join`. Validates each change by loading it as the
+//! service would.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -10,7 +11,8 @@ use solder_base::system::{create_private, if_exists, rename_durably};
 use solder_node::member::join::JoinUrl;
 use solder_server::config::{self, Settings};
 
-use crate::support::systemd::{Unit, settings::ENVIRONMENT_FILE};
+use crate::support::systemd::Unit;
+use crate::support::systemd::settings::ENVIRONMENT_FILE;
 use crate::{CliError, CliResult};
 
 pub(super) struct ConfigFile<'a> {
@@ -28,15 +30,18 @@ impl ConfigFile<'_> {
         let path = path.canonicalize().unwrap_or(path);
         let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
         if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(is_writable) {
-            return Err(format!("only root can change {}. Run `sudo solder join`", path.display()).into());
+            return Err(
+                format!("only root can change {}. Run `sudo solder join`", path.display()).into()
+            );
         }
         let original = if_exists(fs::read(&path));
-        let original = original.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let original =
+            original.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Ok(ConfigFile { unit, path, original })
     }
 
-    /// Sets `discovery` and `replace`, and returns the settings that the server will load. Leaves the file unchanged if
-    /// the server could not start with the result.
+    /// Sets `discovery` and `replace`, and returns the settings that the server will load. Leaves
+    /// the file unchanged if the server could not start with the result.
     pub(super) fn write_discovery(
         &self,
         url: &str,
@@ -55,7 +60,8 @@ impl ConfigFile<'_> {
         self.commit().map(|()| settings)
     }
 
-    /// Writes the temporary file with `key` set to `value`. Returns its text and the settings that it results in.
+    /// Writes the temporary file with `key` set to `value`. Returns its text and the settings that
+    /// it results in.
     fn write_setting(
         &self,
         original: &[u8],
@@ -63,14 +69,16 @@ impl ConfigFile<'_> {
         value: &str,
         is_set: impl Fn(&Settings) -> bool,
     ) -> CliResult<(String, Settings)> {
-        let file_error = |error: String| CliError::other(format!("{}: {error}", self.path.display()));
+        let file_error =
+            |error: String| CliError::other(format!("{}: {error}", self.path.display()));
         let text = config::with_setting(original, key, value).map_err(file_error)?;
         self.write_temp(text.as_bytes())?;
         let temp = self.temp_path();
         let settings = self.unit.settings(Some(&temp)).and_then(|settings| {
             let name = key.to_ascii_uppercase();
-            let overridden =
-                format!("SOLDER_{name} in {ENVIRONMENT_FILE} overrides the config file. Remove the variable");
+            let overridden = format!(
+                "SOLDER_{name} in {ENVIRONMENT_FILE} overrides the config file. Remove the variable"
+            );
             if is_set(&settings) { Ok(settings) } else { Err(overridden) }
         });
         settings.map(|settings| (text, settings)).map_err(|error| {
@@ -91,8 +99,9 @@ impl ConfigFile<'_> {
         self.path.with_extension("toml.new")
     }
 
-    /// Writes the temporary file. Only root and the service can read it, because the URL contains a secret.
-    /// `system::write_atomic` cannot set the group, and would rename the file before it is validated.
+    /// Writes the temporary file. Only root and the service can read it, because the URL contains a
+    /// secret. `system::write_atomic` cannot set the group, and would rename the file before it is
+    /// validated.
     fn write_temp(&self, text: &[u8]) -> CliResult {
         let group = self.unit.group().ok_or(
             "cannot find the service's group, which needs to read the config file. Run \

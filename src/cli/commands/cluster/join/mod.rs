@@ -7,7 +7,8 @@
 //!                                            +------------------ undo all changes -----+ the URL is rejected
 //! ```
 //!
-//! The join protocol is in `solder_node::member::join`. The server runs it at every start while `discovery` is set.
+//! The join protocol is in `solder_node::member::join`. The server runs it at every start while
+//! `discovery` is set.
 
 mod config_file;
 mod wait;
@@ -20,19 +21,21 @@ use solder_server::config::Settings;
 use self::config_file::ConfigFile;
 use self::wait::{Joined, is_data_conflict};
 use crate::support::data_dir::{self, Replacement};
-use crate::support::{prompt, systemd::Unit};
+use crate::support::prompt;
+use crate::support::systemd::Unit;
 use crate::{CliError, CliResult, Output, Status};
 
 #[derive(Args)]
 pub(crate) struct JoinArgs {
-    /// The URL from 'solder invite' or 'solder discovery new'. If you omit it or pass '-', Solder prompts for the URL
-    /// or reads it from standard input. This keeps the secret out of the process list and your shell history.
+    /// The URL from 'solder invite' or 'solder discovery new'. If you omit it or pass '-', Solder
+    /// prompts for the URL or reads it from standard input. This keeps the secret out of the
+    /// process list and your shell history.
     url: Option<String>,
     /// Pass the URL as a flag, as in `solder serve`.
     #[arg(long, value_name = "URL", conflicts_with = "url", hide = true)]
     discovery: Option<String>,
-    /// Replace a permanently lost member. This board takes over the member's name. It also inherits the
-    /// commands and wires of the member's devices.
+    /// Replace a permanently lost member. This board takes over the member's name. It also inherits
+    /// the commands and wires of the member's devices.
     #[arg(long, value_name = "NAME")]
     replace: Option<String>,
     /// Join without this board's existing data. The data is moved to a backup, not deleted.
@@ -75,8 +78,10 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
             file.restore()?;
             unit.restart()?;
             undone?;
-            let before = if had_backup { "The settings and the data are" } else { "The settings are" };
-            let advice = if is_data_conflict(&reason) && !had_backup && !reason.contains("--fresh") {
+            let before =
+                if had_backup { "The settings and the data are" } else { "The settings are" };
+            let advice = if is_data_conflict(&reason) && !had_backup && !reason.contains("--fresh")
+            {
                 "\nTo move this board's data to a backup and join without it, run `sudo solder join --fresh`"
             } else {
                 ""
@@ -86,8 +91,9 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
     }
 }
 
-/// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup. Otherwise, if the
-/// data is the obstacle, offers to do that and tries once more. Sets `backup` if it has moved the data.
+/// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup.
+/// Otherwise, if the data is the obstacle, offers to do that and tries once more. Sets `backup` if
+/// it has moved the data.
 fn join(
     unit: &Unit,
     settings: &Settings,
@@ -102,9 +108,13 @@ fn join(
         Err(reason) if backup.is_none() && is_data_conflict(&reason) => reason,
         done => return done,
     };
-    match prompt::confirm(&format!("{reason}\nMove this board's data to a backup and join without it?")) {
+    match prompt::confirm(&format!(
+        "{reason}\nMove this board's data to a backup and join without it?"
+    )) {
         Some(true) => *backup = Some(back_up_data(unit, dir)?),
-        Some(false) => return Err("this board kept its data and did not join the cluster".to_owned()),
+        Some(false) => {
+            return Err("this board kept its data and did not join the cluster".to_owned());
+        }
         None => return Err(reason),
     }
     wait::restart_and_wait(unit, settings, false)

@@ -1,8 +1,8 @@
-//! Restarts the service for `solder join`, and polls the server until it has joined the cluster or cannot join.
+//! Restarts the service for `solder join`, and polls the server until it has joined the cluster or
+//! cannot join.
 
 use std::time::{Duration, Instant};
 
-use solder_base::collections::CompactSort as _;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, MemberListResponse, conditions};
 use solder_node::member::join::Discovery;
@@ -20,19 +20,25 @@ pub(super) struct Joined {
     pub(super) replace_error: Option<String>,
 }
 
-/// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has substrings of the messages
-/// that mean it has data from a former membership.
-const FOREIGN_DATA: [&str; 2] = ["--discovery is ignored", "this board's data belongs to another cluster"];
+/// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has
+/// substrings of the messages that mean it has data from a former membership.
+const FOREIGN_DATA: [&str; 2] =
+    ["--discovery is ignored", "this board's data belongs to another cluster"];
 const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
 
-/// A normal join has no leader for a moment. Advice to discard the board's data must not appear that early.
+/// A normal join has no leader for a moment. Advice to discard the board's data must not appear
+/// that early.
 const FRESH_ADVICE_DELAY: Duration = Duration::from_secs(15);
 
 /// Restarts the service and waits until the board is a member.
 ///
-/// Keeps waiting while the server retries. Fails if the board can never join, or if the service fails or does not
-/// respond. `had_data` means that the board may be a member of another cluster.
-pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool) -> Result<Joined, String> {
+/// Keeps waiting while the server retries. Fails if the board can never join, or if the service
+/// fails or does not respond. `had_data` means that the board may be a member of another cluster.
+pub(super) fn restart_and_wait(
+    unit: &Unit,
+    settings: &Settings,
+    had_data: bool,
+) -> Result<Joined, String> {
     let restart = unit.restart()?;
     let client = poll::client(settings)?;
     let mut is_first = true;
@@ -49,7 +55,8 @@ pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool)
     async_io::block_on(poll::until(unit, &restart, timeout, check, report))
 }
 
-/// Whether the join failed because of the board's existing data, so that it could join without that data.
+/// Whether the join failed because of the board's existing data, so that it could join without that
+/// data.
 pub(super) fn is_data_conflict(reason: &str) -> bool {
     FOREIGN_DATA.iter().any(|start| reason.starts_with(start))
         || REMOVED.iter().any(|part| reason.contains(part))
@@ -57,8 +64,9 @@ pub(super) fn is_data_conflict(reason: &str) -> bool {
 
 /// Asks the local server how far the join has got. The server reports its problems as `conditions`.
 ///
-/// The join has failed if the board's data belongs to another cluster. It is done if the board has founded a cluster
-/// that waits for more boards, or if a leader confirms the member list. Otherwise it is pending.
+/// The join has failed if the board's data belongs to another cluster. It is done if the board has
+/// founded a cluster that waits for more boards, or if a leader confirms the member list. Otherwise
+/// it is pending.
 async fn poll_status(
     client: &Client,
     settings: &Settings,
@@ -66,11 +74,15 @@ async fn poll_status(
     started: Instant,
 ) -> Result<PollResult<Joined>, ClientError> {
     let status = match client.status().await {
-        // Authentication is enabled in the cluster's data, so this error shows that the board has that data.
+        // Authentication is enabled in the cluster's data, so this error shows that the board has
+        // that data.
         Err(error) if needs_login(&error) => {
             let message = "This board is a member of the cluster. To list the members, run \
                  `solder --user NAME member list`";
-            return Ok(PollResult::Done(Joined { message: message.to_owned(), replace_error: None }));
+            return Ok(PollResult::Done(Joined {
+                message: message.to_owned(),
+                replace_error: None,
+            }));
         }
         status => status?,
     };
@@ -80,7 +92,10 @@ async fn poll_status(
         return Ok(PollResult::Failed(ignored.to_string()));
     }
     if find(conditions::CLUSTER_REPLACED).is_some() {
-        return Ok(PollResult::Failed(format!("{}, which was replaced by a recovery", FOREIGN_DATA[1])));
+        return Ok(PollResult::Failed(format!(
+            "{}, which was replaced by a recovery",
+            FOREIGN_DATA[1]
+        )));
     }
     if let Some(forming) = find(conditions::FORMING) {
         let message = format!("This board has started a new cluster, which is {forming}");
@@ -108,10 +123,17 @@ async fn poll_status(
     })
 }
 
-/// Returns an error message if the board's current cluster does not know the invitation. A cluster restored from a
-/// backup can have the same CA as the original, and then only the invitation tells the two apart.
-async fn check_same_cluster(client: &Client, settings: &Settings) -> Result<Option<String>, ClientError> {
-    let url = settings.discovery.as_ref().filter(|url| matches!(url.discovery, Discovery::Members { .. }));
+/// Returns an error message if the board's current cluster does not know the invitation. A cluster
+/// restored from a backup can have the same CA as the original, and then only the invitation tells
+/// the two apart.
+async fn check_same_cluster(
+    client: &Client,
+    settings: &Settings,
+) -> Result<Option<String>, ClientError> {
+    let url = settings
+        .discovery
+        .as_ref()
+        .filter(|url| matches!(url.discovery, Discovery::Members { .. }));
     let Some(url) = url else { return Ok(None) };
     let is_known = client.invites().await?.invites.iter().any(|invite| invite.id == url.token);
     Ok((!is_known).then(|| {
@@ -122,19 +144,24 @@ async fn check_same_cluster(client: &Client, settings: &Settings) -> Result<Opti
     }))
 }
 
-/// Builds the result for a board that is a member. `replaces` is the name from `--replace`. The replacement has
-/// succeeded if this board now has that name. `not_replaced` is the server's explanation, if it has any.
+/// Builds the result for a board that is a member. `replaces` is the name from `--replace`. The
+/// replacement has succeeded if this board now has that name. `not_replaced` is the server's
+/// explanation, if it has any.
 fn join_result(
     list: &MemberListResponse,
     own_id: u64,
     replaces: Option<&str>,
     not_replaced: Option<&Condition>,
 ) -> Joined {
-    let own_name = list.members.iter().find(|member| member.id == own_id).map(|member| &*member.name);
+    let own_name =
+        list.members.iter().find(|member| member.id == own_id).map(|member| &*member.name);
     let mut names: Vec<&str> = list.members.iter().map(|member| &*member.name).collect();
-    names.compact_sort();
-    let message =
-        format!("{} is a member of the cluster: {}", own_name.unwrap_or("This board"), names.join(", "));
+    names.sort();
+    let message = format!(
+        "{} is a member of the cluster: {}",
+        own_name.unwrap_or("This board"),
+        names.join(", ")
+    );
     let Some(name) = replaces else { return Joined { message, replace_error: None } };
     if own_name == Some(name) {
         let note = not_replaced.map(|condition| format!("\n{condition}"));

@@ -27,7 +27,8 @@ impl Backup {
     pub(crate) fn read(file: &Path, skip_hash_check: bool) -> CliResult<Backup> {
         let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
         let extract = || snapshot::extract_with(file, skip_hash_check, is_needed);
-        let contents = progress::during("verifying the snapshot", extract).map_err(CliError::other)?;
+        let contents =
+            progress::during("verifying the snapshot", extract).map_err(CliError::other)?;
 
         let cluster = ClusterSummary::from_snapshot(&contents);
         let tokens = InheritedTokens::from_snapshot(&contents);

@@ -27,7 +27,8 @@ use solder_client::client::{Client, ClientError};
 use solder_core::snapshot;
 use solder_edge::services::SERVICES_FILE;
 use solder_node::member::{self, CaBackup, Predecessor, RestoreConfig};
-use solder_server::{config::Settings, run::member_options};
+use solder_server::config::Settings;
+use solder_server::run::member_options;
 
 use self::access::{Backup, CurrentData, choose_auth, choose_tokens};
 use self::next_steps::RestoreOutcome;
@@ -40,12 +41,15 @@ use crate::{CliError, CliResult, child, store};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// A snapshot file from 'solder backup'. If FILE.authority exists, the cluster's CA is restored too.
+    /// A snapshot file from 'solder backup'. If FILE.authority exists, the cluster's CA is restored
+    /// too.
     file: PathBuf,
-    /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder prompts for them.
+    /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
+    /// prompts for them.
     #[arg(long, value_name = "NAMES")]
     accesses: Option<String>,
-    /// Use the backup's users and passwords, even if that brings back deleted users or turns authentication off.
+    /// Use the backup's users and passwords, even if that brings back deleted users or turns
+    /// authentication off.
     #[arg(long)]
     auth_from_backup: bool,
 }
@@ -65,12 +69,14 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
 
     let skip_hash_check = false;
     let source = Backup::read(file, skip_hash_check)?;
-    let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::load(file, &source.cluster)).transpose()?;
+    let saved_ca =
+        ca_copy::path(file).exists().then(|| ca_copy::load(file, &source.cluster)).transpose()?;
 
     // The running server's tokens are the candidates only if the backup is from its cluster.
     let client = poll::client(&settings)?;
     let mut choice = args.accesses.clone();
-    let is_in_backup = member::incarnation(dir).is_some_and(|own| source.cluster.identity().contains(&own));
+    let is_in_backup =
+        member::incarnation(dir).is_some_and(|own| source.cluster.identity().contains(&own));
     if unit.is_running && (is_in_backup || choice.is_some()) {
         choice = tokens::prompt_early(choice, &client, source.token_names())?;
     }
@@ -96,11 +102,17 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     Ok(())
 }
 
-/// Checks that this user can replace the data directory, and returns the user and group of the service.
+/// Checks that this user can replace the data directory, and returns the user and group of the
+/// service.
 fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<(u32, u32)> {
-    let is_parent_writable = dir.parent().is_some_and(|parent| access(parent, Access::WRITE_OK).is_ok());
+    let is_parent_writable =
+        dir.parent().is_some_and(|parent| access(parent, Access::WRITE_OK).is_ok());
     if !is_parent_writable && !rustix::process::geteuid().is_root() {
-        return Err(format!("only root can replace {}. Run `sudo solder {command}`", dir.display()).into());
+        return Err(format!(
+            "only root can replace {}. Run `sudo solder {command}`",
+            dir.display()
+        )
+        .into());
     }
 
     // The caller reads the current data, which an interrupted command may have left half moved.
@@ -123,7 +135,10 @@ impl RestoredBoard<'_> {
         let revision = self.outcome.backup.contents.head.revision.0;
         outln!("restored: {} keys, as of revision {revision}", self.keys);
         if let Some(old_data) = old_data {
-            errln!("The old data is in {}. Delete it when you no longer need it", old_data.display());
+            errln!(
+                "The old data is in {}. Delete it when you no longer need it",
+                old_data.display()
+            );
         }
 
         if self.outcome.replaced.is_none() && !self.outcome.auth.is_enabled {
@@ -138,7 +153,9 @@ impl RestoredBoard<'_> {
             errln!("To keep access tokens from the backup, restore again with `--accesses NAMES`");
         }
         if self.awaits_quorum {
-            errln!("The cluster starts when a majority of the boards in --initial-cluster has been restored");
+            errln!(
+                "The cluster starts when a majority of the boards in --initial-cluster has been restored"
+            );
         }
     }
 }
@@ -155,8 +172,8 @@ struct RestoreAttempt<'a> {
 }
 
 impl<'a> RestoreAttempt<'a> {
-    /// Stops the service, builds and swaps in the new data directory, and waits for the server. Sets `self.backup` as
-    /// soon as there is something to roll back.
+    /// Stops the service, builds and swaps in the new data directory, and waits for the server.
+    /// Sets `self.backup` as soon as there is something to roll back.
     fn run(
         &mut self,
         choice: Option<String>,
@@ -174,8 +191,10 @@ impl<'a> RestoreAttempt<'a> {
 
         let is_trusted = ca.is_some() || self.settings.client_tls.is_some();
         let tokens = choose_tokens(source, current.as_ref(), choice, is_trusted)?;
-        let auth =
-            choose_auth(&source.cluster.auth, current.as_ref().filter(|_| !self.args.auth_from_backup));
+        let auth = choose_auth(
+            &source.cluster.auth,
+            current.as_ref().filter(|_| !self.args.auth_from_backup),
+        );
         let config = RestoreConfig {
             ca: ca.as_ref(),
             inherited: Some(&tokens.kept),
@@ -193,7 +212,8 @@ impl<'a> RestoreAttempt<'a> {
         let has_services = dir.join(SERVICES_FILE).exists();
         let backup = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            member::restore(&self.args.file, &source.cluster, &options, config).map_err(CliError::other)?;
+            member::restore(&self.args.file, &source.cluster, &options, config)
+                .map_err(CliError::other)?;
             keys = snapshot::count_keys(new).map_err(CliError::other)?;
             data_dir::copy_services(new, dir)
         })?;
@@ -203,8 +223,8 @@ impl<'a> RestoreAttempt<'a> {
         let poll = async || poll_serving(client, is_alone).await;
         let awaits_quorum = poll::until_interrupted(self.unit, &restart, stop, poll)?;
 
-        let has_unchosen_tokens =
-            is_trusted && source.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let has_unchosen_tokens = is_trusted
+            && source.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
         let outcome = RestoreOutcome {
             backup: source,
             settings: self.settings,
@@ -225,8 +245,9 @@ impl<'a> RestoreAttempt<'a> {
         let saved_ca = self.saved_ca.take();
         let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
 
-        let own_ca =
-            CaBackup::from_key_dir(&member::tls_dir(dir), self.source.cluster.id).ok().map(|(ca, _)| ca);
+        let own_ca = CaBackup::from_key_dir(&member::tls_dir(dir), self.source.cluster.id)
+            .ok()
+            .map(|(ca, _)| ca);
         let has_same_ca = match (&own_ca, &saved_ca) {
             (Some(own), Some(saved)) => own.ca_fingerprint() == saved.ca_fingerprint(),
             _ => false,
@@ -244,7 +265,8 @@ impl<'a> RestoreAttempt<'a> {
     }
 }
 
-/// Checks whether the restored server serves. `Done(true)` means that it waits for other boards to be restored too.
+/// Checks whether the restored server serves. `Done(true)` means that it waits for other boards to
+/// be restored too.
 async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool>, ClientError> {
     match client.range(&store::range_at(KeyRange::single(b"solder"), 0)).await {
         Ok(_) => Ok(PollResult::Done(false)),
@@ -257,7 +279,8 @@ async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool
     }
 }
 
-/// Rolls back to the old data, and returns an error that reports both the failure and the result of the rollback.
+/// Rolls back to the old data, and returns an error that reports both the failure and the result of
+/// the rollback.
 fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &str) -> CliError {
     let revert = || -> CliResult {
         unit.stop()?;

@@ -54,7 +54,9 @@ impl RestoreOutcome<'_> {
             if replaced.is_newer() {
                 errln!("These users were deleted since the backup, and stay deleted: {names}");
             } else {
-                errln!("These users were not restored: {names}. Add them with `solder user add NAME`");
+                errln!(
+                    "These users were not restored: {names}. Add them with `solder user add NAME`"
+                );
             }
         }
         if let Some(names) = list_except(user_names(before), &restored) {
@@ -172,7 +174,9 @@ impl RestoreOutcome<'_> {
     }
 
     fn print_static_members(&self) {
-        errln!("Stop the other boards in --initial-cluster, and restore the same snapshot on each of them");
+        errln!(
+            "Stop the other boards in --initial-cluster, and restore the same snapshot on each of them"
+        );
 
         if self.auth != self.backup.cluster.auth || !self.tokens.token_names().is_empty() {
             errln!(
@@ -185,14 +189,18 @@ impl RestoreOutcome<'_> {
 
     /// Lists the other boards of these clusters. This board takes the place of a sole member, even
     /// under another name.
-    fn other_boards<'a>(&self, clusters: impl Iterator<Item = &'a ClusterSummary>) -> Option<String> {
-        let boards = clusters.filter(|cluster| cluster.boards.len() > 1).flat_map(|cluster| &cluster.boards);
+    fn other_boards<'a>(
+        &self,
+        clusters: impl Iterator<Item = &'a ClusterSummary>,
+    ) -> Option<String> {
+        let boards =
+            clusters.filter(|cluster| cluster.boards.len() > 1).flat_map(|cluster| &cluster.boards);
         let names = boards.map(|board| board.name.clone()).filter(|name| !name.is_empty());
         list_except(names.collect(), std::slice::from_ref(&self.name))
     }
 
-    /// Prints the commands that add this board's services again. Service checks are stored in a file
-    /// in the data directory, not in the snapshot, so a board without that file has lost them.
+    /// Prints the commands that add this board's services again. Service checks are stored in a
+    /// file in the data directory, not in the snapshot, so a board without that file has lost them.
     fn print_services(&self) {
         if self.has_services {
             return;
@@ -200,7 +208,8 @@ impl RestoreOutcome<'_> {
 
         let commands = self.backup.contents.keys.values().filter_map(|record| {
             let (service, board) = parse_key(&record.key)?;
-            let is_missing = board == self.name && !self.settings.services.services.contains_key(service);
+            let is_missing =
+                board == self.name && !self.settings.services.services.contains_key(service);
             let port = Instance::parse(&record.value)?.port;
             is_missing.then(|| format!("\n  solder service add {service} --port {port}"))
         });
@@ -220,6 +229,7 @@ fn user_names(auth: &AuthState) -> Vec<String> {
 
 /// Formats the names that are not `excluded` as a sorted list. Returns `None` if there are none.
 fn list_except(names: Vec<String>, excluded: &[String]) -> Option<String> {
-    let names: BTreeSet<String> = names.into_iter().filter(|name| !excluded.contains(name)).collect();
+    let names: BTreeSet<String> =
+        names.into_iter().filter(|name| !excluded.contains(name)).collect();
     (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
 }

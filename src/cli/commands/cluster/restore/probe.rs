@@ -1,11 +1,14 @@
-//! Queries the state of the cluster's boards before a recovery. It uses the peer protocol, which needs no quorum and no
-//! access token.
+//! Queries the state of the cluster's boards before a recovery. It uses the peer protocol, which
+//! needs no quorum and no access token.
 
 use std::time::{Duration, SystemTime};
 
-use solder_base::{signal::join_all, types::MemberRow};
+use solder_base::signal::join_all;
+use solder_base::types::MemberRow;
 use solder_node::member;
-use solder_node::peer::{Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
+use solder_node::peer::{
+    Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
+};
 use solder_server::config::Settings;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -13,8 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Prober {
     client: MemberListClient,
     own_urls: Vec<PeerUrl>,
-    /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster` and has no CA of
-    /// its own.
+    /// Whether this board has the CA key. `None` if the cluster was set up with `--initial-cluster`
+    /// and has no CA of its own.
     pub(super) has_ca_key: Option<bool>,
 }
 
@@ -53,7 +56,8 @@ impl Prober {
     pub(super) async fn probe(&self) -> Result<ClusterProbe, String> {
         let (own, MemberList { members, .. }) = self.client.probe(&self.own_urls, TIMEOUT).await?;
         let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
-        let others = members.iter().filter(|peer| peer.id != own.from).map(|peer| self.probe_member(peer));
+        let others =
+            members.iter().filter(|peer| peer.id != own.from).map(|peer| self.probe_member(peer));
         Ok(ClusterProbe { own, is_voter, others: join_all(others).await })
     }
 

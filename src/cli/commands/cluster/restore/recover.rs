@@ -10,9 +10,11 @@ use std::path::Path;
 
 use async_io::block_on;
 use clap::Args;
-use solder_client::{client::ClientError, rpc::conditions::CLUSTER_REPLACED};
+use solder_client::client::ClientError;
+use solder_client::rpc::conditions::CLUSTER_REPLACED;
 use solder_node::member::{self, Predecessor};
-use solder_server::{config::Settings, run::member_options};
+use solder_server::config::Settings;
+use solder_server::run::member_options;
 
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
 use super::{poll_serving, require_root, roll_back, tokens};
@@ -27,7 +29,8 @@ pub(crate) struct RecoverArgs {
     /// Confirm that the other boards are powered off. Fails if a reachable board has newer data.
     #[arg(long, short)]
     yes: bool,
-    /// The access tokens that stay valid: all, none, or their names [default: ask, or all in a script].
+    /// The access tokens that stay valid: all, none, or their names [default: ask, or all in a
+    /// script].
     #[arg(long, value_name = "NAMES")]
     accesses: Option<String>,
 }
@@ -46,8 +49,9 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     let start = if unit.is_running { Restart::default() } else { unit.restart()? };
     let unreachable = |reason| ClientError::Unreachable(vec![("its peer port".to_owned(), reason)]);
     let poll = async || prober.probe().await.map(PollResult::Done).map_err(unreachable);
-    let probe =
-        block_on(poll::until(&unit, &start, Some(poll::START_TIMEOUT), poll, |reason| errln!("{reason}")))?;
+    let probe = block_on(poll::until(&unit, &start, Some(poll::START_TIMEOUT), poll, |reason| {
+        errln!("{reason}")
+    }))?;
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
         return Err(CliError::other(replaced));
@@ -89,26 +93,33 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     Ok(())
 }
 
-/// Refuses if recovery is not needed, or would discard newer data on a reachable board.
-/// Also refuses if another board has been recovered already. Newer data is an obstacle only if `is_unattended`
-/// (`--yes`): otherwise the operator sees it in the list of boards and decides.
+/// Refuses if recovery is not needed, or would discard newer data on a reachable board. Also
+/// refuses if another board has been recovered already. Newer data is an obstacle only if
+/// `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards and decides.
 fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
     let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
-    let voters_online = usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
+    let voters_online =
+        usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
     let recovered = online().find(|(_, state)| state.cluster != own.cluster);
     let newer = online().find(|(_, state)| is_unattended && state.memory.last > own.memory.last);
     let reason = if let Some((ProbedBoard { name, .. }, _)) = recovered {
         format!(
             "{name} has been recovered already. Run `solder invite` there, then `sudo solder join --fresh` here"
         )
-    } else if own.has_leader || voters_online > voters / 2 || online().any(|(_, state)| state.has_leader) {
+    } else if own.has_leader
+        || voters_online > voters / 2
+        || online().any(|(_, state)| state.has_leader)
+    {
         "the cluster still has a quorum of online voters. Run `solder status` to see what to do. If it \
          reports rolled-back storage, stop the other boards and try again"
             .to_owned()
     } else if let Some((board, _)) = newer {
-        format!("{} is running and has newer data. Run `sudo solder recover` there instead", board.name)
+        format!(
+            "{} is running and has newer data. Run `sudo solder recover` there instead",
+            board.name
+        )
     } else {
         return Ok(());
     };
@@ -116,23 +127,32 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
 }
 
 fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
-    errln!("This board has the cluster's log up to entry {}. The other boards:", own.memory.last.index);
+    errln!(
+        "This board has the cluster's log up to entry {}. The other boards:",
+        own.memory.last.index
+    );
     for ProbedBoard { name, state, .. } in others {
         match state.as_ref().map(|state| state.memory.last) {
             Ok(last) if last > own.memory.last => {
-                errln!("  {name}: running, with NEWER data (entry {}). Recover there to keep it", last.index)
+                errln!(
+                    "  {name}: running, with NEWER data (entry {}). Recover there to keep it",
+                    last.index
+                )
             }
             Ok(_) => errln!("  {name}: running, with no newer data. It will have to join again"),
             Err(reason) => errln!("  {name}: unreachable ({reason})"),
         }
     }
-    errln!("Writes that only the other boards have received will be lost, even if they were acknowledged.");
+    errln!(
+        "Writes that only the other boards have received will be lost, even if they were acknowledged."
+    );
     errln!(
         "Pending device commands will be dropped. If the other boards are still running, the cluster will split in two."
     );
 }
 
-/// Stops the service, and replaces its data directory with a converted copy. Returns the access tokens that stay valid.
+/// Stops the service, and replaces its data directory with a converted copy. Returns the access
+/// tokens that stay valid.
 fn convert(
     unit: &Unit,
     settings: &Settings,
@@ -142,18 +162,20 @@ fn convert(
 ) -> CliResult<Vec<String>> {
     unit.stop()?;
     let dir = &settings.data_dir;
-    let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
+    let all_tokens =
+        Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
     let tokens = tokens::select(choice, &all_tokens.unwrap_or_default())?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
-        data_dir::copy_data(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
+        data_dir::copy_data(dir, new)
+            .map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
         member::recover(&options, &tokens).map_err(CliError::other)
     })?);
     Ok(tokens)
 }
 
-/// `tokens` are the access tokens that stay valid. `has_ca_key` tells whether this board had the key of the cluster's
-/// CA.
+/// `tokens` are the access tokens that stay valid. `has_ca_key` tells whether this board had the
+/// key of the cluster's CA.
 fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
     if !tokens.is_empty() {
         errln!("These access tokens are still valid: {}.", tokens.join(", "));

@@ -3,11 +3,12 @@
 use solder_base::input;
 use solder_client::client::Client;
 
-use crate::{CliResult, support::prompt};
+use crate::CliResult;
+use crate::support::prompt;
 
-/// Prompts before the service is stopped, if the running server can list the tokens and `--accesses`
-/// is not `given`. Returns the choice, if there is one yet. Fails on a name that neither the server
-/// nor the backup (`saved`) has.
+/// Prompts before the service is stopped, if the running server can list the tokens and
+/// `--accesses` is not `given`. Returns the choice, if there is one yet. Fails on a name that
+/// neither the server nor the backup (`saved`) has.
 pub(super) fn prompt_early(
     given: Option<String>,
     client: &Client,
@@ -24,8 +25,8 @@ pub(super) fn prompt_early(
     Ok(Some(choice))
 }
 
-/// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Without a
-/// terminal, all tokens stay valid.
+/// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Without
+/// a terminal, all tokens stay valid.
 pub(super) fn select(choice: Option<String>, tokens: &[String]) -> CliResult<Vec<String>> {
     match choice.or_else(|| prompt_for_tokens(tokens)) {
         Some(choice) => parse_choice(&choice, tokens),
@@ -46,7 +47,8 @@ pub(super) fn parse_choice(choice: &str, tokens: &[String]) -> CliResult<Vec<Str
     let names: Vec<String> = input::split_words(choice).map(str::to_owned).collect();
     match names.iter().find(|name| !tokens.contains(name)) {
         Some(name) => {
-            Err(format!("unknown access token {name}. The tokens are: {}", tokens.join(", ")).into())
+            Err(format!("unknown access token {name}. The tokens are: {}", tokens.join(", "))
+                .into())
         }
         None => Ok(names),
     }

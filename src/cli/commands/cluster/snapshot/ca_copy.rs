@@ -1,8 +1,8 @@
 //! Saves the cluster's CA certificate and key next to a snapshot, in `FILE.authority`.
 //!
-//! The key is read from a local data directory, so the user must be able to read that directory. The key lets any board
-//! join the cluster. So a server never sends it to a client, not even over TLS or on the same board, where any user or
-//! program could request it.
+//! The key is read from a local data directory, so the user must be able to read that directory.
+//! The key lets any board join the cluster. So a server never sends it to a client, not even over
+//! TLS or on the same board, where any user or program could request it.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,8 @@ use solder_base::types::{Bytes, ClusterId, Index, hex};
 use solder_core::snapshot;
 use solder_node::member::{self, CaBackup, ClusterSummary};
 
-use crate::{CliError, CliResult, print_line, support::systemd};
+use crate::support::systemd;
+use crate::{CliError, CliResult, print_line};
 
 /// The file for a snapshot's CA.
 pub(crate) fn path(snapshot: &Path) -> PathBuf {
@@ -34,18 +35,20 @@ impl LocalCa {
     }
 }
 
-/// Reads the CA from the data directory `dir`. The default is the directory of the service or of `solder serve`.
+/// Reads the CA from the data directory `dir`. The default is the directory of the service or of
+/// `solder serve`.
 pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
-    let dir =
-        dir.map_or_else(systemd::settings::data_dir, |dir| Ok(dir.to_owned())).map_err(CliError::other)?;
+    let dir = dir
+        .map_or_else(systemd::settings::data_dir, |dir| Ok(dir.to_owned()))
+        .map_err(CliError::other)?;
     let cluster = member::cluster(&dir).map_err(CliError::other)?;
     let (copy, member_key) =
         CaBackup::from_key_dir(&member::tls_dir(&dir), cluster).map_err(CliError::other)?;
     Ok(LocalCa { copy, member_key, incarnation: member::incarnation(&dir) })
 }
 
-/// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot. This compares member
-/// keys, because unrelated clusters can have the same cluster ID.
+/// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot.
+/// This compares member keys, because unrelated clusters can have the same cluster ID.
 pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
     let Some(mut local) = local else { return Ok(()) };
     let cluster = read_cluster(snapshot, local.copy.cluster())?;
@@ -71,7 +74,8 @@ fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
     Ok(ClusterSummary::new(id, Index::default(), &rows))
 }
 
-/// Reads the CA next to a snapshot of `cluster`. Fails if a backup of another cluster left it there.
+/// Reads the CA next to a snapshot of `cluster`. Fails if a backup of another cluster left it
+/// there.
 pub(crate) fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
     let path = path(snapshot);
     let copy = CaBackup::read(&path).map_err(CliError::other)?;

@@ -1,6 +1,8 @@
-//! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data directory from it.
+//! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data
+//! directory from it.
 //!
-//! With `--with-authority`, the cluster's CA and its key are saved in, or restored from, `FILE.authority` (`ca_copy`).
+//! With `--with-authority`, the cluster's CA and its key are saved in, or restored from,
+//! `FILE.authority` (`ca_copy`).
 
 pub(crate) mod ca_copy;
 
@@ -15,9 +17,11 @@ use solder_base::types::{Bytes, ClusterId};
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotScope};
 use solder_node::member::{self, InheritedTokens};
-use solder_server::{config, run::member_options};
+use solder_server::config;
+use solder_server::run::member_options;
 
-use super::restore::{access::Backup, next_steps::RestoreOutcome};
+use super::restore::access::Backup;
+use super::restore::next_steps::RestoreOutcome;
 use crate::{CliError, CliResult, Progress, Response, Session, Status, go, progress};
 
 /// A snapshot ends with the SHA-256 of all preceding bytes.
@@ -34,8 +38,8 @@ pub(crate) enum SnapshotCommand {
     },
     /// Create a data directory from a snapshot
     ///
-    /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this board, use 'sudo
-    /// solder restore' instead.
+    /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this
+    /// board, use 'sudo solder restore' instead.
     Restore(SnapshotRestoreArgs),
 }
 
@@ -46,8 +50,9 @@ pub(crate) struct SnapshotSaveArgs {
     /// Read this data directory directly. Stop its server first.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's data directory
-    /// on this machine, never over the network [default: --data-dir, or the data directory of `solder serve`].
+    /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's
+    /// data directory on this machine, never over the network [default: --data-dir, or the data
+    /// directory of `solder serve`].
     #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
     with_authority: Option<Option<PathBuf>>,
     /// The command is `solder backup`, which does not have to behave like etcdctl.
@@ -65,10 +70,12 @@ pub(crate) struct SnapshotRestoreArgs {
     /// The board's name [default: default].
     #[arg(long)]
     name: Option<String>,
-    /// The members of the new cluster. Restore the same snapshot on every member [default: only this board].
+    /// The members of the new cluster. Restore the same snapshot on every member [default: only
+    /// this board].
     #[arg(long, value_name = "NAME=URL,...")]
     initial_cluster: Option<String>,
-    /// A token that distinguishes the new cluster from other clusters with the same peer URLs [default: etcd-cluster].
+    /// A token that distinguishes the new cluster from other clusters with the same peer URLs
+    /// [default: etcd-cluster].
     #[arg(long, value_name = "TOKEN")]
     initial_cluster_token: Option<String>,
     /// The URLs at which other members will connect to this board [default: http://localhost:2380].
@@ -80,14 +87,15 @@ pub(crate) struct SnapshotRestoreArgs {
     /// Increase the revision by N. Use this if clients have seen revisions newer than the snapshot.
     #[arg(long, default_value_t = 0, value_name = "N")]
     bump_revision: u64,
-    /// Mark the history as compacted, so that clients must restart their watches instead of resuming them.
+    /// Mark the history as compacted, so that clients must restart their watches instead of
+    /// resuming them.
     #[arg(long)]
     mark_compacted: bool,
     /// Accept a snapshot whose checksum is missing or wrong.
     #[arg(long)]
     skip_hash_check: bool,
-    /// Restore the old cluster's CA from FILE.authority. Certificates signed by that CA and URLs with its fingerprint
-    /// stay valid.
+    /// Restore the old cluster's CA from FILE.authority. Certificates signed by that CA and URLs
+    /// with its fingerprint stay valid.
     #[arg(long, conflicts_with = "initial_cluster")]
     with_authority: bool,
 }
@@ -111,16 +119,20 @@ async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
     if file.is_dir() {
         let example = file.join("solder.snapshot");
         let (file, example) = (file.display(), example.display());
-        return Err(CliError::usage(format!("{file} is a directory. Pass a file name, such as {example}")));
+        return Err(CliError::usage(format!(
+            "{file} is a directory. Pass a file name, such as {example}"
+        )));
     }
     let ca_dir = args.with_authority.map(|dir| dir.or_else(|| args.data_dir.clone()));
     let ca_copy = ca_dir.map(|dir| ca_copy::read_local(dir.as_deref())).transpose()?;
     if let Some(data_dir) = &args.data_dir {
-        let content = if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
+        let content =
+            if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
         let _progress = Progress::start("snapshot");
         snapshot::save_offline(data_dir, &file, content).map_err(CliError::other)?;
     } else {
-        download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), args.is_backup, session).await?;
+        download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), args.is_backup, session)
+            .await?;
     }
     outln!("Snapshot saved at {}", file.display());
     ca_copy::save(ca_copy, &file)
@@ -140,13 +152,15 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
     let options = member_options(&settings);
 
     let backup = Backup::read(&args.file, args.skip_hash_check)?;
-    let copy = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
+    let copy =
+        args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
 
-    // Without the CA, tokens are deleted, because the new cluster may get the ID of their issuer. With
-    // the CA, they stay valid for one restore as they are. Rewriting them takes a revision.
+    // Without the CA, tokens are deleted, because the new cluster may get the ID of their issuer.
+    // With the CA, they stay valid for one restore as they are. Rewriting them takes a revision.
     let tokens = if copy.is_some() { backup.tokens.clone() } else { InheritedTokens::default() };
     let rewrites_tokens = copy.is_none() || backup.cluster.restored_from != ClusterId(0);
-    let undecided_tokens = if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
+    let undecided_tokens =
+        if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
 
     let restore_config = member::RestoreConfig {
         ca: copy.as_ref(),
@@ -184,8 +198,14 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
     Ok(())
 }
 
-/// Downloads a snapshot. If `ca_proof` holds a proof of the CA key, the snapshot also includes the invitations.
-async fn download(file: &Path, ca_proof: Option<Bytes>, is_backup: bool, session: &Session) -> CliResult {
+/// Downloads a snapshot. If `ca_proof` holds a proof of the CA key, the snapshot also includes the
+/// invitations.
+async fn download(
+    file: &Path,
+    ca_proof: Option<Bytes>,
+    is_backup: bool,
+    session: &Session,
+) -> CliResult {
     if session.endpoints().len() > 1 && !session.has_login() && !is_backup {
         return Err(CliError::usage(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
@@ -198,10 +218,14 @@ async fn download(file: &Path, ca_proof: Option<Bytes>, is_backup: bool, session
     let path = if is_backup { file } else { &partial }.display();
     // Only the owner may read the file: values may be secrets.
     let output = create_private(&partial).map_err(|error| {
-        CliError::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
+        CliError::new(
+            Status::Interrupted,
+            format!("could not open {path} ({})", go::reason(&error)),
+        )
     })?;
-    let unwritable =
-        |error| CliError::other(format!("cannot write {}: {}", partial.display(), go::reason(&error)));
+    let unwritable = |error| {
+        CliError::other(format!("cannot write {}: {}", partial.display(), go::reason(&error)))
+    };
     let received = receive(BufWriter::new(output), ca_proof, session, &unwritable).await;
     let saved = received.and_then(|()| rename_durably(&partial, file).map_err(unwritable));
     // A partial snapshot is of no use.

@@ -1,23 +1,26 @@
 //! Edits and lists automations: `gpio wire`, `gpio schedule`, `gpio wires` and `gpio automations`.
 //!
-//! An automation is a rule that switches an output, and is stored in one key of that output. A *wire* lets an input,
-//! such as a button, switch the output. A *threshold* is a wire from a sensor, with limits. A *schedule* is a list of
-//! daily time windows. A *gate* (`--while`) keeps the output off unless another device has a given state. `Overview` is
-//! the server's report on all devices.
+//! An automation is a rule that switches an output, and is stored in one key of that output. A
+//! *wire* lets an input, such as a button, switch the output. A *threshold* is a wire from a
+//! sensor, with limits. A *schedule* is a list of daily time windows. A *gate* (`--while`) keeps
+//! the output off unless another device has a given state. `Overview` is the server's report on all
+//! devices.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use solder_base::{input, types::KeyRange};
+use solder_base::input;
+use solder_base::types::KeyRange;
 use solder_client::rpc::{DeleteRangeRequest, TxnRequest};
 use solder_control::device::{
-    Automation, AutomationStatus, Days, DeviceName, Gate, Gesture, IfUnknown, KeyPart, Overview, Rule,
-    Threshold, TimeOfDay, Trigger, Window, Wire,
+    Automation, AutomationStatus, Days, DeviceName, Gate, Gesture, IfUnknown, KeyPart, Overview,
+    Rule, Threshold, TimeOfDay, Trigger, Window, Wire,
 };
 use solder_edge::devices::parse_device_name;
 
-use super::{list::filter_board, lookup, print_notes};
+use super::list::filter_board;
+use super::{lookup, print_notes};
 use crate::{CliError, CliResult, Format, Output, Session, store, values};
 
 const THRESHOLD: &str = "Thresholds";
@@ -76,8 +79,9 @@ struct Limit(f64, String);
 impl Limit {
     fn parse(given: &str) -> Result<Limit, String> {
         let text = input::unquote(given);
-        let (number, unit) =
-            text.split_at(text.rfind(|char: char| char.is_ascii_digit()).map_or(text.len(), |at| at + 1));
+        let (number, unit) = text.split_at(
+            text.rfind(|char: char| char.is_ascii_digit()).map_or(text.len(), |at| at + 1),
+        );
         Ok(Limit(Threshold::parse_limit(number)?, unit.trim().to_owned()))
     }
 }
@@ -91,8 +95,8 @@ pub(crate) struct WireArgs {
     /// Toggle the output with each press. By default, the output is on while the input is on.
     #[arg(long, conflicts_with = "hold")]
     toggle: bool,
-    /// The event that toggles the output: press, short-press, long-press, double-press, or change (for a rocker
-    /// switch).
+    /// The event that toggles the output: press, short-press, long-press, double-press, or change
+    /// (for a rocker switch).
     #[arg(long, value_name = "EVENT", requires = "toggle", conflicts_with = "invert", value_parser = Gesture::parse)]
     on: Option<Gesture>,
     /// Switch the output on with a press, and off this long after the input is released.
@@ -104,8 +108,8 @@ pub(crate) struct WireArgs {
     /// Ignore the input for this time after each change.
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     debounce: Option<Duration>,
-    /// What to do with the output while the input has failed or its board is offline: switch it off, switch it on, or
-    /// hold its level.
+    /// What to do with the output while the input has failed or its board is offline: switch it
+    /// off, switch it on, or hold its level.
     #[arg(long, value_name = "off|on|hold", conflicts_with = "toggle", value_parser = IfUnknown::parse)]
     if_unknown: Option<IfUnknown>,
     #[command(flatten)]
@@ -146,7 +150,8 @@ pub(crate) struct ScheduleArgs {
     /// Days on which the window starts, for example mon-fri or sat,sun [default: daily].
     #[arg(long, requires = "from", value_parser = Days::parse)]
     days: Option<Days>,
-    /// Keep the output off in all windows unless a device has this state, for example 'garden/rain off'.
+    /// Keep the output off in all windows unless a device has this state, for example 'garden/rain
+    /// off'.
     #[arg(long = "while", value_name = "CONDITION", requires = "from", value_parser = Gate::parse)]
     gate: Option<Gate>,
     /// Replace the whole schedule, instead of adding a window.
@@ -170,14 +175,25 @@ struct ChangeArgs {
     remove: bool,
 }
 
-/// Prints the automations. Unless `is_all`, omits schedules and the `STATUS` column, as `gpio wires` does.
-pub(super) fn print(overview: &Overview, args: &ListArgs, is_all: bool, session: &Session) -> CliResult {
+/// Prints the automations. Unless `is_all`, omits schedules and the `STATUS` column, as
+/// `gpio wires` does.
+pub(super) fn print(
+    overview: &Overview,
+    args: &ListArgs,
+    is_all: bool,
+    session: &Session,
+) -> CliResult {
     let (overview, mut rows, mut items) =
         (filter_board(overview, args.board.as_deref()), Vec::new(), Vec::new());
     for (output, state) in &overview.devices {
-        let schedule =
-            state.schedule.iter().filter(|_| is_all).map(|rule| (KeyPart::Schedule.automation_id(), rule));
-        for (input, rule) in state.wires.iter().map(|(input, rule)| (input.clone(), rule)).chain(schedule) {
+        let schedule = state
+            .schedule
+            .iter()
+            .filter(|_| is_all)
+            .map(|rule| (KeyPart::Schedule.automation_id(), rule));
+        for (input, rule) in
+            state.wires.iter().map(|(input, rule)| (input.clone(), rule)).chain(schedule)
+        {
             let progress = state.progress.get(&input).filter(|_| is_all);
             let mut item = json!({ "input": input, "output": output, "does": rule });
             progress.inspect(|progress| item["now"] = json!(progress));
@@ -211,10 +227,18 @@ impl WireArgs {
     fn rule(&self) -> Result<Rule, String> {
         let if_unknown = self.if_unknown;
         let Some(Limit(start, _)) = self.below.clone().or(self.above.clone()) else {
-            let trigger =
-                self.hold.map_or(if self.toggle { Trigger::Toggle } else { Trigger::Follow }, Trigger::Hold);
-            let (gesture, debounce) = (self.on.unwrap_or_default(), self.debounce.unwrap_or_default());
-            return Ok(Rule::Wire(Wire { trigger, gesture, inverts: self.invert, debounce, if_unknown }));
+            let trigger = self
+                .hold
+                .map_or(if self.toggle { Trigger::Toggle } else { Trigger::Follow }, Trigger::Hold);
+            let (gesture, debounce) =
+                (self.on.unwrap_or_default(), self.debounce.unwrap_or_default());
+            return Ok(Rule::Wire(Wire {
+                trigger,
+                gesture,
+                inverts: self.invert,
+                debounce,
+                if_unknown,
+            }));
         };
         // The error shows an example in the stored syntax. Rewrite its words as flags.
         let as_flags =
@@ -229,8 +253,8 @@ impl WireArgs {
     }
 }
 
-/// Sets, pauses, resumes or removes the wire or threshold from an input to an output. A unit that was typed after a
-/// limit must match the sensor's unit, because values are not converted.
+/// Sets, pauses, resumes or removes the wire or threshold from an input to an output. A unit that
+/// was typed after a limit must match the sensor's unit, because values are not converted.
 pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session) -> CliResult {
     let rule = args.rule().map_err(CliError::usage)?;
     let ChangeArgs { pause, resume, remove } = args.change;
@@ -246,8 +270,9 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
     let source = part.automation_id();
     let unit = overview.devices.get(&source).map_or("", |sensor| &sensor.unit);
     let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
-    let differs =
-        |typed: &str| !normalize(typed).is_empty() && !unit.is_empty() && normalize(typed) != normalize(unit);
+    let differs = |typed: &str| {
+        !normalize(typed).is_empty() && !unit.is_empty() && normalize(typed) != normalize(unit)
+    };
     let limits = [&args.below, &args.above, &args.until];
     if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
         return Err(CliError::usage(format!(
@@ -277,14 +302,20 @@ pub(super) async fn remove(args: RemoveArgs, overview: &Overview, session: &Sess
 ///
 /// - Without a window, removes, pauses or resumes the whole schedule.
 /// - With a window, adds it unless it exists. `--replace` starts from an empty schedule.
-/// - With a window and `--remove`, removes the first matching window. Without `--days`, any days match.
+/// - With a window and `--remove`, removes the first matching window. Without `--days`, any days
+///   match.
 ///
 /// A schedule that has no windows left is deleted.
-pub(super) async fn schedule(args: ScheduleArgs, overview: &Overview, session: &Session) -> CliResult {
+pub(super) async fn schedule(
+    args: ScheduleArgs,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
     let ScheduleArgs { output, from, to, days, gate, replace, change } = args;
     let window = from.zip(to).map(|(from, to)| Window::new(from, to, days.unwrap_or(Days::ALL)));
     let window = window.transpose().map_err(CliError::usage)?;
-    let key = AutomationKey::read(&output, KeyPart::Schedule, change.remove, overview, session).await?;
+    let key =
+        AutomationKey::read(&output, KeyPart::Schedule, change.remove, overview, session).await?;
     let mut automation = match window {
         None if change.remove => return key.write(None, overview, session).await,
         None => Automation { is_paused: change.pause, ..key.automation()? },
@@ -295,7 +326,8 @@ pub(super) async fn schedule(args: ScheduleArgs, overview: &Overview, session: &
     };
     automation.gate = gate.or(automation.gate);
     if let (Rule::Schedule(windows), Some(window)) = (&mut automation.rule, window) {
-        let days_for = |other: &Window| days.unwrap_or(if change.remove { other.days } else { Days::ALL });
+        let days_for =
+            |other: &Window| days.unwrap_or(if change.remove { other.days } else { Days::ALL });
         let is_same = |other: &Window| *other == Window { days: days_for(other), ..window };
         match (windows.iter().position(is_same), change.remove) {
             (None, false) => windows.push(window),
@@ -310,7 +342,8 @@ pub(super) async fn schedule(args: ScheduleArgs, overview: &Overview, session: &
     key.write(has_windows.then_some(automation), overview, session).await
 }
 
-/// Resolves a device name. `allow_unknown` also accepts unknown devices, so that their automations can be removed.
+/// Resolves a device name. `allow_unknown` also accepts unknown devices, so that their automations
+/// can be removed.
 fn find_device(given: &str, allow_unknown: bool, overview: &Overview) -> CliResult<DeviceName> {
     match lookup(given, overview) {
         Err(_) if allow_unknown => parse_device_name(given).map_err(CliError::usage),
@@ -338,7 +371,12 @@ impl AutomationKey {
         let output = find_device(output, allow_unknown, overview)?;
         let found = session.range(KeyRange::single(output.key(&part)), "devices").await?.kvs.pop();
         let value = found.as_ref().map(|found| String::from_utf8_lossy(&found.value).into_owned());
-        Ok(AutomationKey { output, part, value, revision: found.map_or(0, |found| found.mod_revision) })
+        Ok(AutomationKey {
+            output,
+            part,
+            value,
+            revision: found.map_or(0, |found| found.mod_revision),
+        })
     }
 
     fn not_found(&self) -> CliError {
@@ -349,15 +387,20 @@ impl AutomationKey {
     }
 
     fn automation(&self) -> CliResult<Automation> {
-        let invalid =
-            |error| CliError::other(format!("the stored automation is invalid and must be removed: {error}"));
-        Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.not_found())?).map_err(invalid)
+        let invalid = |error| {
+            CliError::other(format!(
+                "the stored automation is invalid and must be removed: {error}"
+            ))
+        };
+        Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.not_found())?)
+            .map_err(invalid)
     }
 
     /// Writes or deletes the key, and prints the result.
     ///
-    /// `None` deletes. Otherwise the automation is validated, and written only if the key has not changed since `read`.
-    /// Notes on standard error then point out behaviour that may surprise the user.
+    /// `None` deletes. Otherwise the automation is validated, and written only if the key has not
+    /// changed since `read`. Notes on standard error then point out behaviour that may surprise the
+    /// user.
     async fn write(
         &self,
         automation: Option<Automation>,
@@ -375,7 +418,9 @@ impl AutomationKey {
             if let Ok(Automation { rule: Rule::Wire(wire), .. }) = self.automation()
                 && matches!(wire.trigger, Trigger::Follow | Trigger::Toggle)
             {
-                errln!("{output} keeps its level. To switch it off, run `solder gpio set {output} off`.");
+                errln!(
+                    "{output} keeps its level. To switch it off, run `solder gpio set {output} off`."
+                );
             }
             return Ok(());
         };
@@ -395,7 +440,8 @@ impl AutomationKey {
             )));
         }
         let compare = vec![store::mod_revision_is(&key, self.revision)];
-        let request = TxnRequest { compare, success: vec![store::put(key, &*text, 0)], failure: Vec::new() };
+        let request =
+            TxnRequest { compare, success: vec![store::put(key, &*text, 0)], failure: Vec::new() };
         if !session.client.txn(&request).await?.succeeded {
             return Err(CliError::other(
                 "another client has just changed this automation. Check it, and try again",
@@ -406,7 +452,8 @@ impl AutomationKey {
         let is_other_kind =
             |id: &String| (KeyPart::from_automation_id(id) == KeyPart::Schedule) != is_schedule;
         // Whether a schedule was written for an output that has a threshold, or the reverse.
-        let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
+        let has_both =
+            wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
         if has_both && !automation.is_paused {
             errln!(
                 "{output} has a schedule and a threshold. The threshold takes over an hour after each change of the schedule."

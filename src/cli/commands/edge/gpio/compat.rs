@@ -1,5 +1,5 @@
-//! Device commands for a server of version 0.1, which has no `/devices` API. They read and write the device keys
-//! directly.
+//! Device commands for a server of version 0.1, which has no `/devices` API. They read and write
+//! the device keys directly.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,8 @@ pub(super) async fn set(name: &str, command: &str, session: &Session) -> CliResu
         "toggle" => {
             let devices = overview(session).await?.devices;
             let is_on = devices.get(&device.to_string()).and_then(|state| state.is_wanted_on());
-            let is_on = is_on.ok_or_else(|| format!("the state of {device} is unknown. Use on or off"))?;
+            let is_on =
+                is_on.ok_or_else(|| format!("the state of {device} is unknown. Use on or off"))?;
             if is_on { "off" } else { "on" }.to_owned()
         }
         input if input.starts_with("input") => input.to_owned(),
@@ -50,12 +51,18 @@ pub(super) async fn press(name: &str, held: Duration, session: &Session) -> CliR
 }
 
 /// Writes a command to the device's key, and waits for the board to report the result.
-async fn write(device: &DeviceName, part: &KeyPart, value: &str, session: &Session) -> CliResult<Report> {
+async fn write(
+    device: &DeviceName,
+    part: &KeyPart,
+    value: &str,
+    session: &Session,
+) -> CliResult<Report> {
     let response = session.client.put(&store::put_request(device.key(part), value)).await?;
     let revision = store::revision_of(&response.header).unsigned_abs();
     let started = Instant::now();
     while started.elapsed() < REPORT_TIMEOUT {
-        let response = session.range(KeyRange::single(device.key(&KeyPart::Info)), "devices").await?;
+        let response =
+            session.range(KeyRange::single(device.key(&KeyPart::Info)), "devices").await?;
         let report = response.kvs.first().and_then(|kv| Report::parse(&kv.value));
         match report.filter(|report| report.set >= revision) {
             Some(report) if report.error.is_empty() => return Ok(report),

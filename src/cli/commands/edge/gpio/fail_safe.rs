@@ -58,13 +58,16 @@ pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
 }
 
 fn finish_crash() -> CliResult {
-    let sources = crash::resume().map_err(|error| format!("cannot read the server's settings: {error}"))?;
+    let sources =
+        crash::resume().map_err(|error| format!("cannot read the server's settings: {error}"))?;
     drive_outputs(&sources.program_settings()?)
 }
 
 fn load_settings(args: &FailSafeArgs) -> CliResult<ProgramSettings> {
-    let flags =
-        Flags::from_pairs([("config-file", args.config_file.clone()), ("data-dir", args.data_dir.clone())]);
+    let flags = Flags::from_pairs([
+        ("config-file", args.config_file.clone()),
+        ("data-dir", args.data_dir.clone()),
+    ]);
     let acts_for_service = config_copy::own_invocation().is_some()
         || !config::has_explicit_settings(&flags, &HostInfo::detect()?);
     service_settings(&flags, ConfigCopy::current().as_ref(), acts_for_service)

@@ -2,16 +2,19 @@
 
 use std::io::{self, IsTerminal as _};
 
-use solder_base::collections::CompactSort as _;
-use solder_control::device::{
-    DeviceKind, DeviceName, DeviceState, Health, Overview, controller::STARTUP_CAUSE,
-};
+use solder_control::device::controller::STARTUP_CAUSE;
+use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
 
 use crate::{CliResult, Format, Output, Session, print_line};
 
-/// On a terminal, the free lines would push the devices off the screen. So they are only counted there, unless `all` is
-/// set or there are no devices.
-pub(super) fn print(overview: &Overview, board: Option<&str>, all: bool, session: &Session) -> CliResult {
+/// On a terminal, the free lines would push the devices off the screen. So they are only counted
+/// there, unless `all` is set or there are no devices.
+pub(super) fn print(
+    overview: &Overview,
+    board: Option<&str>,
+    all: bool,
+    session: &Session,
+) -> CliResult {
     let names = Vec::from_iter(overview.boards.keys().map(String::as_str)).join(", ");
     let overview = filter_board(overview, board);
     if session.style.format == Format::Json {
@@ -47,7 +50,8 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, all: bool, session
     Ok(())
 }
 
-/// Filters the overview to one board, if given. Matches the board's name or host name, ignoring case.
+/// Filters the overview to one board, if given. Matches the board's name or host name, ignoring
+/// case.
 pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview {
     let mut overview = overview.clone();
     if let Some(board) = board {
@@ -55,7 +59,9 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
         let hosts = overview.boards.iter().filter(|(_, info)| matches(&info.host));
         let hosts: Vec<String> = hosts.map(|(name, _)| name.clone()).collect();
         let is_selected = |name: &str| matches(name) || hosts.iter().any(|host| host == name);
-        overview.devices.retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_selected(board)));
+        overview
+            .devices
+            .retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_selected(board)));
         overview.boards.retain(|name, _| is_selected(name));
     }
     overview
@@ -63,10 +69,12 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
 
 /// The headings, and a row for each device.
 fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
-    let mut rows = vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
-    // A line that is in use but not configured is named after the line. These follow the configured devices.
+    let mut rows =
+        vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
+    // A line that is in use but not configured is named after the line. These follow the configured
+    // devices.
     let mut devices = Vec::from_iter(&overview.devices);
-    devices.compact_sort_by_key(|(name, state)| {
+    devices.sort_by_key(|(name, state)| {
         name.split_once('/').is_some_and(|(_, name)| name == state.line)
     });
     for (name, state) in devices {
@@ -90,12 +98,21 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
         // Skip lines that belong to devices, which are already listed.
         let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);
         let own = || overview.devices.iter().filter(|(name, _)| is_own(name));
-        let is_device =
-            |line: &str, position: &str| own().any(|(_, state)| state.line == line || state.line == position);
+        let is_device = |line: &str, position: &str| {
+            own().any(|(_, state)| state.line == line || state.line == position)
+        };
         for line in info.lines.iter().filter(|line| !is_device(&line.name, &line.address)) {
             let (device, name) = (format!("{board}/{}", line.name), line.name.clone());
             let (direction, user_text) = (line.direction.clone(), line.consumer.clone());
-            rows.push([device, String::new(), direction, name, user_text, String::new(), String::new()]);
+            rows.push([
+                device,
+                String::new(),
+                direction,
+                name,
+                user_text,
+                String::new(),
+                String::new(),
+            ]);
         }
     }
     rows
@@ -107,7 +124,8 @@ fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
     [name.to_owned(), state.state.clone(), direction, state.line.clone(), user_text, since, by]
 }
 
-/// Translates a stored cause for display. The stored values are shared with older versions, so they cannot change.
+/// Translates a stored cause for display. The stored values are shared with older versions, so they
+/// cannot change.
 fn describe_cause(by: &str) -> &str {
     match by {
         STARTUP_CAUSE => "startup",
@@ -122,7 +140,9 @@ fn describe_cause(by: &str) -> &str {
 fn user_column(state: &DeviceState) -> String {
     let mut notes = Vec::new();
     match state.health {
-        Health::Away if state.is_known() => notes.push(format!("{} (last known state)", state.reason)),
+        Health::Away if state.is_known() => {
+            notes.push(format!("{} (last known state)", state.reason))
+        }
         _ if !state.reason.is_empty() => notes.push(state.reason.clone()),
         _ => {}
     }
@@ -130,14 +150,18 @@ fn user_column(state: &DeviceState) -> String {
         notes.push("throttled: it changes too often".to_owned());
     }
     if let Some(wanted) = &state.wanted {
-        let by =
-            if wanted.by.is_empty() { String::new() } else { format!(" by {}", describe_cause(&wanted.by)) };
+        let by = if wanted.by.is_empty() {
+            String::new()
+        } else {
+            format!(" by {}", describe_cause(&wanted.by))
+        };
         let text = if wanted.waits {
             format!("'{}'{by} is pending", wanted.level)
         } else {
             format!("'{}' was requested", wanted.level)
         };
-        let is_repeated = wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
+        let is_repeated =
+            wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
         notes.push(if is_repeated { text } else { format!("{text}: {}", wanted.why) });
     }
     if notes.is_empty() { "solder".to_owned() } else { format!("solder: {}", notes.join("; ")) }

@@ -1,9 +1,11 @@
 //! `solder gpio`: reads and switches the devices and GPIO lines of any board.
 //!
-//! This folder also has the other commands that need the `gpio` feature: `fail-safe` and `run-device`.
+//! This folder also has the other commands that need the `gpio` feature: `fail-safe` and
+//! `run-device`.
 //!
-//! A *device* is a named input, output or sensor, such as `kitchen/lamp`. A *free line* is a GPIO line that is not
-//! configured as a device. A *wire* lets an input switch an output. A board is *away* while it is offline.
+//! A *device* is a named input, output or sensor, such as `kitchen/lamp`. A *free line* is a GPIO
+//! line that is not configured as a device. A *wire* lets an input switch an output. A board is
+//! *away* while it is offline.
 
 mod automations;
 mod compat;
@@ -27,10 +29,10 @@ use crate::{CliError, CliResult, Format, Session, print_line, values};
 pub(crate) enum GpioCommand {
     /// List the devices and GPIO lines of all boards
     ///
-    /// Shows each device's name, state, direction and line, the program that uses the line, and the time and
-    /// cause of the last change. The free lines, which no device uses, follow the devices. On a terminal, the
-    /// command only counts the free lines unless you pass --all. In a pipe, or if there are no devices, it
-    /// lists everything.
+    /// Shows each device's name, state, direction and line, the program that uses the line, and the
+    /// time and cause of the last change. The free lines, which no device uses, follow the devices.
+    /// On a terminal, the command only counts the free lines unless you pass --all. In a pipe, or
+    /// if there are no devices, it lists everything.
     List {
         /// List only this board's devices and lines.
         board: Option<String>,
@@ -47,16 +49,17 @@ pub(crate) enum GpioCommand {
     },
     /// Switch an output on any board.
     Set {
-        /// The device or line, as BOARD/NAME, for example kitchen/lamp, kitchen/GPIO17 or kitchen/pin11.
+        /// The device or line, as BOARD/NAME, for example kitchen/lamp, kitchen/GPIO17 or
+        /// kitchen/pin11.
         device: String,
-        /// on, off, toggle, or a percentage such as 40%. 'input' or 'input pull-up' turns an unused line into an
-        /// input.
+        /// on, off, toggle, or a percentage such as 40%. 'input' or 'input pull-up' turns an unused
+        /// line into an input.
         value: String,
         /// If the board is offline, apply the command when the board is back online.
         #[arg(long)]
         when_back: bool,
-        /// Keep the level for this time, for example 10min. The output then switches off, or its automation takes
-        /// over.
+        /// Keep the level for this time, for example 10min. The output then switches off, or its
+        /// automation takes over.
         #[arg(long = "for", value_name = "DURATION", value_parser = values::nonzero_duration)]
         duration: Option<Duration>,
     },
@@ -121,18 +124,30 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
     }
     let overview = async || requests::overview(session).await;
     match command {
-        GpioCommand::List { board, all } => list::print(&overview().await?, board.as_deref(), all, session),
+        GpioCommand::List { board, all } => {
+            list::print(&overview().await?, board.as_deref(), all, session)
+        }
         GpioCommand::Wires { command, list } => match command.unwrap_or(WiresCommand::List(list)) {
-            WiresCommand::List(args) => automations::print(&overview().await?, &args, false, session),
+            WiresCommand::List(args) => {
+                automations::print(&overview().await?, &args, false, session)
+            }
             WiresCommand::Add(args) => wire(*args, &overview().await?, session).await,
             WiresCommand::Remove(args) => remove(args, &overview().await?, session).await,
         },
-        GpioCommand::Automations { command, list } => match command.unwrap_or(RulesCommand::List(list)) {
-            RulesCommand::List(args) => automations::print(&overview().await?, &args, true, session),
-            RulesCommand::Add(NewRule::Wire(args)) => wire(*args, &overview().await?, session).await,
-            RulesCommand::Add(NewRule::Schedule(args)) => schedule(args, &overview().await?, session).await,
-            RulesCommand::Remove(args) => remove(args, &overview().await?, session).await,
-        },
+        GpioCommand::Automations { command, list } => {
+            match command.unwrap_or(RulesCommand::List(list)) {
+                RulesCommand::List(args) => {
+                    automations::print(&overview().await?, &args, true, session)
+                }
+                RulesCommand::Add(NewRule::Wire(args)) => {
+                    wire(*args, &overview().await?, session).await
+                }
+                RulesCommand::Add(NewRule::Schedule(args)) => {
+                    schedule(args, &overview().await?, session).await
+                }
+                RulesCommand::Remove(args) => remove(args, &overview().await?, session).await,
+            }
+        }
         GpioCommand::Get { device } => get(&device, &overview().await?, session),
         GpioCommand::Set { device, value, when_back, duration } => {
             let mut text = input::unquote(&value).to_ascii_lowercase();
@@ -158,13 +173,14 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
     }
 }
 
-/// Prints notes, such as references to missing devices, to standard error. They are easy to overlook in a list.
+/// Prints notes, such as references to missing devices, to standard error. They are easy to
+/// overlook in a list.
 fn print_notes<'a>(notes: impl IntoIterator<Item = &'a str>) {
     notes.into_iter().for_each(|note| errln!("Note: {note}"));
 }
 
-/// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error, because its board
-/// may not have joined yet.
+/// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,
+/// because its board may not have joined yet.
 fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
     parse_device_name(name).map_err(CliError::usage)?;
     resolve_device(name, overview).map_err(CliError::other)
@@ -181,9 +197,11 @@ fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     }
     match state.health {
         Health::Healthy => print_line(with_unit(state)),
-        Health::Away if state.is_known() => {
-            Err(CliError::other(format!("{device} was last seen as {}: {}", with_unit(state), state.reason)))
-        }
+        Health::Away if state.is_known() => Err(CliError::other(format!(
+            "{device} was last seen as {}: {}",
+            with_unit(state),
+            state.reason
+        ))),
         Health::Failed | Health::Away => {
             Err(CliError::other(format!("{device} has no state: {}", state.reason)))
         }
@@ -198,8 +216,9 @@ fn with_unit(state: &DeviceState) -> String {
     }
 }
 
-/// Lists the hardware that the configured devices need but this machine lacks, as comments to print after the settings.
-/// Missing hardware is only a warning: the server starts anyway, and the config may be meant for another machine.
+/// Lists the hardware that the configured devices need but this machine lacks, as comments to print
+/// after the settings. Missing hardware is only a warning: the server starts anyway, and the config
+/// may be meant for another machine.
 pub(crate) fn hardware_warnings(flags: &Flags, host: &HostInfo) -> Result<String, String> {
     let settings = config::resolve(flags, host)?;
     let warnings = settings.devices.iter().flat_map(check_hardware);

@@ -20,8 +20,8 @@ fn lacks_device_api(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { message, .. } if message.starts_with("the server answered 404"))
 }
 
-/// Whether the server is too old for timed commands and pulses. Early 0.2.0 has `/devices`, but rejects them as
-/// invalid levels.
+/// Whether the server is too old for timed commands and pulses. Early 0.2.0 has `/devices`, but
+/// rejects them as invalid levels.
 fn lacks_timed_commands(error: &ClientError) -> bool {
     lacks_device_api(error)
         || matches!(error, ClientError::Refused { message, .. } if message.contains("is no level"))
@@ -45,12 +45,14 @@ pub(super) async fn send_command(
     when_back: bool,
 ) -> CliResult<String> {
     let when = if when_back { "back" } else { "now" };
-    let query = format!("?command={}&when={when}&as=solder%20gpio", input::percent_encode(command, b"/"));
+    let query =
+        format!("?command={}&when={when}&as=solder%20gpio", input::percent_encode(command, b"/"));
     let action = Action::parse(command).ok();
     let is_timed = matches!(action, Some(Action::Timed(..) | Action::Pulse));
     match request(session, "PUT", name, &query, COMMAND_TIMEOUT).await {
         Ok(response) => {
-            let (device, state) = (string_field(&response, "device"), string_field(&response, "state"));
+            let (device, state) =
+                (string_field(&response, "device"), string_field(&response, "state"));
             let result = match action {
                 _ if response["pulsed"] == true => format!("{device} was pulsed"),
                 Some(action @ Action::Timed(..)) if !state.contains(" once ") => {
@@ -94,7 +96,8 @@ pub(super) async fn cancel(session: &Session, name: &str) -> CliResult<String> {
     }
 }
 
-/// Sends a request for the device name `name`, which the server resolves. Prints any notes in the response.
+/// Sends a request for the device name `name`, which the server resolves. Prints any notes in the
+/// response.
 async fn request(
     session: &Session,
     method: &str,

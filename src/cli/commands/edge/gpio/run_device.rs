@@ -1,8 +1,9 @@
-//! `run-device`: runs the program configured for a device, a service check or alerts. It is called by
-//! `solder-command@.service`, or by hand for debugging.
+//! `run-device`: runs the program configured for a device, a service check or alerts. It is called
+//! by `solder-command@.service`, or by hand for debugging.
 
 use std::io::{self, BufRead as _, Read as _};
-use std::os::{fd::AsFd as _, unix::net::UnixStream};
+use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -22,9 +23,9 @@ const REQUEST_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Args)]
 pub(crate) struct RunDeviceArgs {
-    /// The device's name in the config file, for example blinds. Use service/web to run the health check of the
-    /// service web, or alert/send to send a test alert. With '-', read the name and level from a line on standard
-    /// input.
+    /// The device's name in the config file, for example blinds. Use service/web to run the health
+    /// check of the service web, or alert/send to send a test alert. With '-', read the name and
+    /// level from a line on standard input.
     device: String,
     /// The level to set, for an output: on, off, or a percentage.
     level: Option<String>,
@@ -33,8 +34,8 @@ pub(crate) struct RunDeviceArgs {
     config_file: Option<String>,
 }
 
-/// Returns the settings in `copy` if the caller `acts_for_service`. Otherwise reads the settings as the
-/// service would, but still prefers the config file's content in `copy`.
+/// Returns the settings in `copy` if the caller `acts_for_service`. Otherwise reads the settings as
+/// the service would, but still prefers the config file's content in `copy`.
 pub(crate) fn service_settings(
     flags: &Flags,
     copy: Option<&ConfigCopy>,
@@ -61,7 +62,8 @@ pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
     }
 
     let copy = ConfigCopy::current();
-    let acts_for_service = args.config_file.is_none() && copy.as_ref().is_some_and(is_called_by_service);
+    let acts_for_service =
+        args.config_file.is_none() && copy.as_ref().is_some_and(is_called_by_service);
     let settings = service_settings(&flags, copy.as_ref(), acts_for_service)?;
 
     let mut request = String::new();
@@ -76,9 +78,11 @@ pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
     print_line(encode_response(&result).trim_end())
 }
 
-/// Returns true if standard input is the service's command socket. A second server has its own socket.
+/// Returns true if standard input is the service's command socket. A second server has its own
+/// socket.
 fn is_called_by_service(copy: &ConfigCopy) -> bool {
-    let socket = copy.sources.program_settings().ok().and_then(|settings| settings.services.command_socket);
+    let socket =
+        copy.sources.program_settings().ok().and_then(|settings| settings.services.command_socket);
     let socket = socket.and_then(|path| path.canonicalize().ok());
     socket.is_some() && socket == stdin_socket_path()
 }
@@ -88,12 +92,17 @@ fn stdin_socket_path() -> Option<PathBuf> {
     socket.local_addr().ok()?.as_pathname()?.canonicalize().ok()
 }
 
-/// Exits if the server closes the socket on standard input, for example because it has crashed. That kills the program.
+/// Exits if the server closes the socket on standard input, for example because it has crashed.
+/// That kills the program.
 fn exit_with_server() {
-    if fstat(io::stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Socket) {
+    if fstat(io::stdin())
+        .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Socket)
+    {
         std::thread::spawn(|| {
             // Without requested events, only a hangup or an error ends the wait.
-            if retry_on_intr(|| poll(&mut [PollFd::new(&io::stdin(), PollFlags::empty())], None)).is_ok() {
+            if retry_on_intr(|| poll(&mut [PollFd::new(&io::stdin(), PollFlags::empty())], None))
+                .is_ok()
+            {
                 std::process::exit(1);
             }
         });
@@ -103,9 +112,14 @@ fn exit_with_server() {
 /// The prefix that distinguishes a service from a device of the same name.
 const SERVICE_PREFIX: &str = "service/";
 
-fn run_program(settings: &ProgramSettings, name: &str, argument: Option<&str>) -> Result<String, String> {
+fn run_program(
+    settings: &ProgramSettings,
+    name: &str,
+    argument: Option<&str>,
+) -> Result<String, String> {
     if name == alert::NAME {
-        let program = settings.on_alert.as_ref().ok_or("this board's config file has no `on-alert`")?;
+        let program =
+            settings.on_alert.as_ref().ok_or("this board's config file has no `on-alert`")?;
         let test = serde_json::json!({
             "code": "test", "severity": "warning", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
         });
@@ -115,14 +129,19 @@ fn run_program(settings: &ProgramSettings, name: &str, argument: Option<&str>) -
         let service = settings.services.services.get(name);
         return match service.map(|service| &service.check) {
             Some(HealthCheck::Program(program)) => smol::block_on(programs::run(program, None)),
-            _ => Err(format!("this board's config file has no service {name:?} with a check-command")),
+            _ => Err(format!(
+                "this board's config file has no service {name:?} with a check-command"
+            )),
         };
     }
     let devices = settings.devices.as_ref().map(|settings| &settings.devices);
     let device = devices.and_then(|devices| devices.get(name));
-    let device = device.ok_or_else(|| format!("this board's config file has no device {name:?}"))?;
+    let device =
+        device.ok_or_else(|| format!("this board's config file has no device {name:?}"))?;
     let (program, level): (&Program, Option<String>) = match (&device.kind, argument) {
-        (HardwareKind::Program(program), Some(argument)) => (program, Some(level(argument)?.to_string())),
+        (HardwareKind::Program(program), Some(argument)) => {
+            (program, Some(level(argument)?.to_string()))
+        }
         (HardwareKind::Program(_), None) => {
             return Err(format!("{name} is an output. Add a level, for example `{name} on`"));
         }

@@ -14,10 +14,12 @@ pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
         return Err(invalid(format!("malformed comparison: {printable}")));
     };
     let target = String::from_utf8_lossy(&line[..open]);
-    // The rest has the form `"key") = "value"`. If one part is malformed, it and all later parts are empty.
+    // The rest has the form `"key") = "value"`. If one part is malformed, it and all later parts
+    // are empty.
     let (key, rest) = go::unquote(line[open + 1..].trim_ascii_start()).unwrap_or_default();
     let rest = rest.strip_prefix(b")").and_then(skip_whitespace).unwrap_or_default();
-    let (operator, rest) = rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
+    let (operator, rest) =
+        rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
     let operator = String::from_utf8_lossy(operator);
     let Some((value, _)) = skip_whitespace(rest).and_then(go::unquote) else {
         let key = go::quote(&key);
@@ -26,21 +28,28 @@ pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
         )));
     };
     let Some((target, operand)) = operand(&target, &value) else {
-        return Err(invalid(format!("malformed comparison: {printable} (unknown target {target})")));
+        return Err(invalid(format!(
+            "malformed comparison: {printable} (unknown target {target})"
+        )));
     };
-    let operand = operand.ok_or_else(|| invalid(format!("invalid txn compare request: {printable}")))?;
+    let operand =
+        operand.ok_or_else(|| invalid(format!("invalid txn compare request: {printable}")))?;
     let result = match &*operator {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        op => return Err(invalid(format!("malformed comparison: {printable} (unknown operator {op})"))),
+        op => {
+            return Err(invalid(format!(
+                "malformed comparison: {printable} (unknown operator {op})"
+            )));
+        }
     };
     Ok(Compare { result, target, key: key.into(), operand, ..Compare::default() })
 }
 
-/// Parses the target and operand of a comparison. The outer `None` means an unknown target, and the inner `None` an
-/// invalid number.
+/// Parses the target and operand of a comparison. The outer `None` means an unknown target, and the
+/// inner `None` an invalid number.
 fn operand(target: &str, value: &[u8]) -> Option<(CompareTarget, Option<CompareOperand>)> {
     let text = str::from_utf8(value).unwrap_or_default();
     let number = go::parse_int(text, 10).ok();
@@ -81,7 +90,11 @@ mod tests {
         ];
         for (line, result, operand) in cases {
             let found = parse(line.as_bytes()).expect(line);
-            assert_eq!((found.key, found.result, found.operand), (b"k".into(), result, operand), "{line}");
+            assert_eq!(
+                (found.key, found.result, found.operand),
+                (b"k".into(), result, operand),
+                "{line}"
+            );
         }
     }
 }

@@ -1,13 +1,15 @@
-//! `txn`: reads a transaction and runs it. The input has three parts, each ended by an empty line: the conditions, the
-//! operations to run if they all hold, and the operations to run otherwise.
+//! `txn`: reads a transaction and runs it. The input has three parts, each ended by an empty line:
+//! the conditions, the operations to run if they all hold, and the operations to run otherwise.
 
 mod compare;
 mod operation;
 mod script;
 pub(crate) mod words;
 
+use std::fs::File;
 use std::io::{self, BufRead, BufReader};
-use std::{fs::File, os::fd::AsFd as _, path::PathBuf};
+use std::os::fd::AsFd as _;
+use std::path::PathBuf;
 
 use clap::Args;
 use solder_client::rpc::TxnRequest;
@@ -29,7 +31,11 @@ pub(crate) async fn run(args: TxnArgs, session: &Session) -> CliResult {
         None => Box::new(io::stdin().lock()),
         Some(file) => {
             let unreadable = |error| {
-                CliError::invalid_input(format!("cannot read {}: {}", file.display(), go::reason(&error)))
+                CliError::invalid_input(format!(
+                    "cannot read {}: {}",
+                    file.display(),
+                    go::reason(&error)
+                ))
             };
             Box::new(BufReader::new(File::open(file).map_err(unreadable)?))
         }
@@ -60,9 +66,12 @@ fn read(mut script: Script<'_>) -> CliResult<TxnRequest> {
 
 #[cfg(test)]
 mod tests {
+    use solder_client::rpc::{
+        Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp,
+    };
+
     use super::*;
     use crate::Status;
-    use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp};
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
         read(Script::new(Box::new(text.as_bytes()), false, false))
@@ -71,8 +80,8 @@ mod tests {
 
     #[test]
     fn three_parts() {
-        let txn =
-            parsed("mod(\"k1\") > \"7\"\n\nput k1 \"over \\\"x\\\"\\n\" --prev-kv\n\n\n").expect("a txn");
+        let txn = parsed("mod(\"k1\") > \"7\"\n\nput k1 \"over \\\"x\\\"\\n\" --prev-kv\n\n\n")
+            .expect("a txn");
         let compare = Compare {
             result: CompareResult::Greater,
             target: CompareTarget::Mod,
@@ -88,7 +97,11 @@ mod tests {
         };
         assert_eq!(
             txn,
-            TxnRequest { compare: vec![compare], success: vec![RequestOp::Put(put)], failure: vec![] }
+            TxnRequest {
+                compare: vec![compare],
+                success: vec![RequestOp::Put(put)],
+                failure: vec![]
+            }
         );
     }
 
@@ -104,7 +117,8 @@ mod tests {
             assert_eq!(parsed(text).as_ref(), Ok(&whole), "{text:?}");
         }
         // Editors strip the empty lines at the end of a file.
-        let file = |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true)).ok();
+        let file =
+            |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true)).ok();
         assert_eq!(file("\nput a b"), parsed("\nput a b\n\n\n").ok());
         assert_eq!(file("mod(\"k\") = \"1\""), None, "no operation at all");
     }
@@ -113,8 +127,11 @@ mod tests {
     fn as_editors_save_them() {
         let plain = "mod(\"k\") = \"1\"\n\nput k \"Küche 1\"\nput t 'a b'\n\n\n";
         let whole = parse(plain.as_bytes()).expect("a txn");
-        let words =
-            plain.replace("mod", "MOD").replace("put", "Put").replace("\"k\"", "“k”").replace("\"1\"", "„1“");
+        let words = plain
+            .replace("mod", "MOD")
+            .replace("put", "Put")
+            .replace("\"k\"", "“k”")
+            .replace("\"1\"", "„1“");
         let windows = format!("\u{feff}{}", words.replace('\n', "\r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in [
@@ -154,7 +171,10 @@ mod tests {
         );
         assert_eq!(put("\nput k \"a\nb\" --lease \"1\"\nput l -5\n\n\n"), ["a\nb", "-5"]);
         let refused = parse(b"\nput k 'a\nb' c\n\n\n").expect_err("three words");
-        assert!(refused.starts_with("Error: invalid txn request: put k 'a\\nb' c. Write "), "{refused}");
+        assert!(
+            refused.starts_with("Error: invalid txn request: put k 'a\\nb' c. Write "),
+            "{refused}"
+        );
         // Like etcdctl, ignore a quote that is never closed.
         assert_eq!(put("\nput k 'tis\nput l 'twas\n\n\n"), ["tis", "twas"]);
     }
@@ -168,7 +188,10 @@ mod tests {
             ("mod(k) = \"1\"", "malformed comparison: mod(k) = \"1\"; got mod(\"\")  \"\""),
             ("mod(\"k\")=\"1\"", "malformed comparison: mod(\"k\")=\"1\"; got mod(\"k\")  \"\""),
             ("mod(\"k\") = 1", "malformed comparison: mod(\"k\") = 1; got mod(\"k\") = \"\""),
-            ("mod (\"k\") = \"1\"", "malformed comparison: mod (\"k\") = \"1\" (unknown target mod )"),
+            (
+                "mod (\"k\") = \"1\"",
+                "malformed comparison: mod (\"k\") = \"1\" (unknown target mod )",
+            ),
             ("mod(\"k\") ? \"1\"", "malformed comparison: mod(\"k\") ? \"1\" (unknown operator ?)"),
             ("\nbogus x", "invalid txn request: bogus x"),
             ("\nput", "invalid txn compare request: put"),

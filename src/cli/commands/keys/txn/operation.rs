@@ -1,11 +1,13 @@
-//! Parses one operation of a transaction: `put`, `get` or `del`, with the flags of the standalone command.
+//! Parses one operation of a transaction: `put`, `get` or `del`, with the flags of the standalone
+//! command.
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use solder_client::rpc::RequestOp;
 
 use super::words;
 use crate::commands::keys::{del, get, put};
-use crate::{CliError, CliResult, support::flags, values};
+use crate::support::flags;
+use crate::{CliError, CliResult, values};
 
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]

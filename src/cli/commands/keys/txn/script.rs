@@ -1,6 +1,7 @@
 //! Splits the text of a transaction into its parts and their lines.
 
-use std::{collections::VecDeque, io::BufRead};
+use std::collections::VecDeque;
+use std::io::BufRead;
 
 use solder_base::input::{self, Line, LineReader};
 
@@ -13,20 +14,29 @@ pub(super) struct Script<'a> {
     lookahead: VecDeque<Line>,
     /// The input is interactive, so a statement cannot continue on the next line.
     is_interactive: bool,
-    /// The input is a file, so its end is the end of the transaction. A pipe may have ended early, and an incomplete
-    /// transaction must not be run.
+    /// The input is a file, so its end is the end of the transaction. A pipe may have ended early,
+    /// and an incomplete transaction must not be run.
     is_file: bool,
     parts_read: usize,
 }
 
 impl<'a> Script<'a> {
-    pub(super) fn new(input: Box<dyn BufRead + 'a>, is_interactive: bool, is_file: bool) -> Script<'a> {
+    pub(super) fn new(
+        input: Box<dyn BufRead + 'a>,
+        is_interactive: bool,
+        is_file: bool,
+    ) -> Script<'a> {
         let lines = LineReader::new(input);
         Script { lines, lookahead: VecDeque::new(), is_interactive, is_file, parts_read: 0 }
     }
 
-    /// Parses the next part: the lines up to an empty one. Prints `prompt` first if the input is interactive.
-    pub(super) fn part<T>(&mut self, prompt: &str, parse: fn(&[u8]) -> CliResult<T>) -> CliResult<Vec<T>> {
+    /// Parses the next part: the lines up to an empty one. Prints `prompt` first if the input is
+    /// interactive.
+    pub(super) fn part<T>(
+        &mut self,
+        prompt: &str,
+        parse: fn(&[u8]) -> CliResult<T>,
+    ) -> CliResult<Vec<T>> {
         if self.is_interactive {
             outln!("{prompt}");
         }
@@ -34,7 +44,8 @@ impl<'a> Script<'a> {
         let may_end = self.parts_read > 2 || self.parts_read == 2 && self.is_file;
         let mut items = Vec::new();
         loop {
-            let Some(line) = self.statement()?.filter(|line| may_end || !line.is_unterminated) else {
+            let Some(line) = self.statement()?.filter(|line| may_end || !line.is_unterminated)
+            else {
                 let text = "EOF: each of the three parts must end with an empty line";
                 return if may_end { Ok(items) } else { Err(CliError::invalid_input(text)) };
             };

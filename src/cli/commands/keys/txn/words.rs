@@ -1,6 +1,8 @@
-//! Splits a line into words as etcdctl does. A word is `"double\n quoted"`, `'single quoted'`, or ends at whitespace.
+//! Splits a line into words as etcdctl does. A word is `"double\n quoted"`, `'single quoted'`, or
+//! ends at whitespace.
 
-use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
 
 use solder_base::input::closing_quote;
 
@@ -15,7 +17,11 @@ pub(crate) fn split(line: &[u8]) -> Option<Vec<OsString>> {
             b'"' | b'\'' => match closing_quote(after, char::from(*first)) {
                 Some(end) => {
                     let is_raw = *first == b'\'';
-                    words.push(if is_raw { after[..end].to_vec() } else { go::unquote(&rest[..end + 2])?.0 });
+                    words.push(if is_raw {
+                        after[..end].to_vec()
+                    } else {
+                        go::unquote(&rest[..end + 2])?.0
+                    });
                     &after[end + 1..]
                 }
                 None => after,
@@ -45,7 +51,8 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
             }
         } else {
             // In `value("k")`, a quote can also start right after a parenthesis.
-            let after = &rest[rest.find(|c: char| c.is_whitespace() || c == '(').unwrap_or(rest.len())..];
+            let after =
+                &rest[rest.find(|c: char| c.is_whitespace() || c == '(').unwrap_or(rest.len())..];
             after.strip_prefix('(').unwrap_or(after)
         };
     }

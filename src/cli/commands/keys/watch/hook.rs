@@ -1,13 +1,14 @@
 //! Runs the user's command for watch events, with an optional random delay and retries.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use solder_base::signal::{sleep_until, unblock};
-use solder_base::{collections::VecMap, types::Bytes};
+use solder_base::signal::sleep_until;
+use solder_base::types::Bytes;
 use solder_client::rpc::{Event, WatchResponse};
 
 use crate::support::backoff::{Backoff, RERUN, jitter};
@@ -23,7 +24,7 @@ pub(super) struct Hook {
     /// The last event, while its random delay lasts.
     pending: Option<Invocation>,
     /// The scheduled retries, one for each key whose newest event made the command fail.
-    retries: VecMap<Bytes, Invocation>,
+    retries: BTreeMap<Bytes, Invocation>,
 }
 
 /// The environment variables of the command.
@@ -59,12 +60,16 @@ impl Invocation {
 }
 
 impl Hook {
-    pub(super) fn new(command: Vec<OsString>, splay: Option<Duration>, on_failure: OnFailure) -> Hook {
-        Hook { command, splay, on_failure, pending: None, retries: VecMap::new() }
+    pub(super) fn new(
+        command: Vec<OsString>,
+        splay: Option<Duration>,
+        on_failure: OnFailure,
+    ) -> Hook {
+        Hook { command, splay, on_failure, pending: None, retries: BTreeMap::new() }
     }
 
-    /// Runs the command for each event, or schedules it.
-    /// A new event cancels the retry for its key. With `splay`, it replaces the pending event but keeps its due time.
+    /// Runs the command for each event, or schedules it. A new event cancels the retry for its key.
+    /// With `splay`, it replaces the pending event but keeps its due time.
     pub(super) async fn handle(&mut self, response: &WatchResponse) -> CliResult {
         if self.command.is_empty() {
             return Ok(());
@@ -73,8 +78,12 @@ impl Hook {
         for event in &response.events {
             let key = event.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
             self.retries.remove(&key);
-            let due = self.pending.take().map_or_else(|| Instant::now() + jitter(self.splay), |run| run.due);
-            let run = Invocation { due, key, variables: variables(revision, event), backoff: RERUN };
+            let due = self
+                .pending
+                .take()
+                .map_or_else(|| Instant::now() + jitter(self.splay), |run| run.due);
+            let run =
+                Invocation { due, key, variables: variables(revision, event), backoff: RERUN };
             match self.splay {
                 None => self.execute(run).await?,
                 Some(_) => {
@@ -117,13 +126,14 @@ impl Hook {
     async fn execute(&mut self, run: Invocation) -> CliResult {
         let command = self.command.clone();
         // Runs on a thread, so that other watches continue.
-        let (exit, run) = unblock(move || (run_command(&command, &run.variables), run)).await;
+        let (exit, run) = smol::unblock(move || (run_command(&command, &run.variables), run)).await;
         let (problem, on_failure) = match exit {
             Ok(status) if status.success() => return Ok(()),
             Ok(status) => (go::exit_status(status), self.on_failure),
             Err(error) => (go::reason(&error), OnFailure::Exit),
         };
-        let words: Vec<String> = self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
+        let words: Vec<String> =
+            self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
         let next = if on_failure == OnFailure::Retry { self.retry(run) } else { String::new() };
         errln!("command [{}] error ({problem}){next}", words.join(" "));
         if on_failure == OnFailure::Exit { Err(CliError::silent(Status::Error)) } else { Ok(()) }
@@ -140,8 +150,8 @@ impl Hook {
     }
 }
 
-/// Runs the command with all variables that fit into an environment: a value must have no zero byte, and there is a
-/// size limit.
+/// Runs the command with all variables that fit into an environment: a value must have no zero
+/// byte, and there is a size limit.
 fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
@@ -161,7 +171,10 @@ fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus
         omitted = Some(VALUE_VAR);
     }
     if let Some(name) = omitted {
-        let key = variables.iter().find(|(name, _)| *name == "ETCD_WATCH_KEY").map(|(_, key)| key.display());
+        let key = variables
+            .iter()
+            .find(|(name, _)| *name == "ETCD_WATCH_KEY")
+            .map(|(_, key)| key.display());
         errln!(
             "{name} is not set for the key {}, because the text is too long or contains a NUL byte. \
              The command can read the value with `solder get`",

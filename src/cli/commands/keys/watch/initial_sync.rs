@@ -6,8 +6,9 @@
 //!        +----------- history was compacted, or the cluster restored -----+
 //! ```
 //!
-//! The command remembers the revision at which it last handled each key, so no change is missed or handled twice. This
-//! also lets it detect deleted keys after the board was offline for longer than history is kept.
+//! The command remembers the revision at which it last handled each key, so no change is missed or
+//! handled twice. This also lets it detect deleted keys after the board was offline for longer than
+//! history is kept.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,11 @@ use solder_client::rpc::{
 };
 
 use super::{Watcher, canceled_error};
-use crate::{CliResult, Session, store, support::backoff::RECONNECT};
+use crate::support::backoff::RECONNECT;
+use crate::{CliResult, Session, store};
 
-/// The number of keys per page. This many values of the maximum size fit into a small board's memory.
+/// The number of keys per page. This many values of the maximum size fit into a small board's
+/// memory.
 const PAGE_KEYS: i64 = 8;
 
 /// The revision at which each key was last handled.
@@ -55,7 +58,9 @@ pub(super) async fn run(
             match response {
                 response if response.canceled && response.compact_revision > 0 => break,
                 response if response.canceled => return Err(canceled_error(&response)),
-                response if once && !response.events.is_empty() => return watcher.hook.finish().await,
+                response if once && !response.events.is_empty() => {
+                    return watcher.hook.finish().await;
+                }
                 _ => {}
             }
         }
@@ -73,8 +78,8 @@ fn record_events(handled: &mut HandledKeys, response: &WatchResponse) {
     }
 }
 
-/// Handles all keys that differ from `handled`. Returns the revision that was read, and a `Seen` that lets the watch
-/// detect a changed history.
+/// Handles all keys that differ from `handled`. Returns the revision that was read, and a `Seen`
+/// that lets the watch detect a changed history.
 async fn sync_current(
     request: &WatchCreateRequest,
     handled: &mut HandledKeys,
@@ -89,7 +94,8 @@ async fn sync_current(
     loop {
         let page = match read(&range, session).await {
             Ok(page) => page,
-            // The revision of a page was compacted, or the next endpoint does not have it yet. Read everything again.
+            // The revision of a page was compacted, or the next endpoint does not have it yet. Read
+            // everything again.
             Err(error) if store::is_retryable(&error) => {
                 handled.append(&mut current);
                 (range, first_header) = (all.clone(), None);
@@ -125,8 +131,8 @@ async fn sync_current(
     }
 }
 
-/// Tries a linearizable read, and falls back to a serializable read without a quorum. That way a command that switches
-/// a lamp need not wait for other boards.
+/// Tries a linearizable read, and falls back to a serializable read without a quorum. That way a
+/// command that switches a lamp need not wait for other boards.
 async fn read(range: &RangeRequest, session: &Session) -> Result<RangeResponse, ClientError> {
     match session.client.range(range).await {
         Err(error) if error.is_transient() => {

@@ -1,15 +1,18 @@
 //! `watch -i`: reads `watch KEY …` and `progress` commands from standard input, one per line.
 
-use std::{fmt::Display, io::BufReader};
+use std::fmt::Display;
+use std::io::BufReader;
 
 use clap::Parser;
 use futures_lite::FutureExt as _;
 use smol::channel::{Receiver, Sender, bounded};
-use smol::{LocalExecutor, Unblock, io::AsyncBufReadExt as _};
-use solder_base::signal::{SpawnBoxed as _, returning};
+use smol::io::AsyncBufReadExt as _;
+use smol::{LocalExecutor, Unblock};
+use solder_base::signal::returning;
 
 use super::{DefaultRange, Hook, WatchOpArgs, Watcher};
-use crate::{CliError, CliResult, Session, Status, commands::keys::txn::words};
+use crate::commands::keys::txn::words;
+use crate::{CliError, CliResult, Session, Status};
 
 /// A line without its first word.
 #[derive(Parser)]
@@ -23,7 +26,8 @@ pub(super) async fn run(session: &Session, defaults: &DefaultRange) -> CliResult
     let executor = LocalExecutor::new();
     let (errors, failures) = bounded(1);
     let mut watches = Watches { session, executor: &executor, errors, progress: Vec::new() };
-    let fatal = async { Err(failures.recv().await.unwrap_or_else(|_| CliError::silent(Status::Error))) };
+    let fatal =
+        async { Err(failures.recv().await.unwrap_or_else(|_| CliError::silent(Status::Error))) };
     executor.run(watches.read(defaults).or(fatal)).await
 }
 
@@ -70,7 +74,8 @@ impl<'a> Watches<'a, '_> {
                     let first_line = text.lines().next().unwrap_or_default();
                     CliError::usage(first_line.trim_start_matches("error: "))
                 })?;
-                let request = line.basic.request(defaults, rest.last().is_some_and(|last| last == "--"))?;
+                let request =
+                    line.basic.request(defaults, rest.last().is_some_and(|last| last == "--"))?;
                 let watch = self.session.client.watch(request);
                 let hook = Hook::new(line.basic.command, None, super::OnFailure::Exit);
                 self.spawn(Watcher { watch, hook, events_max: usize::MAX });
@@ -88,7 +93,7 @@ impl<'a> Watches<'a, '_> {
         let (sender, progress_requests) = bounded(1);
         self.progress.push(sender);
         let (session, failed) = (self.session, self.errors.clone());
-        let task = self.executor.spawn_boxed(async move {
+        let task = self.executor.spawn(async move {
             if let Err(error) = follow(watcher, session, progress_requests).await {
                 let _ = failed.try_send(error);
             }
@@ -98,7 +103,11 @@ impl<'a> Watches<'a, '_> {
 }
 
 /// Prints events until the server ends the watch.
-async fn follow(mut watcher: Watcher<'_>, session: &Session, progress_requests: Receiver<()>) -> CliResult {
+async fn follow(
+    mut watcher: Watcher<'_>,
+    session: &Session,
+    progress_requests: Receiver<()>,
+) -> CliResult {
     loop {
         let message = async { watcher.step(session).await.map(Some) };
         // The channel stays open, because `Watches` keeps the sender for as long as this task runs.

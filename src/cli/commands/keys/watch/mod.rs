@@ -4,7 +4,8 @@ mod hook;
 mod initial_sync;
 mod interactive;
 
-use std::{ffi::OsString, time::Duration};
+use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
 use futures_lite::FutureExt as _;
@@ -35,9 +36,10 @@ pub(crate) struct WatchOpArgs {
     /// Print the current revision periodically while nothing changes.
     #[arg(long)]
     progress_notify: bool,
-    /// The command to run for each event. It receives SOLDER_WATCH_KEY, SOLDER_WATCH_VALUE, SOLDER_WATCH_EVENT (PUT or
-    /// DELETE) and SOLDER_WATCH_REVISION. ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_EVENT_TYPE and
-    /// ETCD_WATCH_REVISION are also set, with quotation marks as in etcdctl.
+    /// The command to run for each event. It receives SOLDER_WATCH_KEY, SOLDER_WATCH_VALUE,
+    /// SOLDER_WATCH_EVENT (PUT or DELETE) and SOLDER_WATCH_REVISION. ETCD_WATCH_KEY,
+    /// ETCD_WATCH_VALUE, ETCD_WATCH_EVENT_TYPE and ETCD_WATCH_REVISION are also set, with quotation
+    /// marks as in etcdctl.
     #[arg(last = true)]
     command: Vec<OsString>,
 }
@@ -49,15 +51,15 @@ pub(crate) struct WatchArgs {
     /// Read `watch` and `progress` commands from standard input.
     #[arg(short, long)]
     interactive: bool,
-    /// Start with the current keys: run the command for each key, then for each change. Waits for the server if it is
-    /// not running yet. Implies --retry.
+    /// Start with the current keys: run the command for each key, then for each change. Waits for
+    /// the server if it is not running yet. Implies --retry.
     #[arg(long, conflicts_with_all = ["interactive", "rev"])]
     now: bool,
     /// Exit after the first change.
     #[arg(long, conflicts_with = "interactive")]
     once: bool,
-    /// Wait a random time, up to TIME, before running the command, so that many boards do not run it simultaneously.
-    /// The command runs only for the last change in that time.
+    /// Wait a random time, up to TIME, before running the command, so that many boards do not run
+    /// it simultaneously. The command runs only for the last change in that time.
     #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "command")]
     splay: Option<Duration>,
     /// Retry a failed command with backoff, until it succeeds or its key has a newer value.
@@ -69,16 +71,19 @@ pub(crate) struct WatchArgs {
 }
 
 pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
-    let defaults = DefaultRange::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
+    let defaults =
+        DefaultRange::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
     if args.interactive {
         return interactive::run(session, &defaults).await;
     }
     let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
     let request = args.basic.request(&defaults, separator)?;
-    // A failed command ends the watch, unless `--now` or `--retry` is given without `--once`. Then the command is
-    // retried, or skipped with `--no-retry`.
+    // A failed command ends the watch, unless `--now` or `--retry` is given without `--once`. Then
+    // the command is retried, or skipped with `--no-retry`.
     let on_failure = match args {
-        WatchArgs { once: true, .. } | WatchArgs { now: false, retry: false, .. } => OnFailure::Exit,
+        WatchArgs { once: true, .. } | WatchArgs { now: false, retry: false, .. } => {
+            OnFailure::Exit
+        }
         WatchArgs { no_retry: true, .. } => OnFailure::Continue,
         _ => OnFailure::Retry,
     };
@@ -99,8 +104,8 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
     }
 }
 
-/// Builds the error for a canceled watch. The server's reason is already printed. The advice is added here, because a
-/// watch stream has no field for it.
+/// Builds the error for a canceled watch. The server's reason is already printed. The advice is
+/// added here, because a watch stream has no field for it.
 fn canceled_error(response: &WatchResponse) -> CliError {
     let is_caused_by = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
     let advice = if is_caused_by(AuthError::UserNameEmpty) {
@@ -113,7 +118,8 @@ fn canceled_error(response: &WatchResponse) -> CliError {
     CliError::new(Status::Interrupted, format!("watch is canceled by the server{advice}"))
 }
 
-/// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*` in etcdctl mode.
+/// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*`
+/// in etcdctl mode.
 pub(crate) struct DefaultRange {
     key: Option<OsString>,
     range_end: Option<OsString>,
@@ -124,13 +130,15 @@ impl DefaultRange {
         // In a command that was run by a watch, these variables describe that watch's event.
         let is_hook = std::env::var_os(hook::EVENT_VAR).is_some();
         let get = |name: &str| {
-            let value = std::env::var_os(format!("{prefix}_{name}")).filter(|value| !value.is_empty());
+            let value =
+                std::env::var_os(format!("{prefix}_{name}")).filter(|value| !value.is_empty());
             value.filter(|_| !is_hook || prefix != "SOLDER")
         };
         let (key, range_end) = (get("WATCH_KEY"), get("WATCH_RANGE_END"));
         if let (None, Some(end)) = (&key, &range_end) {
             let end = go::quote(&os_bytes(end));
-            let text = format!("{prefix}_WATCH_KEY is empty but got {prefix}_WATCH_RANGE_END={end}");
+            let text =
+                format!("{prefix}_WATCH_KEY is empty but got {prefix}_WATCH_RANGE_END={end}");
             return Err(CliError::usage(text));
         }
         Ok(DefaultRange { key, range_end })
@@ -191,7 +199,11 @@ impl Watcher<'_> {
         }
     }
 
-    async fn handle(&mut self, response: WatchResponse, session: &Session) -> CliResult<WatchResponse> {
+    async fn handle(
+        &mut self,
+        response: WatchResponse,
+        session: &Session,
+    ) -> CliResult<WatchResponse> {
         print(&response, session)?;
         self.hook.handle(&response).await?;
         Ok(response)
@@ -211,7 +223,9 @@ fn print(response: &WatchResponse, session: &Session) -> CliResult {
 
 fn cancel_reason(response: &WatchResponse) -> &str {
     match response.cancel_reason.as_str() {
-        "" if response.compact_revision != 0 => "etcdserver: mvcc: required revision has been compacted",
+        "" if response.compact_revision != 0 => {
+            "etcdserver: mvcc: required revision has been compacted"
+        }
         "" => "etcdserver: mvcc: required revision is a future revision",
         text => text,
     }

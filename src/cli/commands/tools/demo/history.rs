@@ -1,10 +1,13 @@
-//! Gives the devices of a new demo a day of example history, so that the web UI has something to plot.
+//! Gives the devices of a new demo a day of example history, so that the web UI has something to
+//! plot.
 
-use std::{io, path::Path};
+use std::io;
+use std::path::Path;
 
 use solder_edge::devices::{DeviceHistory, Sample, StateChange, import_history};
 
-use super::{house, layout::DemoLayout};
+use super::house;
+use super::layout::DemoLayout;
 
 const QUARTER_S: i64 = 900;
 
@@ -46,5 +49,9 @@ fn write(data_dir: &Path, board: usize) -> io::Result<()> {
     let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, by)| {
         (now - minutes_ago * 60, StateChange { state: state.to_owned(), by: by.to_owned() })
     });
-    import_history(data_dir, "lamp", DeviceHistory { changes: changes.collect(), ..DeviceHistory::default() })
+    import_history(
+        data_dir,
+        "lamp",
+        DeviceHistory { changes: changes.collect(), ..DeviceHistory::default() },
+    )
 }

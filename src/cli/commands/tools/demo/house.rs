@@ -1,10 +1,13 @@
 //! The demo's example house: simulated devices for each board, their labels and their automations.
 //!
-//! Each board has a lamp and a button. The first three boards also have more outputs and a temperature sensor. The
-//! sensor reads a file that this process writes.
+//! Each board has a lamp and a button. The first three boards also have more outputs and a
+//! temperature sensor. The sensor reads a file that this process writes.
 
+use std::fs::File;
 use std::io::{self, Write};
-use std::{fs::File, path::Path, thread, time::Duration};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
 
 use solder_base::logging;
 
@@ -13,8 +16,8 @@ const SENSOR_INTERVAL: Duration = Duration::from_secs(10);
 
 const DAY_S: i64 = 86_400;
 
-/// Settings shared by all boards. mDNS and DNS are off because the demo's service is simulated. The clock is trusted
-/// because the demo runs on a desktop.
+/// Settings shared by all boards. mDNS and DNS are off because the demo's service is simulated. The
+/// clock is trusted because the demo runs on a desktop.
 const COMMON_CONFIG: &str = "location = \"51.48, 0\"\ntrust-clock = true\nno-mdns = true\ndns = \"off\"\n\n\
      [devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n\n[devices.button]\nline = \"GPIO27\"\n";
 
@@ -31,7 +34,10 @@ const BOARDS: [ExampleBoard; 3] = [
     ExampleBoard {
         config: "[devices.worktop]\npwm = \"pwmchip0:0\"\n",
         labels: &[
-            ("lamp", r#"{"name":"Ceiling light","room":"Kitchen","picture":"ceiling","favourite":true}"#),
+            (
+                "lamp",
+                r#"{"name":"Ceiling light","room":"Kitchen","picture":"ceiling","favourite":true}"#,
+            ),
             ("worktop", r#"{"name":"Worktop light","room":"Kitchen","picture":"lamp"}"#),
             ("button", r#"{"name":"Wall button","room":"Kitchen","picture":"button"}"#),
             ("temperature", r#"{"name":"Temperature","room":"Kitchen"}"#),
@@ -78,7 +84,10 @@ pub(super) fn config(dir: &Path, board: usize) -> String {
         let devices = example.config;
         format!("\n{devices}\n[devices.temperature]\nsensor = {file}\nunit = \"°C\"\ninterval = \"5s\"\n")
     });
-    format!("{COMMON_CONFIG}\n[service.music]\nport = 6600\ncheck = \"off\"\n{}", more.unwrap_or_default())
+    format!(
+        "{COMMON_CONFIG}\n[service.music]\nport = 6600\ncheck = \"off\"\n{}",
+        more.unwrap_or_default()
+    )
 }
 
 /// The keys that hold the labels and automations of the devices.
@@ -86,7 +95,8 @@ pub(super) fn keys(boards: usize) -> impl Iterator<Item = (String, &'static str)
     let automations = AUTOMATIONS.into_iter().filter(move |(needed, ..)| *needed <= boards);
     let labels = BOARDS.iter().take(boards).enumerate().flat_map(|(board, example)| {
         let labels = example.labels.iter();
-        labels.map(move |(device, label)| (format!("devices/n{}/{device}/label", board + 1), *label))
+        labels
+            .map(move |(device, label)| (format!("devices/n{}/{device}/label", board + 1), *label))
     });
     labels.chain(automations.map(|(_, key, value)| (key.to_owned(), value)))
 }
@@ -104,10 +114,11 @@ pub(super) fn temperature(board: usize, at_s: i64) -> f64 {
     ((mean + day + noise) * 10.0).round() / 10.0
 }
 
-/// Creates the sensor files and starts a thread that updates them until this process exits. Fails if the first readings
-/// cannot be written or the thread cannot start.
+/// Creates the sensor files and starts a thread that updates them until this process exits. Fails
+/// if the first readings cannot be written or the thread cannot start.
 pub(super) fn start_sensors(dir: &Path, boards: usize) -> io::Result<()> {
-    let files: Vec<_> = (0..boards.min(BOARDS.len())).map(|board| sensor_path(dir, board)).collect();
+    let files: Vec<_> =
+        (0..boards.min(BOARDS.len())).map(|board| sensor_path(dir, board)).collect();
     let write = move |create| {
         files.iter().enumerate().try_for_each(|(board, path)| {
             let mut file = File::options().write(true).truncate(true).create(create).open(path)?;

@@ -1,18 +1,25 @@
-//! Sets up the demo cluster's directory and loopback ports, and builds the command line of each member.
+//! Sets up the demo cluster's directory and loopback ports, and builds the command line of each
+//! member.
 
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
+use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::{fs::DirBuilderExt as _, process::CommandExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::{ffi::OsString, io, path::PathBuf};
 
 use super::house;
-use crate::commands::{server::serve::PARENT_PID_VAR, tools::render::quote};
+use crate::commands::server::serve::PARENT_PID_VAR;
+use crate::commands::tools::render::quote;
 
-/// A file in the directory with the ports, so that a later demo with the same data uses the same ones.
+/// A file in the directory with the ports, so that a later demo with the same data uses the same
+/// ones.
 const PORTS_FILE: &str = "ports";
 
-/// The demo cluster's directory and ports. Dropping it removes the directory, unless `--dir` was given.
+/// The demo cluster's directory and ports. Dropping it removes the directory, unless `--dir` was
+/// given.
 pub(super) struct DemoLayout {
     pub(super) dir: PathBuf,
     binary: PathBuf,
@@ -24,19 +31,28 @@ pub(super) struct DemoLayout {
 }
 
 impl DemoLayout {
-    /// Uses the directory `dir_arg`, or creates a temporary directory. An error is a one-line message for the user.
+    /// Uses the directory `dir_arg`, or creates a temporary directory. An error is a one-line
+    /// message for the user.
     pub(super) fn create(dir_arg: Option<PathBuf>, members: usize) -> Result<DemoLayout, String> {
-        let binary = std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
+        let binary =
+            std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
         let keep_dir = dir_arg.is_some();
-        let dir = dir_arg
-            .unwrap_or_else(|| std::env::temp_dir().join(format!("solder-demo-{}", std::process::id())));
-        let failed =
-            |error: io::Error| format!("{}: {error}. Choose another directory with --dir", dir.display());
+        let dir = dir_arg.unwrap_or_else(|| {
+            std::env::temp_dir().join(format!("solder-demo-{}", std::process::id()))
+        });
+        let failed = |error: io::Error| {
+            format!("{}: {error}. Choose another directory with --dir", dir.display())
+        };
         // An existing directory of this name is not ours.
         DirBuilder::new().mode(0o700).recursive(keep_dir).create(&dir).map_err(failed)?;
         let dir = fs::canonicalize(&dir).map_err(failed)?;
-        let mut layout =
-            DemoLayout { is_new: !dir.join(PORTS_FILE).exists(), dir, binary, ports: Vec::new(), keep_dir };
+        let mut layout = DemoLayout {
+            is_new: !dir.join(PORTS_FILE).exists(),
+            dir,
+            binary,
+            ports: Vec::new(),
+            keep_dir,
+        };
         layout.ports = layout.load_or_pick_ports(members)?;
         if cfg!(feature = "gpio") {
             layout.write_configs().map_err(|error| format!("{}: {error}", layout.dir.display()))?;
@@ -58,20 +74,28 @@ impl DemoLayout {
         let failed = |error: io::Error| format!("{}: {error}", path.display());
         match fs::read_to_string(&path) {
             Ok(text) => {
-                let ports = parse_ports(&text)
-                    .ok_or_else(|| format!("{} is corrupt. Remove {}", path.display(), self.dir.display()))?;
+                let ports = parse_ports(&text).ok_or_else(|| {
+                    format!("{} is corrupt. Remove {}", path.display(), self.dir.display())
+                })?;
                 if ports.len() == members {
                     return Ok(ports);
                 }
                 let (dir, size) = (self.dir.display(), ports.len());
-                Err(format!("{dir} holds a demo of a different size. Pass --size {size}, or another --dir"))
+                Err(format!(
+                    "{dir} holds a demo of a different size. Pass --size {size}, or another --dir"
+                ))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if fs::read_dir(&self.dir).map_err(failed)?.next().is_some() {
-                    return Err(format!("{} is not empty. Choose another --dir", self.dir.display()));
+                    return Err(format!(
+                        "{} is not empty. Choose another --dir",
+                        self.dir.display()
+                    ));
                 }
-                let ports = free_ports(members).map_err(|error| format!("no free ports: {error}"))?;
-                let lines: String = ports.iter().map(|[client, peer]| format!("{client} {peer}\n")).collect();
+                let ports =
+                    free_ports(members).map_err(|error| format!("no free ports: {error}"))?;
+                let lines: String =
+                    ports.iter().map(|[client, peer]| format!("{client} {peer}\n")).collect();
                 fs::write(&path, lines).map_err(failed)?;
                 Ok(ports)
             }
@@ -98,11 +122,13 @@ impl DemoLayout {
     }
 
     fn arguments(&self, index: usize) -> Vec<OsString> {
-        let cluster: Vec<String> =
-            (0..self.members()).map(|other| format!("n{}={}", other + 1, self.url(other, true))).collect();
+        let cluster: Vec<String> = (0..self.members())
+            .map(|other| format!("n{}={}", other + 1, self.url(other, true)))
+            .collect();
         let (client, peer) = (self.url(index, false), self.url(index, true));
-        let in_dir =
-            |flag: &str, name: &str| OsString::from_iter([flag.into(), self.dir.join(name).into_os_string()]);
+        let in_dir = |flag: &str, name: &str| {
+            OsString::from_iter([flag.into(), self.dir.join(name).into_os_string()])
+        };
         let mut args: Vec<OsString> = vec![
             "serve".into(),
             format!("--name=n{}", index + 1).into(),
@@ -119,8 +145,8 @@ impl DemoLayout {
         args
     }
 
-    /// Builds the command that starts a member. Removes inherited `SOLDER_` variables, which are meant for another
-    /// server.
+    /// Builds the command that starts a member. Removes inherited `SOLDER_` variables, which are
+    /// meant for another server.
     pub(super) fn command(&self, index: usize) -> Command {
         let mut command = Command::new(&self.binary);
         command.args(self.arguments(index)).process_group(0);
@@ -135,8 +161,13 @@ impl DemoLayout {
 
     /// The command line as a user would type it.
     pub(super) fn command_line(&self, index: usize) -> String {
-        let words = self.arguments(index).into_iter().map(|word| shell_quote(&word.to_string_lossy()));
-        [shell_quote(&self.binary.to_string_lossy())].into_iter().chain(words).collect::<Vec<_>>().join(" ")
+        let words =
+            self.arguments(index).into_iter().map(|word| shell_quote(&word.to_string_lossy()));
+        [shell_quote(&self.binary.to_string_lossy())]
+            .into_iter()
+            .chain(words)
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// The text that explains how to use the cluster.
@@ -160,10 +191,13 @@ impl DemoLayout {
         };
         let failover = match (self.members(), pids.join(", ")) {
             (..3, _) => {
-                "Failover needs at least 3 members. To test it, start a demo with --size 3.".to_owned()
+                "Failover needs at least 3 members. To test it, start a demo with --size 3."
+                    .to_owned()
             }
             (_, pids) => {
-                format!("To test failover, kill one of the processes {pids}. The others keep running.")
+                format!(
+                    "To test failover, kill one of the processes {pids}. The others keep running."
+                )
             }
         };
         format!(
@@ -204,13 +238,18 @@ fn parse_ports(text: &str) -> Option<Vec<[u16; 2]>> {
 fn free_ports(members: usize) -> io::Result<Vec<[u16; 2]>> {
     let listeners = (0..2 * members).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
     let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-    let pair = |pair: &[TcpListener]| Ok([pair[0].local_addr()?.port(), pair[1].local_addr()?.port()]);
+    let pair =
+        |pair: &[TcpListener]| Ok([pair[0].local_addr()?.port(), pair[1].local_addr()?.port()]);
     listeners.chunks_exact(2).map(pair).collect()
 }
 
 fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) { word.to_owned() } else { quote::shell(word) }
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        quote::shell(word)
+    }
 }
 
 #[cfg(test)]

@@ -18,8 +18,8 @@ pub(super) struct OutputLine {
 }
 
 impl OutputLine {
-    /// Whether this is a log line (`TIME LEVEL MESSAGE`) below the level `error`. Warnings count as routine, because
-    /// members warn about each other whenever one starts or stops.
+    /// Whether this is a log line (`TIME LEVEL MESSAGE`) below the level `error`. Warnings count as
+    /// routine, because members warn about each other whenever one starts or stops.
     pub(super) fn is_routine(&self) -> bool {
         matches!(self.text.split(' ').nth(1), Some("debug" | "info" | "warn"))
     }
@@ -39,13 +39,16 @@ impl MemberProcess {
         sender: &Sender<OutputLine>,
     ) -> Result<Self, String> {
         let mut command = layout.command(index);
-        let mut child = command.spawn().map_err(|error| format!("cannot start a member: {error}"))?;
+        let mut child =
+            command.spawn().map_err(|error| format!("cannot start a member: {error}"))?;
         let (out, errors) = (child.stdout.take(), child.stderr.take());
         let mut member = MemberProcess { child: Some(child), forwarders: Vec::new() };
-        member.forwarders.extend(out.map(|out| forward_output(index, out, sender.clone())).transpose()?);
         member
             .forwarders
-            .extend(errors.map(|errors| forward_output(index, errors, sender.clone())).transpose()?);
+            .extend(out.map(|out| forward_output(index, out, sender.clone())).transpose()?);
+        member.forwarders.extend(
+            errors.map(|errors| forward_output(index, errors, sender.clone())).transpose()?,
+        );
         Ok(member)
     }
 
@@ -59,7 +62,8 @@ impl MemberProcess {
 
     /// Returns the exit status if the process has exited. Only the first such call returns it.
     pub(super) fn try_wait(&mut self) -> Option<ExitStatus> {
-        // The last lines say why the member failed, so they must be queued before the exit is reported.
+        // The last lines say why the member failed, so they must be queued before the exit is
+        // reported.
         if !self.forwarders.iter().all(JoinHandle::is_finished) {
             return None;
         }
@@ -71,7 +75,8 @@ impl MemberProcess {
 
     pub(super) fn terminate(&self) {
         if let Some(child) = &self.child {
-            // The process has not been reaped, so its PID cannot have been reused. It may already have exited.
+            // The process has not been reaped, so its PID cannot have been reused. It may already
+            // have exited.
             let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
     }
@@ -92,7 +97,8 @@ impl Drop for MemberProcess {
     }
 }
 
-/// Starts a thread that forwards the lines of `stream` until the stream ends or the receiver is dropped.
+/// Starts a thread that forwards the lines of `stream` until the stream ends or the receiver is
+/// dropped.
 fn forward_output(
     index: usize,
     stream: impl Read + Send + 'static,
@@ -102,7 +108,9 @@ fn forward_output(
     let forward = move || {
         loop {
             let mut line = Vec::new();
-            let Ok(1..) = (&mut stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) else { return };
+            let Ok(1..) = (&mut stream).take(LINE_BYTES_MAX).read_until(b'\n', &mut line) else {
+                return;
+            };
             let text = String::from_utf8_lossy(&line).trim_end().to_owned();
             if sender.send_blocking(OutputLine { member: index, text }).is_err() {
                 return;

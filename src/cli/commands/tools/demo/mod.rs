@@ -7,9 +7,10 @@
 //!   Ctrl-C --> SIGTERM to all --> the directory is removed, unless --dir was given
 //! ```
 //!
-//! Each member has its own process group, so Ctrl-C reaches only this process, which then stops the members cleanly.
-//! A member also exits when the thread that spawned it does (see `commands::server::serve`). That is the main
-//! thread, so no member survives if this process is killed.
+//! Each member has its own process group, so Ctrl-C reaches only this process, which then stops the
+//! members cleanly. A member also exits when the thread that spawned it does (see
+//! `commands::server::serve`). That is the main thread, so no member survives if this process is
+//! killed.
 
 #[cfg(feature = "gpio")]
 mod history;
@@ -96,7 +97,8 @@ struct DemoCluster {
     cut_off_poll: Option<Job<Option<String>>>,
 }
 
-/// An event of the main loop: an output line, a poll result from `web_ui::poll_cut_off`, a stop signal, or a timeout.
+/// An event of the main loop: an output line, a poll result from `web_ui::poll_cut_off`, a stop
+/// signal, or a timeout.
 enum DemoEvent {
     Output(OutputLine),
     CutOffPolled(Option<String>),
@@ -129,13 +131,15 @@ impl DemoCluster {
     async fn next_event(&mut self, signals: &mut Signals) -> DemoEvent {
         let DemoCluster { lines, cut_off_poll, .. } = self;
         let signal = returning(signals.next(), DemoEvent::StopSignal);
-        let output = async { DemoEvent::Output(lines.recv().await.expect("this process holds a sender")) };
+        let output =
+            async { DemoEvent::Output(lines.recv().await.expect("this process holds a sender")) };
         let polled = async { DemoEvent::CutOffPolled(finished(cut_off_poll).await) };
         let event = future::or(future::or(signal, polled), output);
         within(POLL_INTERVAL, event).await.unwrap_or(DemoEvent::Timeout)
     }
 
-    /// Starts the next poll for a cut-off request from the web UI, using the members that are not cut off.
+    /// Starts the next poll for a cut-off request from the web UI, using the members that are not
+    /// cut off.
     fn start_poll(&mut self, layout: &DemoLayout) {
         if self.can_cut_off() {
             let online = (0..self.members.len()).filter(|index| self.cut_off != Some(*index));
@@ -144,13 +148,15 @@ impl DemoCluster {
         }
     }
 
-    /// Whether a quorum remains after one member is cut off. Without a quorum, the web UI could not bring it back.
+    /// Whether a quorum remains after one member is cut off. Without a quorum, the web UI could not
+    /// bring it back.
     fn can_cut_off(&self) -> bool {
         let running = self.members.iter().filter(|member| member.is_running()).count();
         running + usize::from(self.cut_off.is_some()) > self.members.len() / 2 + 1
     }
 
-    /// Restarts the member that is currently cut off and kills the member called `name`, if there is one.
+    /// Restarts the member that is currently cut off and kills the member called `name`, if there
+    /// is one.
     fn cut_off(&mut self, layout: &DemoLayout, name: &str) -> io::Result<()> {
         let wanted = (0..self.members.len()).find(|index| name == format!("n{}", index + 1));
         if wanted == self.cut_off {
@@ -167,7 +173,8 @@ impl DemoCluster {
 
     fn restore_power(&mut self, layout: &DemoLayout) -> io::Result<()> {
         let Some(index) = self.cut_off.take() else { return Ok(()) };
-        self.members[index] = MemberProcess::start(layout, index, &self.sender).map_err(io::Error::other)?;
+        self.members[index] =
+            MemberProcess::start(layout, index, &self.sender).map_err(io::Error::other)?;
         self.announce(&format!("n{} has power again", index + 1))
     }
 
@@ -180,14 +187,16 @@ impl DemoCluster {
                     #[cfg(feature = "gpio")]
                     history::add(layout);
                 }
-                let client = web_ui::client((0..self.members.len()).map(|index| layout.url(index, false)));
+                let client =
+                    web_ui::client((0..self.members.len()).map(|index| layout.url(index, false)));
                 let preparing =
                     web_ui::prepare(client, layout.lamp(), self.members.len(), self.can_cut_off());
                 self.cut_off_poll = Some(Box::pin(preparing));
                 if io::stdout().is_terminal() {
                     web_ui::open(&layout.web_ui_url());
                 }
-                return self.announce(&layout.welcome(self.members.iter().filter_map(MemberProcess::pid)));
+                return self
+                    .announce(&layout.welcome(self.members.iter().filter_map(MemberProcess::pid)));
             }
         }
         Ok(())
@@ -199,7 +208,10 @@ impl DemoCluster {
             let Some(status) = status else { continue };
             self.print_queued()?;
             let restart = layout.command_line(index);
-            self.announce(&format!("n{} exited ({status}). To restart it, run: {restart}", index + 1))?;
+            self.announce(&format!(
+                "n{} exited ({status}). To restart it, run: {restart}",
+                index + 1
+            ))?;
             // The member that was cut off may now be needed for a quorum.
             self.restore_power(layout)?;
         }
@@ -235,15 +247,20 @@ impl DemoCluster {
         out.flush()
     }
 
-    /// Stops all members at the same time. Those that take too long are killed when this is dropped.
+    /// Stops all members at the same time. Those that take too long are killed when this is
+    /// dropped.
     async fn stop(&mut self) -> io::Result<()> {
         self.members.iter().for_each(MemberProcess::terminate);
         let deadline = Instant::now() + STOP_TIMEOUT;
         let mut printed = Ok(());
-        while self.members.iter_mut().any(|member| member.try_wait().is_none() && member.is_running())
+        while self
+            .members
+            .iter_mut()
+            .any(|member| member.try_wait().is_none() && member.is_running())
             && Instant::now() < deadline
         {
-            // Their output has to be read even if it cannot be printed: otherwise they would block on a full pipe.
+            // Their output has to be read even if it cannot be printed: otherwise they would block
+            // on a full pipe.
             printed = printed.and_then(|()| self.print_queued());
             while self.lines.try_recv().is_ok() {}
             Timer::after(POLL_INTERVAL / 4).await;

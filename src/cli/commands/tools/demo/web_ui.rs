@@ -1,5 +1,5 @@
-//! Prepares the demo for the web UI: a button wired to a lamp on another board, example keys, and a control key that
-//! the web UI writes to cut off a board.
+//! Prepares the demo for the web UI: a button wired to a lamp on another board, example keys, and a
+//! control key that the web UI writes to cut off a board.
 //!
 //! ```text
 //!   web UI --put demo/cut-off = n3--> members --polled with range--> this process --SIGKILL--> n3
@@ -21,7 +21,10 @@ const CUT_OFF_KEY: &str = "demo/cut-off";
 const EXAMPLES: [(&str, &[&str]); 3] = [
     ("thermostat/target", &["21", "19", "21", "22", "17.5", "21.5"]),
     ("thermostat/mode", &["away", "home"]),
-    ("thermostat/plan", &[r#"{"weekdays":{"06:00":21,"22:30":17.5},"weekend":{"08:00":21,"23:00":17.5}}"#]),
+    (
+        "thermostat/plan",
+        &[r#"{"weekdays":{"06:00":21,"22:30":17.5},"weekend":{"08:00":21,"23:00":17.5}}"#],
+    ),
 ];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -33,7 +36,8 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates a client for the members at `urls`.
 pub(super) fn client(urls: impl Iterator<Item = String>) -> Client {
-    let endpoints: Vec<Endpoint> = urls.map(|url| url.parse().expect("a URL of this demo")).collect();
+    let endpoints: Vec<Endpoint> =
+        urls.map(|url| url.parse().expect("a URL of this demo")).collect();
     Client::new(Options { command_timeout: TIMEOUT, ..Options::new(endpoints) })
 }
 
@@ -43,7 +47,8 @@ async fn put(client: &Client, key: &str, value: &str) {
     }
 }
 
-/// Writes `values` in order, unless the key exists. With `--dir`, the user may have changed the key in an earlier run.
+/// Writes `values` in order, unless the key exists. With `--dir`, the user may have changed the key
+/// in an earlier run.
 async fn put_if_absent(client: &Client, key: &str, values: &[&str]) {
     match store::get(client, &key.as_bytes().into(), 0).await {
         Ok(None) => {
@@ -56,15 +61,17 @@ async fn put_if_absent(client: &Client, key: &str, values: &[&str]) {
     }
 }
 
-/// Wires the first board's button to `lamp` and writes the example keys. If `can_cut_off`, also creates the control
-/// key, which makes the web UI offer to cut off a board. Always returns `None`, meaning no cut-off request yet.
+/// Wires the first board's button to `lamp` and writes the example keys. If `can_cut_off`, also
+/// creates the control key, which makes the web UI offer to cut off a board. Always returns `None`,
+/// meaning no cut-off request yet.
 pub(super) async fn prepare(
     client: Client,
     lamp: String,
     boards: usize,
     can_cut_off: bool,
 ) -> Option<String> {
-    let client = Client::new(Options { command_timeout: STARTUP_TIMEOUT, ..client.options().clone() });
+    let client =
+        Client::new(Options { command_timeout: STARTUP_TIMEOUT, ..client.options().clone() });
     if cfg!(feature = "gpio") {
         put(&client, &format!("devices/{lamp}/wire/n1/button"), "toggle").await;
         for (key, value) in super::house::keys(boards) {
@@ -80,21 +87,31 @@ pub(super) async fn prepare(
     None
 }
 
-/// Waits briefly, then reads the name of the member that the web UI wants to cut off. Returns `None` if the read fails.
+/// Waits briefly, then reads the name of the member that the web UI wants to cut off. Returns
+/// `None` if the read fails.
 pub(super) async fn poll_cut_off(client: Client) -> Option<String> {
     Timer::after(POLL_INTERVAL).await;
-    let request =
-        RangeRequest { key: CUT_OFF_KEY.as_bytes().into(), serializable: true, ..RangeRequest::default() };
+    let request = RangeRequest {
+        key: CUT_OFF_KEY.as_bytes().into(),
+        serializable: true,
+        ..RangeRequest::default()
+    };
     let response = client.range(&request).await.ok()?;
-    Some(response.kvs.first().map_or(String::new(), |kv| String::from_utf8_lossy(&kv.value).into_owned()))
+    Some(
+        response
+            .kvs
+            .first()
+            .map_or(String::new(), |kv| String::from_utf8_lossy(&kv.value).into_owned()),
+    )
 }
 
 /// Opens the web UI in a browser if there is a graphical desktop.
 pub(super) fn open(url: &str) {
-    let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
+    let has_desktop =
+        ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
     if has_desktop {
-        // The shell exits immediately, so there is no child left to reap. Without xdg-open, the user can still open the
-        // printed URL.
+        // The shell exits immediately, so there is no child left to reap. Without xdg-open, the
+        // user can still open the printed URL.
         let mut shell = Command::new("sh");
         shell.args(["-c", "xdg-open \"$1\" >/dev/null 2>&1 &", "sh", url]).stdin(Stdio::null());
         let _ = shell.status();

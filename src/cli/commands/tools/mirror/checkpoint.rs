@@ -6,7 +6,8 @@
 //!    "term":3,"is_doubted":false,"written":97,"foreign":[[40,44]]}
 //! ```
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RequestOp, TxnRequest};
@@ -14,45 +15,50 @@ use solder_node::auth::MIRROR_PREFIX;
 
 use crate::store;
 
-/// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half. Every transaction
-/// writes the checkpoint, so it must stay small.
+/// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half.
+/// Every transaction writes the checkpoint, so it must stay small.
 pub(super) const FOREIGN_MAX: usize = 32;
 
 #[derive(Default, Deserialize, Serialize)]
 pub(super) struct Checkpoint {
-    /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these keys from.
+    /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these
+    /// keys from.
     pub(super) sources: Vec<String>,
     /// Identifies the clusters in `sources` after the first. Older versions do not record this.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) upstream: Vec<HistoryMark>,
-    /// The target has all changes up to this revision of the source. It is 0 until the first comparison completes.
+    /// The target has all changes up to this revision of the source. It is 0 until the first
+    /// comparison completes.
     pub(super) revision: i64,
-    /// How many events of the next revision the target also has, if that revision is too large for one transaction.
+    /// How many events of the next revision the target also has, if that revision is too large for
+    /// one transaction.
     pub(super) events: usize,
     /// A comparison is unfinished, so the next run must compare again.
     pub(super) is_comparing: bool,
     /// Keys were copied with their leases, so they may have expired at the target.
     pub(super) has_leases: bool,
-    /// The newest value that was copied. A source whose history lacks it is a different cluster, even if the ID
-    /// matches.
+    /// The newest value that was copied. A source whose history lacks it is a different cluster,
+    /// even if the ID matches.
     pub(super) sample: Option<Sample>,
     /// The source's Raft term, which never decreases.
     pub(super) term: u64,
-    /// A source with this ID once lacked the sample. From then on, a source that has compacted the sample is rejected
-    /// too.
+    /// A source with this ID once lacked the sample. From then on, a source that has compacted the
+    /// sample is rejected too.
     pub(super) is_doubted: bool,
-    /// The target revision of the mirror's last write. The stored JSON holds the revision of the write before that.
+    /// The target revision of the mirror's last write. The stored JSON holds the revision of the
+    /// write before that.
     pub(super) written: i64,
-    /// Inclusive spans of target revisions between the mirror's writes. Other clients wrote the keys with these
-    /// revisions, so the mirror must not delete them.
+    /// Inclusive spans of target revisions between the mirror's writes. Other clients wrote the
+    /// keys with these revisions, so the mirror must not delete them.
     pub(super) foreign: Vec<(i64, i64)>,
-    /// The mod revision of the checkpoint key when it was last read or written, or 0 if the key does not exist.
+    /// The mod revision of the checkpoint key when it was last read or written, or 0 if the key
+    /// does not exist.
     #[serde(skip)]
     pub(super) stored_at: i64,
 }
 
-/// A point in a cluster's history, which tells it from other clusters with the same ID. `Checkpoint`
-/// describes the fields.
+/// A point in a cluster's history, which tells it from other clusters with the same ID.
+/// `Checkpoint` describes the fields.
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct HistoryMark {
     pub(super) revision: i64,
@@ -102,9 +108,14 @@ impl Checkpoint {
         marks
     }
 
-    /// Builds a transaction that applies `success` and stores the checkpoint, if the stored checkpoint is unchanged.
+    /// Builds a transaction that applies `success` and stores the checkpoint, if the stored
+    /// checkpoint is unchanged.
     pub(super) fn txn(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
-        success.push(store::put(key(prefix), serde_json::to_vec(self).expect("texts and numbers"), 0));
+        success.push(store::put(
+            key(prefix),
+            serde_json::to_vec(self).expect("texts and numbers"),
+            0,
+        ));
         let compare = vec![store::mod_revision_is(&key(prefix), self.stored_at)];
         TxnRequest { compare, success, failure: Vec::new() }
     }
@@ -115,14 +126,16 @@ impl Checkpoint {
         Some(Checkpoint { stored_at: kv.mod_revision, ..checkpoint })
     }
 
-    /// Records a source value that the target has or is about to get. The newest such value becomes the sample.
+    /// Records a source value that the target has or is about to get. The newest such value becomes
+    /// the sample.
     pub(super) fn record_value(&mut self, kv: &KeyValue) {
         if self.sample.as_ref().is_none_or(|sample| sample.revision < kv.mod_revision) {
             self.sample = Some(Sample::new(kv));
         }
     }
 
-    /// Records a target revision that this mirror created. Any revisions since its previous write are foreign.
+    /// Records a target revision that this mirror created. Any revisions since its previous write
+    /// are foreign.
     pub(super) fn record_write(&mut self, revision: i64) {
         if revision - 1 > self.written {
             self.foreign.push((self.written + 1, revision - 1));
@@ -139,11 +152,16 @@ impl Checkpoint {
         kv.mod_revision > self.written || self.foreign_span(kv.mod_revision).is_some()
     }
 
-    /// Drops the spans that contain no key, then merges the closest spans until at most half of `FOREIGN_MAX` remain.
-    /// Merging errs on the side of keeping keys.
+    /// Drops the spans that contain no key, then merges the closest spans until at most half of
+    /// `FOREIGN_MAX` remain. Merging errs on the side of keeping keys.
     pub(super) fn retain_foreign(&mut self, has_key: &[bool]) {
         let spans = &mut self.foreign;
-        *spans = spans.iter().zip(has_key).filter(|(_, has_key)| **has_key).map(|(span, _)| *span).collect();
+        *spans = spans
+            .iter()
+            .zip(has_key)
+            .filter(|(_, has_key)| **has_key)
+            .map(|(span, _)| *span)
+            .collect();
         while spans.len() > FOREIGN_MAX / 2
             && let Some(second) =
                 (1..spans.len()).min_by_key(|index| spans[*index].0.abs_diff(spans[index - 1].1))

@@ -1,5 +1,5 @@
-//! Copies leases for `mirror --once`. They keep their IDs, so that their clients can renew them at the target. The
-//! mirror renews them itself until the copy is complete.
+//! Copies leases for `mirror --once`. They keep their IDs, so that their clients can renew them at
+//! the target. The mirror renews them itself until the copy is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,11 +16,12 @@ use crate::store;
 /// The gRPC status code for granting a lease that already exists.
 const FAILED_PRECONDITION: u32 = 9;
 
-/// The maximum renewals per request. The responses must fit in the connection's buffer while the request is being sent.
+/// The maximum renewals per request. The responses must fit in the connection's buffer while the
+/// request is being sent.
 const RENEWALS_MAX: usize = 100;
 
-/// How often to check for due renewals. A lease is due after a third of its TTL, so even the shortest lease (two
-/// seconds) tolerates this delay.
+/// How often to check for due renewals. A lease is due after a third of its TTL, so even the
+/// shortest lease (two seconds) tolerates this delay.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct LeaseCopier<'a> {
@@ -30,7 +31,8 @@ pub(super) struct LeaseCopier<'a> {
     /// The leases that the mirror had to grant because the target did not have them.
     pub(super) granted: BTreeSet<i64>,
     checked_at: Instant,
-    /// The number of renewals per request. It shrinks if the target does not respond to all of them.
+    /// The number of renewals per request. It shrinks if the target does not respond to all of
+    /// them.
     batch_len: usize,
 }
 
@@ -45,7 +47,8 @@ impl<'a> LeaseCopier<'a> {
         }
     }
 
-    /// Ensures that the target has this lease. Returns false if the lease has expired or was revoked at the source.
+    /// Ensures that the target has this lease. Returns false if the lease has expired or was
+    /// revoked at the source.
     pub(super) async fn copy(&mut self, id: i64) -> MirrorResult<bool> {
         if self.renew_at.contains_key(&id) {
             return Ok(true);
@@ -57,10 +60,11 @@ impl<'a> LeaseCopier<'a> {
             return Ok(false);
         }
         match target.client.lease_grant(&LeaseGrantRequest { ttl, id }).await {
-            // The lease is probably from an earlier run. A longer TTL is no conflict, because clusters differ in their
-            // minimum TTL.
+            // The lease is probably from an earlier run. A longer TTL is no conflict, because
+            // clusters differ in their minimum TTL.
             Err(error) if store::has_code(&error, FAILED_PRECONDITION) => {
-                let target_ttl = target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
+                let target_ttl =
+                    target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
                 if (1..ttl).contains(&target_ttl) {
                     return Err(MirrorError::Fatal(format!(
                         "{} already has lease {id:x}, with a TTL of {target_ttl} s instead of {ttl} s. \
@@ -85,19 +89,24 @@ impl<'a> LeaseCopier<'a> {
             return Ok(());
         }
         self.checked_at = now;
-        let due: Vec<i64> = self.renew_at.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
+        let due: Vec<i64> =
+            self.renew_at.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
         self.renew(&due).await
     }
 
-    /// Renews every lease to its full TTL, which also proves that none has expired and taken its keys with it. Returns
-    /// the number of leases.
+    /// Renews every lease to its full TTL, which also proves that none has expired and taken its
+    /// keys with it. Returns the number of leases.
     pub(super) async fn finish(&mut self) -> MirrorResult<usize> {
         let source = &self.route.source;
-        // A lease without keys belongs to no prefix, so it is copied only when all keys are mirrored.
+        // A lease without keys belongs to no prefix, so it is copied only when all keys are
+        // mirrored.
         if self.route.prefix.is_empty() {
             match source.client.leases().await {
                 Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {
-                    errln!("Warning: cannot copy leases without keys from {}: {error}", source.name);
+                    errln!(
+                        "Warning: cannot copy leases without keys from {}: {error}",
+                        source.name
+                    );
                 }
                 all => {
                     for lease in all.on(source)?.leases {
@@ -116,30 +125,38 @@ impl<'a> LeaseCopier<'a> {
         self.renew_at.insert(id, Instant::now() + ttl / 3);
     }
 
-    /// Renews the leases at the target, one stream for each batch. If a response is missing, halves the batch size and
-    /// continues with the unconfirmed leases.
+    /// Renews the leases at the target, one stream for each batch. If a response is missing, halves
+    /// the batch size and continues with the unconfirmed leases.
     async fn renew(&mut self, mut ids: &[i64]) -> MirrorResult {
         let target = &self.route.target;
         let timeout = target.client.options().command_timeout;
         let retry = |reason: String| MirrorError::Retry(format!("{}: {reason}", target.name));
         while !ids.is_empty() {
             let batch = &ids[..ids.len().min(self.batch_len)];
-            let body: Vec<u8> =
-                batch.iter().flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id })).collect();
+            let body: Vec<u8> = batch
+                .iter()
+                .flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id }))
+                .collect();
             let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
             let mut stream = within(timeout, opening).await.on(target)?;
             for id in batch {
                 match within(timeout, stream.next::<LeaseKeepAliveResponse>()).await {
-                    Ok(Some(response)) if response.ttl > 0 => self.schedule_renewal(*id, response.ttl),
+                    Ok(Some(response)) if response.ttl > 0 => {
+                        self.schedule_renewal(*id, response.ttl)
+                    }
                     Ok(Some(_)) => {
-                        return Err(retry(format!("lease {id:x} expired before the copy was complete")));
+                        return Err(retry(format!(
+                            "lease {id:x} expired before the copy was complete"
+                        )));
                     }
                     // etcd's gateway stops reading a request once it has begun to respond.
                     _ if batch.len() > 1 => {
                         self.batch_len = batch.len() / 2;
                         break;
                     }
-                    Ok(None) => return Err(retry(format!("no response to the renewal of lease {id:x}"))),
+                    Ok(None) => {
+                        return Err(retry(format!("no response to the renewal of lease {id:x}")));
+                    }
                     Err(error) => return Err(target.classify(error)),
                 }
                 ids = &ids[1..];

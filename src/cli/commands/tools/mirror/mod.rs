@@ -1,4 +1,5 @@
-//! `solder mirror`: copies keys from one cluster to another, either continuously or once for a migration.
+//! `solder mirror`: copies keys from one cluster to another, either continuously or once for a
+//! migration.
 //!
 //! ```text
 //!   preflight --no checkpoint--> compare --> follow --any error--> preflight
@@ -7,13 +8,14 @@
 //!
 //! - `preflight` rejects a mirror that would delete keys or form a cycle.
 //! - `copy` compares the two sides, and follows the changes of the source.
-//! - `writer` stores changes together with the `checkpoint`, in one transaction that succeeds only if the stored
-//!   checkpoint is unchanged. So nothing is written twice, even after a lost response or with two mirrors running.
+//! - `writer` stores changes together with the `checkpoint`, in one transaction that succeeds only
+//!   if the stored checkpoint is unchanged. So nothing is written twice, even after a lost response
+//!   or with two mirrors running.
 //! - `leases` copies leases for `--once`.
 //! - `remote` connects to the other cluster.
 //!
-//! The *source* is the cluster that is read, and the *target* is the cluster that is written. The checkpoint is a key
-//! at the target that records how far the copy has got.
+//! The *source* is the cluster that is read, and the *target* is the cluster that is written. The
+//! checkpoint is a key at the target that records how far the copy has got.
 
 mod checkpoint;
 mod copy;
@@ -22,7 +24,8 @@ mod preflight;
 mod remote;
 mod writer;
 
-use std::{cell::Cell, ffi::OsString};
+use std::cell::Cell;
+use std::ffi::OsString;
 
 use async_io::Timer;
 use clap::Args;
@@ -30,17 +33,19 @@ use futures_lite::future::or;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, Options};
 use solder_client::rpc::{RangeRequest, ResponseHeader};
-use solder_edge::{programs::alert::ALERTS, services::TASK_ERRORS_PREFIX};
+use solder_edge::programs::alert::ALERTS;
+use solder_edge::services::TASK_ERRORS_PREFIX;
 use solder_node::auth::MIRROR_PREFIX;
 
+use self::preflight::ExistingKeys;
+use self::remote::Remote;
 use self::writer::{BatchWriter, Counts};
-use self::{preflight::ExistingKeys, remote::Remote};
 use crate::support::backoff::{Backoff, RECONNECT};
 use crate::support::problem::ProblemReporter;
 use crate::{CliError, CliResult, Session, child, go, os_bytes, store};
 
-/// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch message can have 2
-/// MiB, and several times that as JSON.
+/// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch
+/// message can have 2 MiB, and several times that as JSON.
 const RESPONSE_BYTES_MAX: usize = 24 << 20;
 
 /// The attempt limit for `--once`. The backoff delays add up to about half a minute.
@@ -59,11 +64,12 @@ pub(crate) struct MirrorArgs {
     /// Copy the current keys and leases, then exit. Run the command again to copy later changes.
     #[arg(long)]
     once: bool,
-    /// Make the target match the source under the prefix, even if that deletes keys that this mirror did not copy.
+    /// Make the target match the source under the prefix, even if that deletes keys that this
+    /// mirror did not copy.
     #[arg(long)]
     overwrite: bool,
-    /// Start even if the target already has keys under the prefix. Those keys are kept, unless the source has keys
-    /// with the same names.
+    /// Start even if the target already has keys under the prefix. Those keys are kept, unless the
+    /// source has keys with the same names.
     #[arg(long, conflicts_with = "overwrite")]
     merge: bool,
 }
@@ -72,7 +78,8 @@ pub(crate) struct MirrorArgs {
 enum MirrorError {
     /// A transient error. The mirror reports it and retries after a delay.
     Retry(String),
-    /// A second mirror, or a write whose response was lost, changed the checkpoint. The mirror restarts silently.
+    /// A second mirror, or a write whose response was lost, changed the checkpoint. The mirror
+    /// restarts silently.
     Conflict,
     /// A permanent error. The command exits.
     Fatal(String),
@@ -92,22 +99,28 @@ struct Side {
 impl Side {
     fn new(role: &str, options: Options) -> Side {
         let name = format!("the {role} ({})", options.endpoints[0]);
-        let client =
-            Client::new(Options { answer_bytes_max: RESPONSE_BYTES_MAX, ..options }).for_bulk_transfers();
+        let client = Client::new(Options { answer_bytes_max: RESPONSE_BYTES_MAX, ..options })
+            .for_bulk_transfers();
         Side { client, name, is_remote: false, has_responded: Cell::new(false) }
     }
 
-    /// Decides whether `error` is worth a retry, and adds the cluster's name and any matching advice to its message.
+    /// Decides whether `error` is worth a retry, and adds the cluster's name and any matching
+    /// advice to its message.
     fn classify(&self, error: ClientError) -> MirrorError {
         let text = error.to_string();
         let remote = if self.is_remote { &remote::ADVICE[..] } else { &[] };
         let general = [("too many operations", ". That cluster needs --max-txn-ops 128")];
-        let initial =
-            if self.is_remote && !self.has_responded.get() { &remote::FIRST_CONTACT_ADVICE[..] } else { &[] };
-        let advice = remote.iter().chain(initial).chain(&general).find(|(cause, _)| text.contains(cause));
+        let initial = if self.is_remote && !self.has_responded.get() {
+            &remote::FIRST_CONTACT_ADVICE[..]
+        } else {
+            &[]
+        };
+        let advice =
+            remote.iter().chain(initial).chain(&general).find(|(cause, _)| text.contains(cause));
         let reason = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
-        // These errors are transient: a full store may get free space, a lease can be granted again, and a new login
-        // gives a new token. Code 2 (UNKNOWN) stands for any response from a proxy.
+        // These errors are transient: a full store may get free space, a lease can be granted
+        // again, and a new login gives a new token. Code 2 (UNKNOWN) stands for any response from a
+        // proxy.
         let codes = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2];
         let is_transient = store::is_retryable(&error)
             || codes.iter().any(|code| store::has_code(&error, *code))
@@ -117,8 +130,10 @@ impl Side {
 
     /// Returns the cluster's ID and newest revision, using a linearizable read.
     async fn header(&self, range: &KeyRange) -> MirrorResult<ResponseHeader> {
-        let request =
-            RangeRequest { count_only: true, ..store::range_at(KeyRange::single(range.key.clone()), 0) };
+        let request = RangeRequest {
+            count_only: true,
+            ..store::range_at(KeyRange::single(range.key.clone()), 0)
+        };
         Ok(self.client.range(&request).await.on(self)?.header.unwrap_or_default())
     }
 }
@@ -142,9 +157,12 @@ struct Route {
     range: KeyRange,
 }
 
-/// Mirror checkpoints, problem reports and alerts describe the cluster that stores them, so they are never copied.
+/// Mirror checkpoints, problem reports and alerts describe the cluster that stores them, so they
+/// are never copied.
 fn is_copied(key: &[u8]) -> bool {
-    ![MIRROR_PREFIX, TASK_ERRORS_PREFIX, ALERTS].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+    ![MIRROR_PREFIX, TASK_ERRORS_PREFIX, ALERTS]
+        .iter()
+        .any(|prefix| key.starts_with(prefix.as_bytes()))
 }
 
 fn describe_keys(prefix: &[u8]) -> String {
@@ -177,7 +195,11 @@ pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
         _ => ExistingKeys::Refuse,
     };
     let mirror = Mirror {
-        problem: ProblemReporter::new(&format!("mirror {} {}", remote.name(), prefix.escape_ascii())),
+        problem: ProblemReporter::new(&format!(
+            "mirror {} {}",
+            remote.name(),
+            prefix.escape_ascii()
+        )),
         args: &args,
         local: session.client.options(),
         remote,
@@ -192,12 +214,17 @@ pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
         return mirror.run().await;
     }
     let mut signals = child::stop_signals()?;
-    or(child::wait_for_stop(&mut signals), or(mirror.problem.publish(&session.client), mirror.run())).await
+    or(
+        child::wait_for_stop(&mut signals),
+        or(mirror.problem.publish(&session.client), mirror.run()),
+    )
+    .await
 }
 
 impl Mirror<'_> {
-    /// Repeats `attempt` with backoff until it succeeds or fails fatally. `--once` also gives up after `ATTEMPTS_MAX`
-    /// attempts, or on a transient error before the first preflight check has passed.
+    /// Repeats `attempt` with backoff until it succeeds or fails fatally. `--once` also gives up
+    /// after `ATTEMPTS_MAX` attempts, or on a transient error before the first preflight check has
+    /// passed.
     async fn run(&self) -> CliResult {
         let mut attempts: u32 = 0;
         loop {
@@ -210,16 +237,20 @@ impl Mirror<'_> {
                     return Err(reason.into());
                 }
                 Err(MirrorError::Retry(reason)) if is_last => {
-                    return Err(
-                        format!("{reason}. The copy is incomplete. Run the command again to resume").into()
-                    );
+                    return Err(format!(
+                        "{reason}. The copy is incomplete. Run the command again to resume"
+                    )
+                    .into());
                 }
                 Err(MirrorError::Conflict) if is_last => {
-                    return Err(CliError::other("another mirror is writing the same keys. Stop it first"));
+                    return Err(CliError::other(
+                        "another mirror is writing the same keys. Stop it first",
+                    ));
                 }
                 Err(MirrorError::Retry(reason)) => {
                     let keys = describe_keys(&self.prefix);
-                    self.problem.set(format!("the mirror of {keys} is interrupted: {reason}. Retrying"));
+                    self.problem
+                        .set(format!("the mirror of {keys} is interrupted: {reason}. Retrying"));
                 }
                 Err(MirrorError::Conflict) => {}
             }
@@ -232,12 +263,20 @@ impl Mirror<'_> {
     async fn route(&self) -> MirrorResult<Route> {
         let (source, target) = match self.args.to {
             true => (Side::new("source", self.local.clone()), self.remote.connect("target").await?),
-            false => (self.remote.connect("source").await?, Side::new("target", self.local.clone())),
+            false => {
+                (self.remote.connect("source").await?, Side::new("target", self.local.clone()))
+            }
         };
-        Ok(Route { source, target, prefix: self.prefix.clone(), range: KeyRange::prefix(&self.prefix) })
+        Ok(Route {
+            source,
+            target,
+            prefix: self.prefix.clone(),
+            range: KeyRange::prefix(&self.prefix),
+        })
     }
 
-    /// Connects, runs the preflight check, and copies. Without `--once`, returns only with an error.
+    /// Connects, runs the preflight check, and copies. Without `--once`, returns only with an
+    /// error.
     async fn attempt(&self) -> MirrorResult {
         let (route, once) = (self.route().await?, self.args.once);
         let (checkpoint, is_new) =
@@ -245,7 +284,8 @@ impl Mirror<'_> {
         let mut writer = BatchWriter::new(&route, checkpoint, once, &self.counts);
         if is_new {
             writer.save().await?;
-            // Check again, because a mirror in the opposite direction may have started at the same moment.
+            // Check again, because a mirror in the opposite direction may have started at the same
+            // moment.
             preflight::check(&route, ExistingKeys::Refuse, false).await?;
         }
         self.existing.set(ExistingKeys::Refuse);
@@ -253,7 +293,8 @@ impl Mirror<'_> {
         if once {
             return self.copy_once(&route, &mut writer).await;
         }
-        let (keys, source, target) = (describe_keys(&route.prefix), &route.source.name, &route.target.name);
+        let (keys, source, target) =
+            (describe_keys(&route.prefix), &route.source.name, &route.target.name);
         let on_synced = |revision: i64| {
             self.backoff.set(RECONNECT);
             // Print after a problem and on the first sync. `|` makes both updates run.
@@ -267,7 +308,11 @@ impl Mirror<'_> {
             if must_compare {
                 self.counts.take();
                 copy::compare(&route, &mut writer).await?;
-                errln!("compared {keys} at revision {}: {}", writer.checkpoint.revision, self.counts.get());
+                errln!(
+                    "compared {keys} at revision {}: {}",
+                    writer.checkpoint.revision,
+                    self.counts.get()
+                );
             }
             // `follow` returns false if the history that it needs was compacted.
             must_compare = !copy::follow(&route, &mut writer, None, on_synced).await?;

@@ -1,13 +1,13 @@
-//! Decides whether a mirror may run, and from which checkpoint. It enforces two rules: each prefix has a single source,
-//! and no key is deleted unless the user asked for that.
+//! Decides whether a mirror may run, and from which checkpoint. It enforces two rules: each prefix
+//! has a single source, and no key is deleted unless the user asked for that.
 //!
-//! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove that two clusters
-//! are the same.
+//! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove
+//! that two clusters are the same.
 //!
-//! A checkpoint is a key at the target that records which source was copied, and up to which revision. Its *sample*
-//! identifies the newest copied value, and is used to recognize the source's history.
+//! A checkpoint is a key at the target that records which source was copied, and up to which
+//! revision. Its *sample* identifies the newest copied value, and is used to recognize the source's
+//! history.
 
-use solder_base::collections::CompactSort as _;
 use solder_base::types::KeyRange;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
@@ -27,22 +27,26 @@ pub(super) enum ExistingKeys {
     Merge,
 }
 
-/// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning for a check that
-/// cannot be made.
+/// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning
+/// for a check that cannot be made.
 ///
 /// 1. Without `--overwrite`, a stored checkpoint that matches the source is resumed.
-/// 2. Otherwise the mirror starts from scratch, which fails if source and target are the same cluster.
-/// 3. A checkpoint that does not match, or existing keys without a checkpoint, need `--overwrite` or `--merge`.
+/// 2. Otherwise the mirror starts from scratch, which fails if source and target are the same
+///    cluster.
+/// 3. A checkpoint that does not match, or existing keys without a checkpoint, need `--overwrite`
+///    or `--merge`.
 pub(super) async fn check(
     route: &Route,
     existing: ExistingKeys,
     should_warn: bool,
 ) -> MirrorResult<(Checkpoint, bool)> {
-    // Read the checkpoint before the source's revision. Otherwise a second mirror could advance it past that revision.
+    // Read the checkpoint before the source's revision. Otherwise a second mirror could advance it
+    // past that revision.
     let stored = stored_checkpoint(route).await?;
     let source = route.source.header(&route.range).await?;
     let target = route.target.header(&route.range).await?;
-    let (chain, upstream) = source_chain(route, stored.as_ref(), &source, &target, should_warn).await?;
+    let (chain, upstream) =
+        source_chain(route, stored.as_ref(), &source, &target, should_warn).await?;
     let obstacle = match stored.as_ref().and_then(Checkpoint::parse) {
         _ if existing == ExistingKeys::Overwrite => None,
         Some(checkpoint) => match mismatch(route, &checkpoint, &source).await? {
@@ -61,9 +65,10 @@ pub(super) async fn check(
                     && checkpoint.sources.first() == chain.first()
                     && !checkpoint.is_doubted =>
             {
-                // The ID matches but the history does not. Record that, so that the source is still rejected after it
-                // has compacted the evidence.
-                let doubted = Checkpoint { is_doubted: true, ..checkpoint }.txn(&route.prefix, Vec::new());
+                // The ID matches but the history does not. Record that, so that the source is still
+                // rejected after it has compacted the evidence.
+                let doubted =
+                    Checkpoint { is_doubted: true, ..checkpoint }.txn(&route.prefix, Vec::new());
                 route.target.client.txn(&doubted).await.on(&route.target)?;
                 reason
             }
@@ -73,8 +78,9 @@ pub(super) async fn check(
     };
     if source.cluster_id == target.cluster_id && is_same_cluster(route).await? {
         let (source, target) = (&route.source.name, &route.target.name);
-        let reason =
-            format!("{source} and {target} are the same cluster. Pass the URL of a different cluster");
+        let reason = format!(
+            "{source} and {target} are the same cluster. Pass the URL of a different cluster"
+        );
         return Err(MirrorError::Fatal(reason));
     }
     if let Some(reason) = obstacle.filter(|_| existing == ExistingKeys::Refuse) {
@@ -83,7 +89,8 @@ pub(super) async fn check(
              --merge to keep them"
         )));
     }
-    // Keys newer than `written` count as other clients' keys, which the mirror keeps. So 0 keeps all existing keys.
+    // Keys newer than `written` count as other clients' keys, which the mirror keeps. So 0 keeps
+    // all existing keys.
     let written = if existing == ExistingKeys::Merge { 0 } else { target.revision };
     let stored_at = stored.map_or(0, |kv| kv.mod_revision);
     let term = source.raft_term;
@@ -96,8 +103,8 @@ fn cluster_id(header: &ResponseHeader) -> String {
     format!("{:x}", header.cluster_id)
 }
 
-/// Reads the checkpoints of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None` if the client may
-/// not read any checkpoints.
+/// Reads the checkpoints of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None`
+/// if the client may not read any checkpoints.
 async fn mirrors_into(side: &Side, prefix: &[u8]) -> MirrorResult<Option<Vec<KeyValue>>> {
     let own = checkpoint::key(prefix);
     for scope in [MIRROR_PREFIX.as_bytes(), &own] {
@@ -138,8 +145,8 @@ async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {
     }
 }
 
-/// Returns the IDs of the source and of the clusters that it mirrors these keys from. Fails if the target is among the
-/// latter, which would be a cycle. Also returns the marks of the latter.
+/// Returns the IDs of the source and of the clusters that it mirrors these keys from. Fails if the
+/// target is among the latter, which would be a cycle. Also returns the marks of the latter.
 async fn source_chain(
     route: &Route,
     stored: Option<&KeyValue>,
@@ -162,10 +169,10 @@ async fn source_chain(
         marks.extend(upstream.marks());
         chain.extend(upstream.sources);
     }
-    chain[1..].compact_sort();
+    chain[1..].sort();
 
-    // A copy can resemble the original's history, so an accepted chain is not checked again. A cycle
-    // would make the chain longer.
+    // A copy can resemble the original's history, so an accepted chain is not checked again. A
+    // cycle would make the chain longer.
     if let Some(accepted) = stored.and_then(Checkpoint::parse)
         && accepted.sources == chain
         && mismatch(route, &accepted, source).await?.is_none()
@@ -173,9 +180,15 @@ async fn source_chain(
         return Ok((chain, marks));
     }
 
-    for (kv, upstream) in mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?))) {
+    for (kv, upstream) in
+        mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?)))
+    {
         if comes_from_target(route, &upstream, source, target).await? {
-            return Err(conflict(&route.source, kv, &format!("via a mirror from {}", route.target.name)));
+            return Err(conflict(
+                &route.source,
+                kv,
+                &format!("via a mirror from {}", route.target.name),
+            ));
         }
     }
     Ok((chain, marks))
@@ -210,9 +223,10 @@ async fn comes_from_target(
 
 /// Whether `side` can be the cluster whose history has `mark`.
 ///
-/// Its revision and term must not have gone back, and it must have the sample. If reading the sample is denied, the
-/// answer is yes. If the sample's revision was compacted, the current value decides if it is not newer than the sample.
-/// Otherwise the answer is yes unless an earlier check has failed (`is_doubted`).
+/// Its revision and term must not have gone back, and it must have the sample. If reading the
+/// sample is denied, the answer is yes. If the sample's revision was compacted, the current value
+/// decides if it is not newer than the sample. Otherwise the answer is yes unless an earlier check
+/// has failed (`is_doubted`).
 async fn has_history(side: &Side, mark: &HistoryMark, now: &ResponseHeader) -> MirrorResult<bool> {
     let Some(sample) = &mark.sample else { return Ok(now.revision >= mark.revision) };
     if now.revision < mark.revision.max(sample.revision) || now.raft_term < mark.term {
@@ -232,15 +246,23 @@ async fn has_history(side: &Side, mark: &HistoryMark, now: &ResponseHeader) -> M
 }
 
 /// Returns the reason if the stored checkpoint does not belong to this source.
-async fn mismatch(route: &Route, stored: &Checkpoint, now: &ResponseHeader) -> MirrorResult<Option<String>> {
+async fn mismatch(
+    route: &Route,
+    stored: &Checkpoint,
+    now: &ResponseHeader,
+) -> MirrorResult<Option<String>> {
     let (source, target) = (&route.source.name, &route.target.name);
     if stored.sources.first() != Some(&cluster_id(now)) {
         let keys = describe_keys(&route.prefix);
-        return Ok(Some(format!("{target} has a copy of {keys} from a cluster other than {source}")));
+        return Ok(Some(format!(
+            "{target} has a copy of {keys} from a cluster other than {source}"
+        )));
     }
     let is_same = has_history(&route.source, &stored.source_mark(), now).await?;
     Ok((!is_same).then(|| {
-        format!("{source} was restored or replaced, and is missing changes that were copied to {target}")
+        format!(
+            "{source} was restored or replaced, and is missing changes that were copied to {target}"
+        )
     }))
 }
 
@@ -251,13 +273,16 @@ async fn first_key(route: &Route, revision: i64) -> MirrorResult<Option<String>>
     while let Some(kv) = keys.next().await.on(&route.target)? {
         if is_copied(&kv.key) {
             let (target, key) = (&route.target.name, go::quote(&kv.key));
-            return Ok(Some(format!("{target} already has keys in the range to copy, such as {key}")));
+            return Ok(Some(format!(
+                "{target} already has keys in the range to copy, such as {key}"
+            )));
         }
     }
     Ok(None)
 }
 
-/// Whether source and target are the same cluster. Grants a lease at the target and checks whether the source sees it.
+/// Whether source and target are the same cluster. Grants a lease at the target and checks whether
+/// the source sees it.
 async fn is_same_cluster(Route { source, target, .. }: &Route) -> MirrorResult<bool> {
     let id = fastrand::i64(1..);
     target.client.lease_grant(&LeaseGrantRequest { ttl: 60, id }).await.on(target)?;

@@ -1,6 +1,7 @@
 //! Connects to the remote cluster of a mirror: addresses, certificates and login.
 
-use std::{path::PathBuf, sync::Arc};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use solder_base::tls::{self, Trust};
@@ -8,14 +9,18 @@ use solder_client::client::{Client, Endpoint, Options, Security};
 use solder_client::rpc::AuthenticateRequest;
 
 use super::{MirrorResult, OnSide as _, Side};
-use crate::{CliError, CliResult, GlobalArgs, commands::cluster::users, support::session::Endpoints};
+use crate::commands::cluster::users;
+use crate::support::session::Endpoints;
+use crate::{CliError, CliResult, GlobalArgs};
 
 #[derive(Args)]
 #[group(id = "remote")]
 pub(super) struct RemoteArgs {
-    /// The other Solder or etcd cluster: comma-separated client URLs, or a URL from 'solder access new'.
+    /// The other Solder or etcd cluster: comma-separated client URLs, or a URL from 'solder access
+    /// new'.
     url: Endpoints,
-    /// CA certificate for verifying the other cluster [default: --cacert, or the system's CA certificates].
+    /// CA certificate for verifying the other cluster [default: --cacert, or the system's CA
+    /// certificates].
     #[arg(long, value_name = "FILE")]
     remote_cacert: Option<PathBuf>,
     /// Client certificate to present to the other cluster [default: --cert].
@@ -34,7 +39,10 @@ pub(super) const ADVICE: [(&str, &str); 6] = [
     ("from another CA", ". Use an access token URL, or pass the CA with --remote-cacert"),
     ("CertificateRequired", ". Pass --remote-cert and --remote-key"),
     ("user name is empty", ". Log in to that cluster with --remote-user NAME:PASSWORD"),
-    ("permission denied", ". The access token or --remote-user needs permission for the keys under --prefix"),
+    (
+        "permission denied",
+        ". The access token or --remote-user needs permission for the keys under --prefix",
+    ),
     (
         "answered 404",
         ". If this is etcd 3.4 or newer, its JSON gateway is turned off: start it with --enable-grpc-gateway=true. Otherwise check that \
@@ -46,8 +54,8 @@ pub(super) const ADVICE: [(&str, &str); 6] = [
     ),
 ];
 
-/// Like `ADVICE`, but only for a cluster that has never responded. A gRPC-only server ends an HTTP/1.1 connection in
-/// one of these ways.
+/// Like `ADVICE`, but only for a cluster that has never responded. A gRPC-only server ends an
+/// HTTP/1.1 connection in one of these ways.
 pub(super) const FIRST_CONTACT_ADVICE: [(&str, &str); 4] = [
     ("does not speak HTTP/1.1", GRPC_ONLY),
     ("the server closed the connection", GRPC_ONLY),
@@ -70,10 +78,13 @@ impl Remote {
             let security = Arc::new(security(args, globals)?);
             endpoints = endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect();
         }
-        let user = args.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
+        let user =
+            args.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
         let login = user.as_deref().and_then(|user| user.split_once(':'));
-        let login = login
-            .map(|(name, password)| AuthenticateRequest { name: name.into(), password: password.into() });
+        let login = login.map(|(name, password)| AuthenticateRequest {
+            name: name.into(),
+            password: password.into(),
+        });
         Ok(Remote { options: globals.options(endpoints), login })
     }
 

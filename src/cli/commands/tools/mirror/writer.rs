@@ -1,16 +1,19 @@
 //! Collects changes, and writes them to the target in one transaction with the checkpoint.
 //!
-//! The target is the cluster that the mirror writes. The checkpoint records how far the source has been copied, and
-//! which target revisions are *foreign*, which means written by other clients.
+//! The target is the cluster that the mirror writes. The checkpoint records how far the source has
+//! been copied, and which target revisions are *foreign*, which means written by other clients.
 
-use std::{cell::Cell, collections::BTreeMap, mem};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::mem;
 
 use solder_base::types::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_OPS_MAX};
 use solder_base::types::{Bytes, is_private};
 use solder_client::rpc::{KeyValue, RangeRequest, RequestOp};
 
 use super::checkpoint::{Checkpoint, FOREIGN_MAX};
-use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied, leases::LeaseCopier};
+use super::leases::LeaseCopier;
+use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied};
 use crate::{go, store};
 
 /// One operation of each transaction is reserved for the checkpoint.
@@ -56,8 +59,8 @@ impl<'a> BatchWriter<'a> {
         self.leases.is_some()
     }
 
-    /// Returns the lease that a source key gets at the target, or `None` if the lease and its key no longer exist.
-    /// `Some(0)` means that the key is copied without a lease.
+    /// Returns the lease that a source key gets at the target, or `None` if the lease and its key
+    /// no longer exist. `Some(0)` means that the key is copied without a lease.
     pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> MirrorResult<Option<i64>> {
         self.renew_leases().await?;
         match &mut self.leases {
@@ -66,10 +69,11 @@ impl<'a> BatchWriter<'a> {
         }
     }
 
-    /// Whether `copy`, read earlier from the target, still exists on `lease`. If the mirror had to grant the lease,
-    /// then it expired after that read and the key was deleted.
+    /// Whether `copy`, read earlier from the target, still exists on `lease`. If the mirror had to
+    /// grant the lease, then it expired after that read and the key was deleted.
     pub(super) fn is_on_lease(&self, copy: &KeyValue, lease: i64) -> bool {
-        copy.lease == lease && self.leases.as_ref().is_none_or(|leases| !leases.granted.contains(&lease))
+        copy.lease == lease
+            && self.leases.as_ref().is_none_or(|leases| !leases.granted.contains(&lease))
     }
 
     pub(super) async fn renew_leases(&mut self) -> MirrorResult {
@@ -108,14 +112,15 @@ impl<'a> BatchWriter<'a> {
     /// Adds a change to the batch. Writes the batch first if the change does not fit.
     async fn push(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> MirrorResult {
         if key.len() > KEY_BYTES_MAX || is_private(&key) {
-            let reason =
-                format!("Solder rejects keys longer than {KEY_BYTES_MAX} bytes and keys under /_solder/");
+            let reason = format!(
+                "Solder rejects keys longer than {KEY_BYTES_MAX} bytes and keys under /_solder/"
+            );
             return self.reject_key(&key, &reason).await;
         }
         self.reserve(1, key.len() + value_bytes).await?;
         match change {
-            // This value is too large to share a transaction with the checkpoint. If the mirror is interrupted right
-            // after the put, it writes the value again, which is harmless.
+            // This value is too large to share a transaction with the checkpoint. If the mirror is
+            // interrupted right after the put, it writes the value again, which is harmless.
             RequestOp::Put(put) if key.len() + value_bytes > BYTES_MAX => {
                 match self.route.target.client.put(&put).await.on(&self.route.target) {
                     Err(MirrorError::Fatal(reason)) => return self.reject_key(&key, &reason).await,
@@ -129,8 +134,8 @@ impl<'a> BatchWriter<'a> {
         Ok(())
     }
 
-    /// Fails because `key` cannot be copied. Makes the next run compare instead of follow, because the source's history
-    /// still contains the key after the user deletes it.
+    /// Fails because `key` cannot be copied. Makes the next run compare instead of follow, because
+    /// the source's history still contains the key after the user deletes it.
     async fn reject_key(&mut self, key: &[u8], reason: &str) -> MirrorResult {
         self.checkpoint.is_comparing = true;
         self.save().await?;
@@ -167,17 +172,22 @@ impl<'a> BatchWriter<'a> {
 
     fn count(&self, written: usize, deleted: usize) {
         let before = self.counts.get();
-        self.counts.set(Counts { written: before.written + written, deleted: before.deleted + deleted });
+        self.counts
+            .set(Counts { written: before.written + written, deleted: before.deleted + deleted });
     }
 
-    /// Shrinks the list of foreign revisions. Most writes of other clients are outside the prefix and can be forgotten.
+    /// Shrinks the list of foreign revisions. Most writes of other clients are outside the prefix
+    /// and can be forgotten.
     async fn shrink_foreign(&mut self) -> MirrorResult {
         let (target, min_mod_revision) = (&self.route.target, self.checkpoint.foreign[0].0);
-        let request = RangeRequest { min_mod_revision, ..store::keys_at(self.route.range.clone(), 0) };
+        let request =
+            RangeRequest { min_mod_revision, ..store::keys_at(self.route.range.clone(), 0) };
         let mut keys = store::RangeCursor::new(&target.client, request);
         let mut has_key = vec![false; self.checkpoint.foreign.len()];
         while let Some(kv) = keys.next().await.on(target)? {
-            if let Some(span) = self.checkpoint.foreign_span(kv.mod_revision).filter(|_| is_copied(&kv.key)) {
+            if let Some(span) =
+                self.checkpoint.foreign_span(kv.mod_revision).filter(|_| is_copied(&kv.key))
+            {
                 has_key[span] = true;
             }
             self.renew_leases().await?;

@@ -1,4 +1,5 @@
-//! The key layout of a job queue, and the transactions on it. Each transaction is safe to retry after a lost response.
+//! The key layout of a job queue, and the transactions on it. Each transaction is safe to retry
+//! after a lost response.
 //!
 //! ```text
 //!   queues/NAME/jobs/ID        the job; jobs are taken in order of creation
@@ -8,18 +9,20 @@
 //!   queues/NAME/takers/LEASE   the waiting workers, queued as for a lock; only the first looks for a job
 //! ```
 //!
-//! A job is *free* if it has no `taken` key. The methods that change a job return false if a condition of their
-//! transaction did not hold, for example because another worker was faster. A mod revision of 0 in a condition means
-//! that the key must not exist.
+//! A job is *free* if it has no `taken` key. The methods that change a job return false if a
+//! condition of their transaction did not hold, for example because another worker was faster. A
+//! mod revision of 0 in a condition means that the key must not exist.
 
-use std::{str::FromStr, time::Duration};
+use std::str::FromStr;
+use std::time::Duration;
 
-use solder_base::types::{Bytes, KeyRange, limits::KEY_BYTES_MAX};
+use solder_base::types::limits::KEY_BYTES_MAX;
+use solder_base::types::{Bytes, KeyRange};
 use solder_base::{input, system};
 use solder_client::client::{Client, ClientError, equal};
 use solder_client::rpc::{
-    Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RequestOp, SortOrder, SortTarget,
-    TxnRequest,
+    Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RequestOp, SortOrder,
+    SortTarget, TxnRequest,
 };
 
 use crate::store::{self, delete, mod_revision_is, put};
@@ -29,11 +32,12 @@ pub(super) const QUEUES: &str = "queues/";
 /// The failure reason for an attempt that recorded none.
 pub(super) const WORKER_LOST: &str = "its worker died or lost the connection";
 
-/// The value of a `taken` key without a lease, which keeps workers away from a failed job that is too large for its
-/// `failed` key.
+/// The value of a `taken` key without a lease, which keeps workers away from a failed job that is
+/// too large for its `failed` key.
 pub(super) const UNMOVABLE: &str = "failed";
 
-/// Limits a failure reason, because other clients can write `tries` keys and the reason is copied into transactions.
+/// Limits a failure reason, because other clients can write `tries` keys and the reason is copied
+/// into transactions.
 const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
@@ -105,17 +109,20 @@ impl Queue<'_> {
             return Ok(None);
         };
         let tries = match self.can_take(&id) {
-            true => store::get(self.client, &self.key("tries", &id), revision).await?.unwrap_or_default(),
+            true => store::get(self.client, &self.key("tries", &id), revision)
+                .await?
+                .unwrap_or_default(),
             false => KeyValue::default(),
         };
         // A `tries` key that is older than the job belongs to an earlier job with the same ID.
-        let counted = if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
+        let counted =
+            if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
         let attempts = Attempts::parse(counted);
         Ok(Some(Job { id, stored, attempts, attempts_revision: tries.mod_revision }))
     }
 
-    /// Returns the job that `lease` already holds (with true), or else the oldest free job (with false). Waits for a
-    /// job if there is none.
+    /// Returns the job that `lease` already holds (with true), or else the oldest free job (with
+    /// false). Waits for a job if there is none.
     pub(super) async fn next(&self, lease: i64) -> ClientResult<(Job, bool)> {
         loop {
             let taken = self.client.range(&store::keys_at(self.range("taken"), 0)).await?;
@@ -125,17 +132,24 @@ impl Queue<'_> {
             {
                 return Ok((job, true));
             }
-            // At most `taken.count` jobs are taken, so one more than that includes a free job if there is any.
+            // At most `taken.count` jobs are taken, so one more than that includes a free job if
+            // there is any.
             let oldest = RangeRequest {
                 limit: taken.count.saturating_add(1),
                 sort_order: SortOrder::Ascend,
                 sort_target: SortTarget::Create,
                 ..store::keys_at(self.range("jobs"), revision)
             };
-            let mut ids =
-                self.client.range(&oldest).await?.kvs.into_iter().map(|kv| self.id("jobs", &kv.key));
-            let is_free =
-                |id: &Bytes| taken.kvs.binary_search_by_key(&&self.key("taken", id), |kv| &kv.key).is_err();
+            let mut ids = self
+                .client
+                .range(&oldest)
+                .await?
+                .kvs
+                .into_iter()
+                .map(|kv| self.id("jobs", &kv.key));
+            let is_free = |id: &Bytes| {
+                taken.kvs.binary_search_by_key(&&self.key("taken", id), |kv| &kv.key).is_err()
+            };
             if let Some(id) = ids.find(is_free)
                 && let Some(job) = self.job(id, revision).await?
             {
@@ -158,7 +172,8 @@ impl Queue<'_> {
 
     /// The conditions that the job is unchanged, and that `lease` holds it.
     fn if_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
-        let is_own = equal(&self.key("taken", &job.id), CompareTarget::Lease, CompareOperand::Lease(lease));
+        let is_own =
+            equal(&self.key("taken", &job.id), CompareTarget::Lease, CompareOperand::Lease(lease));
         vec![mod_revision_is(&job.stored.key, job.stored.mod_revision), is_own]
     }
 
@@ -172,8 +187,14 @@ impl Queue<'_> {
     }
 
     /// `compare` starts with the condition that the job is unchanged.
-    async fn move_to_failed(&self, job: &Job, reason: &str, compare: Vec<Compare>) -> ClientResult<bool> {
-        let (mut id, space) = (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key("failed", b"").len()));
+    async fn move_to_failed(
+        &self,
+        job: &Job,
+        reason: &str,
+        compare: Vec<Compare>,
+    ) -> ClientResult<bool> {
+        let (mut id, space) =
+            (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key("failed", b"").len()));
         let mut rest = vec![delete(job.stored.key.clone())];
         // Shorten an ID that is too long for the `failed` key. The create revision keeps it unique.
         if id.len() > space {
@@ -182,18 +203,24 @@ impl Queue<'_> {
             rest.extend(self.can_take(&job.id).then(|| delete(self.key("tries", &job.id))));
         }
         rest.push(put(self.key("tries", &id), &*format!("{} {reason}", job.attempts.count), 0));
-        match self.move_value(compare.clone(), self.key("failed", &id), &job.stored.value, rest).await {
-            // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does not fit.
+        match self
+            .move_value(compare.clone(), self.key("failed", &id), &job.stored.value, rest)
+            .await
+        {
+            // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does
+            // not fit.
             Err(error) if is_invalid(&error) && self.can_take(&job.id) => {
                 let marker = put(self.key("taken", &job.id), UNMOVABLE, 0);
-                self.txn(compare, vec![marker, self.put_attempts(job, job.attempts.count, reason)]).await
+                self.txn(compare, vec![marker, self.put_attempts(job, job.attempts.count, reason)])
+                    .await
             }
             moved => moved,
         }
     }
 
-    /// Writes a value and applies `rest`, in one transaction if that fits into a request. Otherwise the value is
-    /// written first, so that an interruption loses nothing. The first comparison then guards `rest`.
+    /// Writes a value and applies `rest`, in one transaction if that fits into a request. Otherwise
+    /// the value is written first, so that an interruption loses nothing. The first comparison then
+    /// guards `rest`.
     async fn move_value(
         &self,
         mut compare: Vec<Compare>,
@@ -201,7 +228,10 @@ impl Queue<'_> {
         value: &Bytes,
         rest: Vec<RequestOp>,
     ) -> ClientResult<bool> {
-        match self.txn(compare.clone(), [&[put(key.clone(), value.clone(), 0)], &rest[..]].concat()).await {
+        match self
+            .txn(compare.clone(), [&[put(key.clone(), value.clone(), 0)], &rest[..]].concat())
+            .await
+        {
             Err(error) if is_invalid(&error) => {}
             done => return done,
         }
@@ -213,13 +243,14 @@ impl Queue<'_> {
         self.txn(compare, rest).await
     }
 
-    /// Takes a free job and leaves the queue of waiting workers. The attempt is counted now, because the job may crash
-    /// the worker.
+    /// Takes a free job and leaves the queue of waiting workers. The attempt is counted now,
+    /// because the job may crash the worker.
     pub(super) async fn take(&self, job: &mut Job, waiter: &KeyValue) -> ClientResult<bool> {
         job.attempts.count += 1;
         let worker = format!("{}:{}", system::host_name(), std::process::id());
         let taken = put(self.key("taken", &job.id), &*worker, waiter.lease);
-        let changes = vec![taken, self.put_attempts(job, job.attempts.count, ""), delete(waiter.key.clone())];
+        let changes =
+            vec![taken, self.put_attempts(job, job.attempts.count, ""), delete(waiter.key.clone())];
         self.txn(self.if_free(job), changes).await
     }
 
@@ -231,11 +262,12 @@ impl Queue<'_> {
     /// Deletes a completed job, even if the worker's lease has just expired.
     pub(super) async fn finish(&self, job: &Job) -> ClientResult<bool> {
         let deletes = ["jobs", "tries", "taken"].map(|kind| delete(self.key(kind, &job.id)));
-        self.txn(vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)], deletes.into()).await
+        self.txn(vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)], deletes.into())
+            .await
     }
 
-    /// Records a failed attempt. The job becomes available again after `delay`. If `delay` is `None`, this was the last
-    /// attempt and the job moves to the failed jobs.
+    /// Records a failed attempt. The job becomes available again after `delay`. If `delay` is
+    /// `None`, this was the last attempt and the job moves to the failed jobs.
     pub(super) async fn fail(
         &self,
         job: &Job,
@@ -249,7 +281,10 @@ impl Queue<'_> {
             None => return self.move_to_failed(job, reason, self.if_held(job, lease)).await,
             Some(Duration::ZERO) => vec![record, delete(taken)],
             Some(delay) => {
-                vec![record, put(taken, "", store::grant(self.client, input::ceil_seconds(delay)).await?)]
+                vec![
+                    record,
+                    put(taken, "", store::grant(self.client, input::ceil_seconds(delay)).await?),
+                ]
             }
         };
         self.txn(self.if_held(job, lease), changes).await
@@ -257,7 +292,8 @@ impl Queue<'_> {
 
     /// Releases a job whose worker was stopped or had a fatal error. The attempt is not counted.
     pub(super) async fn release(&self, job: &Job, lease: i64) -> ClientResult<bool> {
-        let record = self.put_attempts(job, job.attempts.count.saturating_sub(1), &job.attempts.reason);
+        let record =
+            self.put_attempts(job, job.attempts.count.saturating_sub(1), &job.attempts.reason);
         self.txn(self.if_held(job, lease), vec![record, delete(self.key("taken", &job.id))]).await
     }
 
@@ -265,15 +301,18 @@ impl Queue<'_> {
     pub(super) async fn retry(&self, failed: KeyValue) -> ClientResult<bool> {
         let id = self.id("failed", &failed.key);
         let job_key = self.key("jobs", &id);
-        let compare = vec![mod_revision_is(&failed.key, failed.mod_revision), mod_revision_is(&job_key, 0)];
+        let compare =
+            vec![mod_revision_is(&failed.key, failed.mod_revision), mod_revision_is(&job_key, 0)];
         let rest = vec![delete(failed.key), delete(self.key("tries", &id))];
         self.move_value(compare, job_key, &failed.value, rest).await
     }
 
     /// Releases a failed job that was marked `UNMOVABLE`.
     pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> ClientResult<bool> {
-        let changes =
-            vec![delete(taken.key.clone()), delete(self.key("tries", &self.id("taken", &taken.key)))];
+        let changes = vec![
+            delete(taken.key.clone()),
+            delete(self.key("tries", &self.id("taken", &taken.key))),
+        ];
         Ok(*taken.value == *UNMOVABLE.as_bytes()
             && self.txn(vec![mod_revision_is(&taken.key, taken.mod_revision)], changes).await?)
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Bytes, KeyRange};
 
 use super::keys::{Attempts, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
@@ -15,9 +14,10 @@ const PREVIEW_CHARS: usize = 60;
 pub(super) async fn queues(session: &Session) -> CliResult {
     let all = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
     let mut keys = store::RangeCursor::new(&session.client, all);
-    let mut counts = VecMap::<String, [u64; 4]>::new();
+    let mut counts = BTreeMap::<String, [u64; 4]>::new();
     while let Some(kv) = keys.next().await? {
-        if let [_, name, kind, _] = String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
+        if let [_, name, kind, _] =
+            String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
             && let Some(column) =
                 ["jobs", "taken", "failed", "takers"].iter().position(|known| *known == kind)
         {
@@ -25,17 +25,28 @@ pub(super) async fn queues(session: &Session) -> CliResult {
         }
     }
     let row = |(name, [jobs, taken, failed, workers]): (String, [u64; 4])| {
-        [json!(name), json!(jobs.saturating_sub(taken)), json!(taken), json!(failed), json!(workers)]
+        [
+            json!(name),
+            json!(jobs.saturating_sub(taken)),
+            json!(taken),
+            json!(failed),
+            json!(workers),
+        ]
     };
-    print(["queue", "waiting", "taken", "failed", "idle_takers"], counts.into_iter().map(row), session);
+    print(
+        ["queue", "waiting", "taken", "failed", "idle_takers"],
+        counts.into_iter().map(row),
+        session,
+    );
     Ok(())
 }
 
 pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
     let (mut revision, mut rows) = (0, Vec::new());
-    let (mut workers, mut attempts) = (VecMap::<Bytes, String>::new(), BTreeMap::new());
+    let (mut workers, mut attempts) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
     for kind in ["taken", "tries", "jobs", "failed"] {
-        let mut keys = store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision));
+        let mut keys =
+            store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision));
         while let Some(kv) = keys.next().await? {
             let (id, text) = (queue.id(kind, &kv.key), String::from_utf8_lossy(&kv.value));
             match kind {
@@ -50,12 +61,22 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
         }
         revision = keys.revision();
     }
-    rows.compact_sort_by_key(|(order, _)| *order);
-    print(["id", "state", "tries", "taker", "value", "error"], rows.into_iter().map(|(_, row)| row), session);
+    rows.sort_by_key(|(order, _)| *order);
+    print(
+        ["id", "state", "tries", "taker", "value", "error"],
+        rows.into_iter().map(|(_, row)| row),
+        session,
+    );
     Ok(())
 }
 
-fn job_row(kind: &str, id: &[u8], value: &str, worker: Option<String>, attempts: Attempts) -> [Value; 6] {
+fn job_row(
+    kind: &str,
+    id: &[u8],
+    value: &str,
+    worker: Option<String>,
+    attempts: Attempts,
+) -> [Value; 6] {
     let state = match worker.as_deref() {
         _ if kind == "failed" => "failed",
         Some(UNMOVABLE) => "failed",
@@ -71,16 +92,25 @@ fn job_row(kind: &str, id: &[u8], value: &str, worker: Option<String>, attempts:
     [json!(id), json!(state), json!(attempts.count), json!(worker), json!(preview), json!(reason)]
 }
 
-fn print<const N: usize>(names: [&str; N], rows: impl Iterator<Item = [Value; N]>, session: &Session) {
+fn print<const N: usize>(
+    names: [&str; N],
+    rows: impl Iterator<Item = [Value; N]>,
+    session: &Session,
+) {
     let mut output = Output::new();
     if session.style.format == Format::Json {
-        return output.line(rows.map(|row| names.into_iter().zip(row).collect::<Value>()).collect::<Value>());
+        return output.line(
+            rows.map(|row| names.into_iter().zip(row).collect::<Value>()).collect::<Value>(),
+        );
     }
     let cell = |value: Value| {
         value.as_str().map_or_else(|| value.to_string(), |text| text.replace(char::is_control, " "))
     };
     let head = names.map(|name| name.to_uppercase().replace('_', " ").replace("TAKER", "WORKER"));
     let rows = Vec::from_iter(std::iter::once(head).chain(rows.map(|row| row.map(cell))));
-    session.hint_if(rows.len() == 1, "There are no jobs. To add one, run `solder queue add QUEUE VALUE`");
+    session.hint_if(
+        rows.len() == 1,
+        "There are no jobs. To add one, run `solder queue add QUEUE VALUE`",
+    );
     output.list(&rows, session.style.format);
 }

@@ -1,4 +1,5 @@
-//! `solder queue`: job queues, where each job goes to one worker. `keys` describes how they are stored.
+//! `solder queue`: job queues, where each job goes to one worker. `keys` describes how they are
+//! stored.
 
 mod keys;
 mod list;
@@ -11,9 +12,11 @@ use solder_base::types::{KeyRange, hex};
 use solder_node::member::random_secret;
 
 use self::keys::{Queue, QueueName};
-use crate::{CliError, CliResult, Session, commands::keys::put, os_bytes, print_line, store};
+use crate::commands::keys::put;
+use crate::{CliError, CliResult, Session, os_bytes, print_line, store};
 
-/// Limits the size of a job. The transaction that moves a failed job must fit in one request, with its other keys.
+/// Limits the size of a job. The transaction that moves a failed job must fit in one request, with
+/// its other keys.
 const JOB_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Subcommand)]
@@ -56,7 +59,8 @@ pub(crate) async fn run(command: QueueCommand, session: &Session) -> CliResult {
 }
 
 async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
-    let value = value.map_or_else(|| put::read_value(&mut std::io::stdin()), |value| Ok(os_bytes(&value)))?;
+    let value = value
+        .map_or_else(|| put::read_value(&mut std::io::stdin()), |value| Ok(os_bytes(&value)))?;
     if value.len() > JOB_BYTES_MAX {
         return Err(CliError::other(
             "the job is larger than 1 MiB. Store the data elsewhere, and put its name in the queue",
@@ -70,12 +74,16 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> CliResult {
     let (mut count, name) = (0, &queue.name);
     for kind in ["failed", "taken"] {
-        let range =
-            id.as_ref().map_or(queue.range(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
+        let range = id
+            .as_ref()
+            .map_or(queue.range(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
         let mut keys = store::RangeCursor::new(queue.client, store::range_at(range, 0));
         while let Some(kv) = keys.next().await? {
-            let is_requeued =
-                if kind == "failed" { queue.retry(kv).await } else { queue.retry_unmovable(kv).await };
+            let is_requeued = if kind == "failed" {
+                queue.retry(kv).await
+            } else {
+                queue.retry_unmovable(kv).await
+            };
             count += usize::from(is_requeued?);
         }
     }

@@ -1,13 +1,18 @@
 //! `queue take`: the worker. It waits for its turn, takes a job, runs it, and stores the outcome.
 //!
-//! Workers wait in line as for a lock. A `Turn` is a worker's place in that line, with a lease that is also used to
-//! hold the job. Each job gets a new turn. If the lease is lost, other workers can take the
-//! job, so the worker stops the command. The `keys` module has the transactions.
+//! Workers wait in line as for a lock. A `Turn` is a worker's place in that line, with a lease that
+//! is also used to hold the job. Each job gets a new turn. If the lease is lost, other workers can
+//! take the job, so the worker stops the command. The `keys` module has the transactions.
 
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
-use std::os::unix::{ffi::OsStrExt as _, fs::FileExt as _};
+use std::fs::File;
+use std::future::pending;
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
+use std::process::Command;
 use std::time::{Duration, Instant};
-use std::{cell::Cell, fs::File, future::pending, io, process::Command};
 
 use async_io::Timer;
 use async_signal::Signals;
@@ -15,12 +20,14 @@ use clap::Args;
 use futures_lite::StreamExt as _;
 use futures_lite::future::{or, poll_once};
 use rustix::fs::{MemfdFlags, memfd_create};
+use solder_base::input;
 use solder_base::signal::{Signal, sleep_until};
-use solder_base::{input, types::Bytes};
+use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 
 use super::keys::{Job, QUEUES, Queue, QueueName, WORKER_LOST};
-use crate::{CliError, CliResult, Output, Session, child, go, store, support::backoff::RECONNECT, values};
+use crate::support::backoff::RECONNECT;
+use crate::{CliError, CliResult, Output, Session, child, go, store, values};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
@@ -44,11 +51,13 @@ pub(crate) struct TakeArgs {
     /// Mark a job as failed after this many tries.
     #[arg(long, value_name = "N", default_value = "5", value_parser = values::integer::<u32>(1..=1_000_000))]
     tries: u32,
-    /// Time until a job returns to the queue after its command fails. The pause doubles with each try.
+    /// Time until a job returns to the queue after its command fails. The pause doubles with each
+    /// try.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration)]
     pause: Duration,
-    /// The command to run for the job. It receives the job on standard input, with SOLDER_JOB_VALUE, SOLDER_JOB_ID and
-    /// SOLDER_JOB_TRY set. The job is complete if the command exits with status 0.
+    /// The command to run for the job. It receives the job on standard input, with
+    /// SOLDER_JOB_VALUE, SOLDER_JOB_ID and SOLDER_JOB_TRY set. The job is complete if the command
+    /// exits with status 0.
     #[arg(last = true)]
     command: Vec<OsString>,
 }
@@ -80,8 +89,8 @@ struct Worker<'a> {
     signals: Signals,
 }
 
-/// Processes one job. With `--forever`, continues until a stop signal or a fatal error, and backs off after cluster
-/// errors.
+/// Processes one job. With `--forever`, continues until a stop signal or a fatal error, and backs
+/// off after cluster errors.
 pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> CliResult {
     let worker = Worker { queue, args, session, signals: child::stop_signals()? };
     let mut backoff = None;
@@ -106,8 +115,11 @@ pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -
     }
 }
 
-/// Retries `step` while it fails with a transient error. The caller stops the retries when the worker's lease is lost.
-async fn retry_transient<T>(mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+/// Retries `step` while it fails with a transient error. The caller stops the retries when the
+/// worker's lease is lost.
+async fn retry_transient<T>(
+    mut step: impl AsyncFnMut() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
     let mut backoff = RECONNECT;
     loop {
         match step().await {
@@ -147,10 +159,11 @@ impl Worker<'_> {
         done
     }
 
-    /// Waits for a job and takes it. Returns the job and the lease that holds it. A stop signal or `--wait` interrupts
-    /// only the waiting, because a job that was taken must be run or released.
+    /// Waits for a job and takes it. Returns the job and the lease that holds it. A stop signal or
+    /// `--wait` interrupts only the waiting, because a job that was taken must be run or released.
     ///
-    /// A job that has used all its attempts, or whose ID is too long, is moved to the failed jobs instead.
+    /// A job that has used all its attempts, or whose ID is too long, is moved to the failed jobs
+    /// instead.
     async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), WorkerError> {
         let Worker { queue, args, .. } = self;
         let deadline = args.wait.and_then(|wait| Instant::now().checked_add(wait));
@@ -158,18 +171,25 @@ impl Worker<'_> {
             let timed_out = async {
                 sleep_until(deadline).await;
                 let time = go::duration(args.wait.unwrap_or_default());
-                Err::<(), _>(WorkerError::Job(format!("got no job from {} within {time}", queue.name)))
+                Err::<(), _>(WorkerError::Job(format!(
+                    "got no job from {} within {time}",
+                    queue.name
+                )))
             };
             or(self.stopped(), timed_out).await.expect_err("both are errors")
         };
-        let mut found = or(async { Ok(turn.wait().await?) }, async { Err(aborted().await) }).await?;
+        let mut found =
+            or(async { Ok(turn.wait().await?) }, async { Err(aborted().await) }).await?;
         let waiter = found.kvs.pop().unwrap_or_default();
         loop {
-            let next =
-                async { Ok(retry_transient(async || queue.next(waiter.lease).await).await.map(Some)?) };
-            // Restart the watch if lease renewal moves to another member, because the watched member may be hanging.
+            let next = async {
+                Ok(retry_transient(async || queue.next(waiter.lease).await).await.map(Some)?)
+            };
+            // Restart the watch if lease renewal moves to another member, because the watched
+            // member may be hanging.
             let failed_over = async { Ok(turn.elsewhere().await.map(|()| None)?) };
-            let Some((mut job, is_own)) = or(or(next, failed_over), async { Err(aborted().await) }).await?
+            let Some((mut job, is_own)) =
+                or(or(next, failed_over), async { Err(aborted().await) }).await?
             else {
                 continue;
             };
@@ -200,14 +220,17 @@ impl Worker<'_> {
     /// Runs the job and stores the outcome. `lease_id` is the lease that holds the job.
     ///
     /// - A completed job is deleted.
-    /// - A failed job returns after a delay that doubles with each attempt, or moves to the failed jobs after the last.
+    /// - A failed job returns after a delay that doubles with each attempt, or moves to the failed
+    ///   jobs after the last.
     /// - After a stop signal or a fatal error, the job is released and the attempt does not count.
     /// - After the loss of the lease, nothing is stored.
     async fn work(&self, job: &Job, lease_id: i64, lease: &LeaseState) -> Result<(), WorkerError> {
         let Worker { queue, args, .. } = self;
         let done = self.execute(job, lease).await;
-        let doubled = args.pause.saturating_mul(2u32.saturating_pow(job.attempts.count.saturating_sub(1)));
-        let pause = (job.attempts.count < args.tries).then(|| doubled.min(RETRY_DELAY_MAX).max(args.pause));
+        let doubled =
+            args.pause.saturating_mul(2u32.saturating_pow(job.attempts.count.saturating_sub(1)));
+        let pause =
+            (job.attempts.count < args.tries).then(|| doubled.min(RETRY_DELAY_MAX).max(args.pause));
         let stored = retry_transient(async || match &done {
             Ok(()) => queue.finish(job).await,
             Err(WorkerError::Job(reason)) => queue.fail(job, lease_id, reason, pause).await,
@@ -246,7 +269,11 @@ impl Worker<'_> {
                 self.queue.name
             ),
         };
-        format!("job {} failed on try {} ({reason}). {next}", job.id.escape_ascii(), job.attempts.count)
+        format!(
+            "job {} failed on try {} ({reason}). {next}",
+            job.id.escape_ascii(),
+            job.attempts.count
+        )
     }
 
     /// Runs the command for the job, or prints the job if there is no command.
@@ -255,11 +282,13 @@ impl Worker<'_> {
             Output::new().bytes(&self.session.style.line(&job.stored.value));
             return Ok(());
         }
-        let unusable =
-            |error: io::Error| WorkerError::Fatal(format!("cannot run the command: {error}").into());
+        let unusable = |error: io::Error| {
+            WorkerError::Fatal(format!("cannot run the command: {error}").into())
+        };
         let mut signals = child::stop_signals().map_err(WorkerError::Fatal)?;
         let mut command = command(&self.args.command, job).map_err(unusable)?;
-        let (process, exit) = child::spawn(&mut command, &mut signals).map_err(WorkerError::Fatal)?;
+        let (process, exit) =
+            child::spawn(&mut command, &mut signals).map_err(WorkerError::Fatal)?;
         let terminate = async {
             lease.lost().await;
             child::terminate(process);
@@ -267,7 +296,8 @@ impl Worker<'_> {
         };
         match or(exit, terminate).await.map_err(unusable)? {
             _ if lease.is_lost.get() => Err(WorkerError::Cluster(lease.lost().await)),
-            // A command that was sent a stop signal may exit with status 0 without finishing its work.
+            // A command that was sent a stop signal may exit with status 0 without finishing its
+            // work.
             _ if poll_once(self.stopped::<()>()).await.is_some() => Err(WorkerError::Stopped),
             status if status.success() => Ok(()),
             status => Err(WorkerError::Job(go::exit_status(status))),
@@ -310,7 +340,9 @@ fn command(argv: &[OsString], job: &Job) -> io::Result<Command> {
             command.env(name, OsStr::from_bytes(value));
         } else {
             let id = job.id.escape_ascii();
-            errln!("{name} is not set for job {id}, because the text is too long or contains a NUL byte");
+            errln!(
+                "{name} is not set for job {id}, because the text is too long or contains a NUL byte"
+            );
             command.env_remove(name);
         }
     }

@@ -1,7 +1,9 @@
-//! Replaces a rendered file atomically, and ensures that the program which uses the file eventually reloads it.
+//! Replaces a rendered file atomically, and ensures that the program which uses the file eventually
+//! reloads it.
 //!
-//! Hidden files in the same directory record the progress, so that a change can be recovered after a power failure.
-//! Patterns such as `conf.d/*` do not match them. The last column is the recovery action:
+//! Hidden files in the same directory record the progress, so that a change can be recovered after
+//! a power failure. Patterns such as `conf.d/*` do not match them. The last column is the recovery
+//! action:
 //!
 //! ```text
 //!   .NAME.solder-new       the new text, before the swap                          remove it
@@ -12,15 +14,17 @@
 //!
 //! A rollback needs no free space.
 //!
-//! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a file is overwritten
-//! instead. It may be incomplete for a moment, or after a power failure until the old file is restored.
+//! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a
+//! file is overwritten instead. It may be incomplete for a moment, or after a power failure until
+//! the old file is restored.
 
+use std::cell::Cell;
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{cell::Cell, ffi::OsString};
 
 use async_io::Timer;
 use rustix::fs::{FlockOperation, flock};
@@ -69,7 +73,9 @@ impl OutputFile {
         let started = Instant::now();
         let locked = loop {
             match LockedFile::lock(self.path.clone(), self.in_place) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock && started.elapsed() < max_wait => {
+                Err(error)
+                    if error.kind() == ErrorKind::WouldBlock && started.elapsed() < max_wait =>
+                {
                     Timer::after(LOCK_POLL).await
                 }
                 result => break result.map_err(|error| self.write_error(&error))?,
@@ -81,35 +87,50 @@ impl OutputFile {
         Ok(locked)
     }
 
-    /// Writes `text`, if given, and ensures that the program has reloaded the file. Returns true if the content
-    /// changed.
+    /// Writes `text`, if given, and ensures that the program has reloaded the file. Returns true if
+    /// the content changed.
     ///
-    /// Without new text, only a reload that is still pending runs. If a step fails, the old file is restored, and is
-    /// reloaded if the program may have read other content.
+    /// Without new text, only a reload that is still pending runs. If a step fails, the old file is
+    /// restored, and is reloaded if the program may have read other content.
     pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
         let (locked, path) = (self.open(self.commands.time_limit).await?, self.path.display());
-        let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text)) else {
+        let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text))
+        else {
             let reloaded = self.finish_reload(&locked).await;
-            return reloaded.map(|()| false).map_err(|reason| format!("{path} was not reloaded: {reason}"));
+            return reloaded
+                .map(|()| false)
+                .map_err(|reason| format!("{path} was not reloaded: {reason}"));
         };
         let mut needs_reload = locked.reload.exists();
-        let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else { return Ok(true) };
-        // Restore the old file. Keep the reload marker only if the program may have read other content.
-        let undone =
-            locked.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&locked.reload) });
-        undone.map_err(|error| format!("{reason}. Cannot restore the old {path}: {}", go::reason(&error)))?;
+        let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else {
+            return Ok(true);
+        };
+        // Restore the old file. Keep the reload marker only if the program may have read other
+        // content.
+        let undone = locked
+            .undo()
+            .and_then(|_| if needs_reload { Ok(false) } else { remove(&locked.reload) });
+        undone.map_err(|error| {
+            format!("{reason}. Cannot restore the old {path}: {}", go::reason(&error))
+        })?;
         let is_reloaded = self.finish_reload(&locked).await.is_ok();
         let also = if is_reloaded { "" } else { ". The reload also failed with the old file" };
         Err(format!("{path} was left unchanged: {reason}{also}"))
     }
 
     /// `needs_reload` is set once the program may have read the new text.
-    async fn replace(&self, locked: &LockedFile, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
+    async fn replace(
+        &self,
+        locked: &LockedFile,
+        text: &[u8],
+        needs_reload: &mut bool,
+    ) -> Result<(), String> {
         let unwritable = |error: io::Error| self.write_error(&error);
         let check = self.commands.check.as_deref();
-        // A check with `{}` is given the path of the new text, so it runs before the swap. Any other check reads the
-        // real path, so it runs after the swap.
-        let early_check = check.filter(|line| line.contains("{}")).map(|line| with_path(line, &locked.new));
+        // A check with `{}` is given the path of the new text, so it runs before the swap. Any
+        // other check reads the real path, so it runs after the swap.
+        let early_check =
+            check.filter(|line| line.contains("{}")).map(|line| with_path(line, &locked.new));
         locked.prepare(text).map_err(unwritable)?;
         self.run(early_check.as_deref()).await?;
         locked.swap().map_err(unwritable)?;
@@ -128,10 +149,12 @@ impl OutputFile {
         Ok(())
     }
 
-    /// Reloads without waiting for `--min-interval`, because the reload after a rollback is urgent. Each reload
-    /// postpones the next change instead.
+    /// Reloads without waiting for `--min-interval`, because the reload after a rollback is urgent.
+    /// Each reload postpones the next change instead.
     async fn reload(&self) -> Result<(), String> {
-        let ReloadArgs { reload: Some(line), min_interval, .. } = &self.commands else { return Ok(()) };
+        let ReloadArgs { reload: Some(line), min_interval, .. } = &self.commands else {
+            return Ok(());
+        };
         let result = self.run(Some(line)).await;
         let start = self.next_reload_at.get().max(Instant::now());
         self.next_reload_at.set(start.checked_add(*min_interval).unwrap_or(start));
@@ -145,7 +168,9 @@ impl OutputFile {
 
     fn write_error(&self, error: &io::Error) -> String {
         let advice = match error.kind() {
-            ErrorKind::PermissionDenied => ". Run as root, or as the owner of the file and its directory",
+            ErrorKind::PermissionDenied => {
+                ". Run as root, or as the owner of the file and its directory"
+            }
             ErrorKind::WouldBlock => {
                 ". Another program has locked the directory, such as a `solder render` that is reloading"
             }
@@ -158,11 +183,14 @@ impl OutputFile {
 
 /// Replaces each `{}`, with or without quotes around it, by the shell-quoted path.
 fn with_path(check: &str, path: &Path) -> String {
-    check.replace("'{}'", "{}").replace("\"{}\"", "{}").replace("{}", &quote::shell(&path.to_string_lossy()))
+    check
+        .replace("'{}'", "{}")
+        .replace("\"{}\"", "{}")
+        .replace("{}", &quote::shell(&path.to_string_lossy()))
 }
 
-/// The paths of the output file and its hidden files. Holds a lock on their directory, so that a check never sees a
-/// file that another `render` has not yet accepted.
+/// The paths of the output file and its hidden files. Holds a lock on their directory, so that a
+/// check never sees a file that another `render` has not yet accepted.
 struct LockedFile {
     dir: File,
     file: PathBuf,
@@ -175,8 +203,8 @@ struct LockedFile {
 
 impl LockedFile {
     fn lock(mut file: PathBuf, in_place: bool) -> io::Result<LockedFile> {
-        // Resolve symlinks, even dangling ones, so that the target is replaced and not the link. The limit is the
-        // kernel's.
+        // Resolve symlinks, even dangling ones, so that the target is replaced and not the link.
+        // The limit is the kernel's.
         const LINKS_MAX: usize = 40;
         for _ in 0..LINKS_MAX {
             let Ok(target) = fs::read_link(&file) else { break };
@@ -184,13 +212,19 @@ impl LockedFile {
             file.push(target);
         }
         let is_special = fs::symlink_metadata(&file).is_ok_and(|found| !found.is_file());
-        let (Some(parent), Some(name), false) = (file.parent(), file.file_name(), is_special) else {
+        let (Some(parent), Some(name), false) = (file.parent(), file.file_name(), is_special)
+        else {
             return Err(io::Error::other("it is not a regular file. Use - to print the text"));
         };
         let dir = File::open(parent)?;
         flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
         let [new, old, none, reload] = ["new", "old", "none", "reload"].map(|kind| {
-            parent.join(OsString::from_iter([".".as_ref(), name, ".solder-".as_ref(), kind.as_ref()]))
+            parent.join(OsString::from_iter([
+                ".".as_ref(),
+                name,
+                ".solder-".as_ref(),
+                kind.as_ref(),
+            ]))
         });
         Ok(LockedFile { dir, file, new, old, none, reload, in_place })
     }
@@ -207,7 +241,8 @@ impl LockedFile {
         self.write_new(text)
     }
 
-    /// Writes `text` durably to the `new` path, with the owner and permissions of the output file if that exists.
+    /// Writes `text` durably to the `new` path, with the owner and permissions of the output file
+    /// if that exists.
     fn write_new(&self, text: &[u8]) -> io::Result<()> {
         let metadata = fs::metadata(&self.file).ok();
         let mode = if metadata.is_some() { 0o600 } else { 0o644 };
@@ -222,7 +257,8 @@ impl LockedFile {
         new.sync_all()
     }
 
-    /// Puts the new text in place. The reload marker is made durable first, so that a crash cannot lose the reload.
+    /// Puts the new text in place. The reload marker is made durable first, so that a crash cannot
+    /// lose the reload.
     fn swap(&self) -> io::Result<()> {
         create_marker(&self.reload)?;
         self.dir.sync_all()?;
@@ -241,7 +277,8 @@ impl LockedFile {
         let text = fs::read(source)?;
         // A read-only mount must not keep a failed change from being undone.
         if fs::read(&self.file)? != text {
-            let mut file = OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(&self.file)?;
+            let mut file =
+                OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(&self.file)?;
             file.write_all(&text)?;
             file.set_len(text.len() as u64)?;
             file.sync_all()?;
@@ -273,7 +310,8 @@ impl LockedFile {
     }
 }
 
-/// Creates an empty marker file. Never follows a symlink, which another user of the directory could have planted.
+/// Creates an empty marker file. Never follows a symlink, which another user of the directory could
+/// have planted.
 fn create_marker(path: &Path) -> io::Result<()> {
     match File::create_new(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
@@ -284,7 +322,11 @@ fn create_marker(path: &Path) -> io::Result<()> {
 /// Removes a file. Returns false if it did not exist.
 fn remove(path: &Path) -> io::Result<bool> {
     // Check first: on a read-only file system, even removing a missing file fails.
-    if fs::symlink_metadata(path).is_ok() { fs::remove_file(path).map(|()| true) } else { Ok(false) }
+    if fs::symlink_metadata(path).is_ok() {
+        fs::remove_file(path).map(|()| true)
+    } else {
+        Ok(false)
+    }
 }
 
 #[cfg(test)]
@@ -302,12 +344,17 @@ mod tests {
             let dir = tempfile::tempdir().expect("a directory");
             let locked = LockedFile::lock(dir.path().join("site.conf"), in_place).expect("a lock");
             old.into_iter().for_each(|old| fs::write(&locked.file, old).expect("free space"));
-            let all = [|locked: &LockedFile| locked.prepare(b"new"), LockedFile::swap, LockedFile::commit];
+            let all = [
+                |locked: &LockedFile| locked.prepare(b"new"),
+                LockedFile::swap,
+                LockedFile::commit,
+            ];
             all[..steps].iter().for_each(|step| step(&locked).expect("free space"));
             assert_eq!(locked.undo().expect("free space"), steps < 3);
             let wanted = if steps == 3 { Some("new") } else { old };
             assert_eq!(fs::read_to_string(&locked.file).ok().as_deref(), wanted, "{steps} steps");
-            let left = [&locked.new, &locked.old, &locked.none, &locked.reload].map(|path| path.exists());
+            let left =
+                [&locked.new, &locked.old, &locked.none, &locked.reload].map(|path| path.exists());
             assert_eq!(left, [false, false, false, steps == 2], "{steps} steps");
         }
     }

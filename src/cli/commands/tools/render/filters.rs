@@ -6,7 +6,8 @@ use minijinja::value::{Kwargs, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, State, Value, filters};
 use solder_base::input;
 
-use super::{functions::RenderContext, missing, quote};
+use super::functions::RenderContext;
+use super::{missing, quote};
 
 /// The number of characters of a value that an error message shows.
 const PREVIEW_CHARS: usize = 40;
@@ -32,18 +33,27 @@ pub(super) fn add(jinja: &mut Environment<'_>, context: &RenderContext) {
             let origin = origin.unwrap_or_default();
             Err(template_error(format!("{:?}{origin} is not {expected}", preview(&text))))
         });
-        jinja.add_test(name, move |value: &Value| is_valid(trim(&lines.unmarked(value).to_string())));
+        jinja.add_test(name, move |value: &Value| {
+            is_valid(trim(&lines.unmarked(value).to_string()))
+        });
     }
     jinja.add_filter("raw", |value: &Value| require_defined(value).cloned());
     jinja.add_filter(
         "int",
-        |state: &State, value: &Value, default: Option<Value>, base: Option<u32>, kwargs: Kwargs| {
+        |state: &State,
+         value: &Value,
+         default: Option<Value>,
+         base: Option<u32>,
+         kwargs: Kwargs| {
             to_number(value, |value| filters::int(state, value, default, base, kwargs))
         },
     );
-    jinja.add_filter("float", |state: &State, value: &Value, default: Option<Value>, kwargs: Kwargs| {
-        to_number(value, |value| filters::float(state, value, default, kwargs))
-    });
+    jinja.add_filter(
+        "float",
+        |state: &State, value: &Value, default: Option<Value>, kwargs: Kwargs| {
+            to_number(value, |value| filters::float(state, value, default, kwargs))
+        },
+    );
     jinja.add_filter("bool", to_bool);
     for name in ["json", "to_json", "tojson"] {
         jinja.add_filter(name, to_json);
@@ -71,11 +81,16 @@ pub(super) fn is_word(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|char| char.is_alphanumeric() || "-_.:".contains(char))
 }
 
-/// The limits are those of DNS. Underscores are allowed, because service records and many LANs use them.
+/// The limits are those of DNS. Underscores are allowed, because service records and many LANs use
+/// them.
 fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
-        let has_valid_bytes = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-        has_valid_bytes && (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
+        let has_valid_bytes =
+            label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        has_valid_bytes
+            && (1..=63).contains(&label.len())
+            && !label.starts_with('-')
+            && !label.ends_with('-')
     };
     text.len() <= 253 && text.split('.').all(is_label)
 }
@@ -92,17 +107,22 @@ pub(super) fn template_error(reason: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason)
 }
 
-/// Rejects a value that is undefined or contains an undefined value. It would otherwise render as nothing or as null.
+/// Rejects a value that is undefined or contains an undefined value. It would otherwise render as
+/// nothing or as null.
 pub(super) fn require_defined(value: &Value) -> Result<&Value, Error> {
     /// Matches the nesting limit of the JSON parser.
     const DEPTH_MAX: usize = 128;
     fn check(value: &Value, depth: usize) -> Result<(), Error> {
         match value.kind() {
-            _ if depth > DEPTH_MAX => Err(template_error("a value is nested too deeply".to_owned())),
+            _ if depth > DEPTH_MAX => {
+                Err(template_error("a value is nested too deeply".to_owned()))
+            }
             ValueKind::Undefined => Err(ErrorKind::UndefinedError.into()),
             _ if missing::is_used_missing(value) => Err(ErrorKind::UndefinedError.into()),
             ValueKind::Seq => value.try_iter()?.try_for_each(|item| check(&item, depth + 1)),
-            ValueKind::Map => value.try_iter()?.try_for_each(|key| check(&value.get_item(&key)?, depth + 1)),
+            ValueKind::Map => {
+                value.try_iter()?.try_for_each(|key| check(&value.get_item(&key)?, depth + 1))
+            }
             _ => Ok(()),
         }
     }
@@ -118,23 +138,31 @@ fn to_json(value: &Value, kwargs: Kwargs) -> Result<String, Error> {
         .map_err(|error| template_error(format!("the value cannot be written as JSON: {error}")))
 }
 
-/// Parses strings such as "false" and "off". Stored values are strings, and Jinja treats any non-empty string as true.
+/// Parses strings such as "false" and "off". Stored values are strings, and Jinja treats any
+/// non-empty string as true.
 fn to_bool(value: &Value) -> Result<bool, Error> {
     let Some(text) = require_defined(value)?.as_str().filter(|text| !text.is_empty()) else {
         return Ok(value.is_true());
     };
-    input::parse_bool(text)
-        .ok_or_else(|| template_error(format!("{text:?} is not true, false, yes, no, on, off, 1 or 0")))
+    input::parse_bool(text).ok_or_else(|| {
+        template_error(format!("{text:?} is not true, false, yes, no, on, off, 1 or 0"))
+    })
 }
 
-/// Trims a string before `convert` parses it. A value that was put from a pipe or a file ends with a line break, and
-/// the engine's filters would reject it or silently use their default.
-fn to_number(value: &Value, convert: impl FnOnce(&Value) -> Result<Value, Error>) -> Result<Value, Error> {
+/// Trims a string before `convert` parses it. A value that was put from a pipe or a file ends with
+/// a line break, and the engine's filters would reject it or silently use their default.
+fn to_number(
+    value: &Value,
+    convert: impl FnOnce(&Value) -> Result<Value, Error>,
+) -> Result<Value, Error> {
     let Some(text) = require_defined(value)?.as_str() else { return convert(value) };
     // A sensor's "nan" would become 0.
-    let number = Some(input::unquote(text)).filter(|text| text.parse().ok().is_none_or(f64::is_finite));
+    let number =
+        Some(input::unquote(text)).filter(|text| text.parse().ok().is_none_or(f64::is_finite));
     convert(&number.unwrap_or_default().into()).map_err(|error| match error.kind() {
-        ErrorKind::InvalidOperation => template_error(format!("{:?} is not a number", preview(text))),
+        ErrorKind::InvalidOperation => {
+            template_error(format!("{:?} is not a number", preview(text)))
+        }
         _ => error,
     })
 }

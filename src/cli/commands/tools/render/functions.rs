@@ -8,7 +8,9 @@ use serde_json::json;
 use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
 
 use super::filters::{is_word, require_defined, template_error};
-use super::{lines::LineTracker, missing::MissingKeys, reader::KeyReader};
+use super::lines::LineTracker;
+use super::missing::MissingKeys;
+use super::reader::KeyReader;
 use crate::go;
 
 /// The state that the functions of one template share.
@@ -35,7 +37,9 @@ impl RenderContext {
             get.get(key, rest, &kwargs)
         });
         jinja.add_function("keys", move |prefix: &str| keys.keys(&[&keys.unmark(prefix)]));
-        jinja.add_function("services", move |name: &str, tag: Option<&str>| services.services(name, tag));
+        jinja.add_function("services", move |name: &str, tag: Option<&str>| {
+            services.services(name, tag)
+        });
         jinja.add_global("self", Value::from_object(SelfObject(self.clone())));
         let lines = self.lines.clone();
         let from_json = move |text: &Value| -> Result<Value, Error> {
@@ -53,17 +57,24 @@ impl RenderContext {
         self.lines.unmarked(&argument.into()).to_string()
     }
 
-    /// `get(KEY, DEFAULT)`. A missing key without a default gives a placeholder, which `missing` tracks.
+    /// `get(KEY, DEFAULT)`. A missing key without a default gives a placeholder, which `missing`
+    /// tracks.
     fn get(&self, key: &str, args: &[Value], kwargs: &Kwargs) -> Result<Value, Error> {
-        let default =
-            if kwargs.has("default") { Some(kwargs.get("default")?) } else { args.first().cloned() };
+        let default = if kwargs.has("default") {
+            Some(kwargs.get("default")?)
+        } else {
+            args.first().cloned()
+        };
         kwargs.assert_all_used()?;
         if args.len() > 1 {
             return Err(ErrorKind::TooManyArguments.into());
         }
         let key = self.unmark(key);
-        let value =
-            self.reader().get(&key).map_err(template_error)?.map(|text| self.lines.track(text.into()));
+        let value = self
+            .reader()
+            .get(&key)
+            .map_err(template_error)?
+            .map(|text| self.lines.track(text.into()));
         Ok(value.or(default).unwrap_or_else(|| self.missing.placeholder(&key)))
     }
 
@@ -79,20 +90,23 @@ impl RenderContext {
         let has_tag = |instance: &Instance| {
             tag.is_none_or(|tag| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
         };
-        let all = self.instances(&format!("{}/", self.unmark(name).to_ascii_lowercase()), "")?.into_iter();
+        let all = self
+            .instances(&format!("{}/", self.unmark(name).to_ascii_lowercase()), "")?
+            .into_iter();
         let wanted = all.filter(|(_, _, instance)| instance.healthy && has_tag(instance));
         let values = wanted.filter_map(|(_, board, instance)| instance_value(&board, &instance));
         Ok(self.lines.track(values.collect()))
     }
 
-    /// Returns the service, board and instance for each service key whose name starts with `start` and ends with `end`.
-    /// Skips invalid keys with a warning.
+    /// Returns the service, board and instance for each service key whose name starts with `start`
+    /// and ends with `end`. Skips invalid keys with a warning.
     fn instances(&self, start: &str, end: &str) -> Result<Vec<(String, String, Instance)>, Error> {
         let (mut reader, mut instances) = (self.reader(), Vec::new());
         let prefix = format!("{SERVICES_PREFIX}{start}");
         for (key, value) in reader.read_prefix(&prefix).map_err(template_error)? {
-            // An instance is accepted if its board name is a plain word or a member's name, its tags are plain words,
-            // and it has an address or is unhealthy. Any client may have written the key, and it ends up in a file.
+            // An instance is accepted if its board name is a plain word or a member's name, its
+            // tags are plain words, and it has an address or is unhealthy. Any client may have
+            // written the key, and it ends up in a file.
             let problem = match (parse_key(&key), Instance::parse(&value)) {
                 _ if !key.ends_with(end.as_bytes()) => continue,
                 (Some((_, board)), _) if !is_word(board) && !reader.is_member(board) => {
@@ -108,7 +122,9 @@ impl RenderContext {
                     instances.push((service.to_owned(), board.to_owned(), instance));
                     continue;
                 }
-                _ => "its value must be IP:PORT, or JSON with `addresses` and valid fields such as `port`",
+                _ => {
+                    "its value must be IP:PORT, or JSON with `addresses` and valid fields such as `port`"
+                }
             };
             let warning = format!("skipping the service instance {}: {problem}", go::quote(&key));
             reader.reads.warnings.insert(warning);
@@ -142,7 +158,8 @@ impl SelfObject {
             "settings" => return self.0.keys(&["settings/all/", &format!("settings/{board}/")]),
             "services" => {
                 let instances = self.0.instances("", &format!("/{board}"))?.into_iter();
-                let entry = |(service, _, instance)| Some((service, instance_value(board, &instance)?));
+                let entry =
+                    |(service, _, instance)| Some((service, instance_value(board, &instance)?));
                 Value::from_pairs(instances.filter_map(entry))
             }
             _ => Value::from(Serde(&own[name])),

@@ -1,28 +1,29 @@
 //! Makes a missing key an error, unless the template handles that specific key.
 //!
-//! The engine's undefined values have no identity, and some filters treat them as empty strings. So `get` returns a
-//! placeholder instead. The placeholder counts as a problem until it reaches `default` or `is defined`. Each other use
-//! of it counts as another problem.
+//! The engine's undefined values have no identity, and some filters treat them as empty strings. So
+//! `get` returns a placeholder instead. The placeholder counts as a problem until it reaches
+//! `default` or `is defined`. Each other use of it counts as another problem.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Environment, Value};
-use solder_base::collections::VecMap;
 
 /// The number of problems for each missing key. The reader limits the number of keys.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MissingKeys(Arc<Mutex<VecMap<String, usize>>>);
+pub(super) struct MissingKeys(Arc<Mutex<BTreeMap<String, usize>>>);
 
 impl MissingKeys {
-    fn counts(&self) -> MutexGuard<'_, VecMap<String, usize>> {
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
         self.0.lock().expect("one thread uses it")
     }
 
     pub(super) fn placeholder(&self, key: &str) -> Value {
-        let missing = Missing { all: self.clone(), key: key.to_owned(), is_handled: AtomicBool::new(false) };
+        let missing =
+            Missing { all: self.clone(), key: key.to_owned(), is_handled: AtomicBool::new(false) };
         missing.count(1);
         Value::from_object(missing)
     }
@@ -83,7 +84,11 @@ pub(super) fn add_defaults(jinja: &mut Environment<'_>) {
         jinja.add_filter(name, |value: &Value, rest: &[Value]| {
             let is_replaced =
                 mark_handled(value) || rest.get(1).is_some_and(Value::is_true) && !value.is_true();
-            if is_replaced { rest.first().cloned().unwrap_or_else(|| "".into()) } else { value.clone() }
+            if is_replaced {
+                rest.first().cloned().unwrap_or_else(|| "".into())
+            } else {
+                value.clone()
+            }
         });
     }
     jinja.add_test("undefined", mark_handled);

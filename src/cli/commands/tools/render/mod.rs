@@ -1,4 +1,5 @@
-//! `render TEMPLATE FILE`: renders a file from keys, keeps it up to date, and reloads the program that uses it.
+//! `render TEMPLATE FILE`: renders a file from keys, keeps it up to date, and reloads the program
+//! that uses it.
 //!
 //! ```text
 //!   template + keys at one revision --> text --differs--> swap, check, reload --fails--> old file back, retry
@@ -6,9 +7,9 @@
 //!        +------------- a key that was read changes, or the template does ------------------------+
 //! ```
 //!
-//! `template` renders the text. Its `functions` get keys from the `reader`, and its `filters` validate and `quote`
-//! them. `missing` and `lines` reject output that lacks a key or has injected lines. `file` replaces the file, and runs
-//! commands with `shell`.
+//! `template` renders the text. Its `functions` get keys from the `reader`, and its `filters`
+//! validate and `quote` them. `missing` and `lines` reject output that lacks a key or has injected
+//! lines. `file` replaces the file, and runs commands with `shell`.
 
 mod file;
 mod filters;
@@ -20,31 +21,39 @@ mod reader;
 mod shell;
 mod template;
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
-use std::{collections::BTreeSet, fs, future::pending};
 
 use async_io::Timer;
 use clap::Args;
-use futures_lite::{StreamExt as _, future::or};
+use futures_lite::StreamExt as _;
+use futures_lite::future::or;
 use solder_base::signal::{returning, sleep_until};
 use solder_client::client::Client;
 
-use self::{file::OutputFile, reader::ReadSet, template::Rendered};
+use self::file::OutputFile;
+use self::reader::ReadSet;
+use self::template::Rendered;
 use crate::support::backoff::{Backoff, RECONNECT, RERUN, jitter};
 use crate::support::problem::ProblemReporter;
 use crate::{CliError, CliResult, Output, Session, child, store, values};
 
-/// Debounce time. Changes that are closer together than this are combined, for at most `DEBOUNCE_MAX`.
+/// Debounce time. Changes that are closer together than this are combined, for at most
+/// `DEBOUNCE_MAX`.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 const DEBOUNCE_MAX: Duration = Duration::from_secs(2);
 
-/// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the file forever.
+/// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the
+/// file forever.
 const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 const TEMPLATE_POLL: Duration = Duration::from_secs(2);
 
-/// Render at least this often. No watch event reports a new address of the board, an edited file or a hanging server.
+/// Render at least this often. No watch event reports a new address of the board, an edited file or
+/// a hanging server.
 const RENDER_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -55,32 +64,35 @@ pub(crate) struct RenderArgs {
     file: PathBuf,
     #[command(flatten)]
     commands: ReloadArgs,
-    /// Reject line breaks in a stored value even if the value is alone on its line, unless it has a filter such as
-    /// `raw`.
+    /// Reject line breaks in a stored value even if the value is alone on its line, unless it has a
+    /// filter such as `raw`.
     #[arg(long)]
     strict: bool,
-    /// Overwrite the file instead of replacing it, so that a container that mounts the file sees changes. Readers may
-    /// see a partial file.
+    /// Overwrite the file instead of replacing it, so that a container that mounts the file sees
+    /// changes. Readers may see a partial file.
     #[arg(long)]
     in_place: bool,
-    /// Write the file once and exit. The exit status is 1 if the template, the check or the reload fails.
+    /// Write the file once and exit. The exit status is 1 if the template, the check or the reload
+    /// fails.
     #[arg(long)]
     once: bool,
-    /// Wait a random time, up to TIME, after a change, so that many boards do not reload simultaneously.
+    /// Wait a random time, up to TIME, after a change, so that many boards do not reload
+    /// simultaneously.
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     splay: Option<Duration>,
 }
 
 #[derive(Args)]
 struct ReloadArgs {
-    /// Validate the new file with this shell command. If the command contains {}, Solder replaces {} with the
-    /// new file's path, and runs the command before replacing the old file.
+    /// Validate the new file with this shell command. If the command contains {}, Solder replaces
+    /// {} with the new file's path, and runs the command before replacing the old file.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
     /// Run this shell command to make the program read the new file.
     #[arg(long, value_name = "COMMAND")]
     reload: Option<String>,
-    /// Minimum time between two reloads. The default stays within systemd's limit of five starts in ten seconds.
+    /// Minimum time between two reloads. The default stays within systemd's limit of five starts in
+    /// ten seconds.
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = values::duration)]
     min_interval: Duration,
     /// Kill a check or reload that takes longer than this.
@@ -88,7 +100,8 @@ struct ReloadArgs {
     time_limit: Duration,
 }
 
-/// Prints the text if the file is `-`, writes the file once with `--once`, and otherwise runs `RenderLoop`.
+/// Prints the text if the file is `-`, writes the file once with `--once`, and otherwise runs
+/// `RenderLoop`.
 pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
     let RenderArgs { template, file, commands, strict, in_place, once, splay } = args;
     let client = &session.client;
@@ -101,13 +114,16 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
     }
     let resolve = |path| fs::canonicalize(path).ok();
     if resolve(&file).is_some_and(|file| resolve(&template) == Some(file)) {
-        return Err(CliError::usage("the output file would overwrite the template. Choose another file"));
+        return Err(CliError::usage(
+            "the output file would overwrite the template. Choose another file",
+        ));
     }
     let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
     let target = OutputFile::new(file, commands, in_place);
     // Ignore errors here. Each attempt starts with the same recovery and reports them.
     let _ = target.recover().await;
-    // At boot, programs that read the file wait for this notification. Without systemd, it does nothing.
+    // At boot, programs that read the file wait for this notification. Without systemd, it does
+    // nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     if once {
         Timer::after(jitter(splay)).await;
@@ -116,15 +132,16 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
         // A signal must not leave a file that was not checked.
         let _signals = child::stop_signals()?;
         let (revision, text) = (rendered.reads.revision, rendered.into_text());
-        // Even if rendering failed, `install` completes a pending reload. The render error is reported first.
+        // Even if rendering failed, `install` completes a pending reload. The render error is
+        // reported first.
         let installed = target.install(text.as_deref().ok()).await;
         text?;
         errln!("{}", target.success_message(installed?, revision));
         return Ok(());
     }
     if is_checked_in_place && std::env::var_os("NOTIFY_SOCKET").is_some() {
-        // Wait for the boot to finish. A program that starts while a bad file is being checked would fail and stay
-        // down. The outcome of the boot does not matter.
+        // Wait for the boot to finish. A program that starts while a bad file is being checked
+        // would fail and stay down. The outcome of the boot does not matter.
         let _ = shell::run("systemctl is-system-running --wait", BOOT_WAIT_MAX).await;
     }
     let problem = ProblemReporter::new(&format!("render {}", target.path.display()));
@@ -167,7 +184,8 @@ impl RenderLoop<'_> {
             print_warnings(&reads, &warnings);
             warnings.clone_from(&reads.warnings);
             self.attempt(text, reads.revision).await;
-            // Render again after this delay, or sooner if a key or the template changes, or a failed install is due.
+            // Render again after this delay, or sooner if a key or the template changes, or a
+            // failed install is due.
             let delay = match &reads.error {
                 Some(error) if store::is_retryable(error) => backoff.next_pause(),
                 Some(_) => RENDER_INTERVAL / 6,
@@ -194,11 +212,13 @@ impl RenderLoop<'_> {
         }
     }
 
-    /// Installs the rendered text and reports the outcome. If rendering failed, only completes a pending reload. Text
-    /// whose install has failed is not tried again before its `retry_at`.
+    /// Installs the rendered text and reports the outcome. If rendering failed, only completes a
+    /// pending reload. Text whose install has failed is not tried again before its `retry_at`.
     async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
         let path = self.target.path.display();
-        let text = text.map_err(|reason| self.problem.set(format!("{path} was not updated: {reason}"))).ok();
+        let text = text
+            .map_err(|reason| self.problem.set(format!("{path} was not updated: {reason}")))
+            .ok();
         self.failed.take_if(|failed| failed.text != text);
         if self.failed.as_ref().is_some_and(|failed| Instant::now() < failed.retry_at) {
             return;
@@ -207,22 +227,26 @@ impl RenderLoop<'_> {
         match self.target.install(text.as_deref()).await {
             Ok(_) if text.is_none() => {}
             Ok(is_written) => {
-                // Report success after a problem, on the first success, and after a write. `|` runs both resets.
+                // Report success after a problem, on the first success, and after a write. `|` runs
+                // both resets.
                 if self.problem.clear() | std::mem::take(&mut self.is_first) | is_written {
                     errln!("{}", self.target.success_message(is_written, revision));
                 }
             }
             Err(reason) => {
                 self.problem.set(format!("{reason}. Retrying"));
-                self.failed =
-                    Some(FailedInstall { text, retry_at: Instant::now() + backoff.next_pause(), backoff });
+                self.failed = Some(FailedInstall {
+                    text,
+                    retry_at: Instant::now() + backoff.next_pause(),
+                    backoff,
+                });
             }
         }
     }
 }
 
-/// Waits until the keys must be read again. Returns true if they changed or their history was compacted, and false if
-/// the watch failed.
+/// Waits until the keys must be read again. Returns true if they changed or their history was
+/// compacted, and false if the watch failed.
 async fn keys_changed(client: &Client, reads: &ReadSet) -> bool {
     if reads.ranges.is_empty() {
         return pending().await;

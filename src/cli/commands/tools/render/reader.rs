@@ -1,5 +1,5 @@
-//! Reads the keys that a template requests, all at one revision, and records the ranges to watch. The reads block, so
-//! they run on the template's thread.
+//! Reads the keys that a template requests, all at one revision, and records the ranges to watch.
+//! The reads block, so they run on the template's thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,14 @@ pub(super) struct KeyReader {
 impl KeyReader {
     pub(super) fn new(client: Client) -> KeyReader {
         let reads = ReadSet::default();
-        KeyReader { client, values: BTreeMap::new(), bytes: 0, self_info: None, members: None, reads }
+        KeyReader {
+            client,
+            values: BTreeMap::new(),
+            bytes: 0,
+            self_info: None,
+            members: None,
+            reads,
+        }
     }
 
     pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, String> {
@@ -56,12 +63,16 @@ impl KeyReader {
     /// The names and values of the keys under a prefix. The names do not include the prefix.
     pub(super) fn read_strings(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
         let pairs = self.read_prefix(prefix)?;
-        pairs.iter().map(|(key, value)| Ok((utf8(key, &key[prefix.len()..])?, utf8(key, value)?))).collect()
+        pairs
+            .iter()
+            .map(|(key, value)| Ok((utf8(key, &key[prefix.len()..])?, utf8(key, value)?)))
+            .collect()
     }
 
     pub(super) fn read_prefix(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
         let range = KeyRange::prefix(prefix.as_bytes());
-        if !self.reads.ranges.iter().any(|read| read.intersection(&range).as_ref() == Some(&range)) {
+        if !self.reads.ranges.iter().any(|read| read.intersection(&range).as_ref() == Some(&range))
+        {
             self.read(range)?;
         }
         let from_prefix = self.values.range(Bytes::from(prefix)..);
@@ -71,16 +82,19 @@ impl KeyReader {
 
     /// Tells whether a member has this name. A client that may not list members gets `false`.
     pub(super) fn is_member(&mut self, name: &str) -> bool {
-        let list =
-            || block_on(self.client.member_list(&MemberListRequest::default())).map(|list| list.members);
+        let list = || {
+            block_on(self.client.member_list(&MemberListRequest::default()))
+                .map(|list| list.members)
+        };
         let names = || list().into_iter().flatten().map(|member| member.name).collect();
         self.members.get_or_insert_with(names).iter().any(|member| member == name)
     }
 
     /// Names the keys that a string probably came from, for a message.
     ///
-    /// Names up to three keys of the best rank: (0) the value equals the string or the key ends with it, (1) the value
-    /// is JSON that contains it as a string, (2) the key or value contains it.
+    /// Names up to three keys of the best rank: (0) the value equals the string or the key ends
+    /// with it, (1) the value is JSON that contains it as a string, (2) the key or value contains
+    /// it.
     pub(super) fn origin_of(&self, string: &str) -> Option<String> {
         let quoted = serde_json::Value::from(string).to_string();
         let is_in_json = |value| {
@@ -96,7 +110,8 @@ impl KeyReader {
         });
         let ranked = Vec::from_iter(ranked);
         let best = ranked.iter().map(|(rank, _)| *rank).min()?;
-        let keys = ranked.iter().filter(|(rank, _)| *rank == best).take(3).map(|(_, key)| go::quote(key));
+        let keys =
+            ranked.iter().filter(|(rank, _)| *rank == best).take(3).map(|(_, key)| go::quote(key));
         Some(format!("the key {}", Vec::from_iter(keys).join(" or ")))
     }
 
@@ -109,7 +124,8 @@ impl KeyReader {
                 let first = self.client.of(&self.client.options().endpoints[0]);
                 let body = block_on(first.page("GET", "/self"))
                     .map_err(|error| self.reads.record_error("self", error))?;
-                serde_json::from_str(&body).map_err(|error| format!("invalid /self response: {error}"))?
+                serde_json::from_str(&body)
+                    .map_err(|error| format!("invalid /self response: {error}"))?
             }
         };
         Ok(self.self_info.insert(info))
@@ -123,8 +139,11 @@ impl KeyReader {
             ));
         }
         let name = go::quote(&range.key);
-        let mut cursor = RangeCursor::new(&self.client, range_at(range.clone(), self.reads.revision));
-        while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.record_error(&name, error))? {
+        let mut cursor =
+            RangeCursor::new(&self.client, range_at(range.clone(), self.reads.revision));
+        while let Some(kv) =
+            block_on(cursor.next()).map_err(|error| self.reads.record_error(&name, error))?
+        {
             self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
             if self.bytes > BYTES_MAX {
                 let mib = BYTES_MAX >> 20;
@@ -147,5 +166,6 @@ impl ReadSet {
 }
 
 fn utf8(key: &[u8], bytes: &[u8]) -> Result<String, String> {
-    String::from_utf8(bytes.to_vec()).map_err(|_| format!("the key {} is not valid UTF-8", go::quote(key)))
+    String::from_utf8(bytes.to_vec())
+        .map_err(|_| format!("the key {} is not valid UTF-8", go::quote(key)))
 }

@@ -1,13 +1,17 @@
-//! Runs a check or reload command in a shell, with a time limit, and captures its output for error messages.
+//! Runs a check or reload command in a shell, with a time limit, and captures its output for error
+//! messages.
 
-use std::os::unix::{fs::FileExt as _, process::CommandExt as _};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
-use std::{fs::File, io, time::Duration};
+use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
-use solder_base::signal::unblock;
-use solder_base::{input::write_duration, signal::within};
+use solder_base::input::write_duration;
+use solder_base::signal::within;
 
 use crate::go;
 
@@ -25,13 +29,17 @@ pub(super) async fn run(line: &str, time_limit: Duration) -> Result<(), String> 
 
 async fn try_run(line: &str, time_limit: Duration) -> io::Result<Option<String>> {
     // Not a pipe: a daemon that the command starts would keep it open, or die when it is closed.
-    let output = File::from(memfd_create("output", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+    let output =
+        File::from(memfd_create("output", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]).env_remove("NOTIFY_SOCKET").process_group(0);
-    let mut child =
-        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(output.try_clone()?)
+        .stderr(output.try_clone()?)
+        .spawn()?;
     let group = Pid::from_child(&child);
-    let status = within(time_limit, unblock(move || child.wait())).await.transpose()?;
+    let status = within(time_limit, smol::unblock(move || child.wait())).await.transpose()?;
     if status.is_none() {
         kill_process_group(group, Signal::KILL)?;
     }
@@ -43,9 +51,14 @@ async fn try_run(line: &str, time_limit: Duration) -> io::Result<Option<String>>
         None => format!("was killed after {} (--time-limit)", write_duration(time_limit)),
     };
     let mut end = [0; REASON_BYTES_MAX as usize];
-    let read = output.read_at(&mut end, output.metadata()?.len().saturating_sub(REASON_BYTES_MAX))?;
+    let read =
+        output.read_at(&mut end, output.metadata()?.len().saturating_sub(REASON_BYTES_MAX))?;
     let end = String::from_utf8_lossy(&end[..read]);
     let lines: Vec<&str> = end.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let tail = lines.join("; ");
-    Ok(Some(if tail.is_empty() { outcome } else { format!("{outcome}: {}", tail.trim_end_matches('.')) }))
+    Ok(Some(if tail.is_empty() {
+        outcome
+    } else {
+        format!("{outcome}: {}", tail.trim_end_matches('.'))
+    }))
 }

@@ -1,18 +1,22 @@
 //! Renders a Jinja template, and explains its errors.
 
-use std::{fs, io, mem, path::Path};
+use std::path::Path;
+use std::{fs, io, mem};
 
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, syntax::SyntaxConfig};
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 use solder_base::input;
-use solder_base::signal::unblock;
 use solder_client::client::Client;
 
 use super::filters::{self, require_defined};
+use super::functions::RenderContext;
+use super::lines::Violation;
+use super::missing;
 use super::reader::{KeyReader, ReadSet};
-use super::{functions::RenderContext, lines::Violation, missing};
 use crate::{CliResult, go};
 
-/// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on the smallest board.
+/// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on
+/// the smallest board.
 const FUEL: u64 = 5_000_000;
 
 /// Limits the output, which is held in memory along with the old file.
@@ -27,7 +31,8 @@ pub(super) struct Rendered {
 }
 
 impl Rendered {
-    /// Returns the text. A transient read error is returned as a client error, so that the session can diagnose it.
+    /// Returns the text. A transient read error is returned as a client error, so that the session
+    /// can diagnose it.
     pub(super) fn into_text(self) -> CliResult<Vec<u8>> {
         match self.reads.error {
             Some(error) if error.is_transient() => Err(error.into()),
@@ -38,29 +43,38 @@ impl Rendered {
 
 pub(super) async fn render(path: &Path, is_strict: bool, client: &Client) -> Rendered {
     let (path, options) = (path.to_owned(), client.options().clone());
-    unblock(move || {
+    smol::unblock(move || {
         let context = RenderContext::new(KeyReader::new(Client::new(options).for_bulk_transfers()));
-        let text = read_source(&path).and_then(|template| render_checked(&template, is_strict, &context));
+        let text =
+            read_source(&path).and_then(|template| render_checked(&template, is_strict, &context));
         let reads = mem::take(&mut context.reader().reads);
         // A default in the template must not hide that a read has failed.
-        let text =
-            text.and_then(|text| reads.error.as_ref().map_or(Ok(text), |error| Err(error.to_string())));
+        let text = text
+            .and_then(|text| reads.error.as_ref().map_or(Ok(text), |error| Err(error.to_string())));
         Rendered { text: text.map_err(|reason| format!("{}: {reason}", path.display())), reads }
     })
     .await
 }
 
-/// Removes the byte order mark and the CRLF line endings of Windows editors, which most programs would reject.
+/// Removes the byte order mark and the CRLF line endings of Windows editors, which most programs
+/// would reject.
 fn read_source(path: &Path) -> Result<String, String> {
     let bytes = fs::read(path).map_err(|error| go::reason(&error))?;
     match str::from_utf8(&bytes) {
-        Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n")),
+        Ok(text) if !text.contains('\0') => {
+            Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
+        }
         _ => input::decode_text(&bytes),
     }
 }
 
-/// Renders the template, and rejects output in which a stored value adds lines. That check may render it a second time.
-fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> Result<Vec<u8>, String> {
+/// Renders the template, and rejects output in which a stored value adds lines. That check may
+/// render it a second time.
+fn render_checked(
+    template: &str,
+    is_strict: bool,
+    context: &RenderContext,
+) -> Result<Vec<u8>, String> {
     let text = render_once(template, context)
         .map_err(|error| explain(&error, template, &context.missing.unhandled()))?;
     let violation = context.lines.check(&text, is_strict, || render_once(template, context).ok());
@@ -69,12 +83,19 @@ fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> R
         Some(Violation::WithinLine(string)) => {
             (string, "that would land in the middle of a line", "`trim`, `json` or `raw`")
         }
-        Some(Violation::WholeLines(string)) => (string, "that --strict does not allow", "`indent` or `raw`"),
-        Some(Violation::Untraceable(string)) => {
-            (string, "that the template handles in a way that cannot be checked", "`lines` or `raw`")
+        Some(Violation::WholeLines(string)) => {
+            (string, "that --strict does not allow", "`indent` or `raw`")
         }
+        Some(Violation::Untraceable(string)) => (
+            string,
+            "that the template handles in a way that cannot be checked",
+            "`lines` or `raw`",
+        ),
     };
-    let origin = context.reader().origin_of(&string.to_string()).unwrap_or_else(|| "a JSON value".to_owned());
+    let origin = context
+        .reader()
+        .origin_of(&string.to_string())
+        .unwrap_or_else(|| "a JSON value".to_owned());
     Err(format!(
         "{origin} contains a line break or NUL {problem}. Correct the key, or use a filter such as {filters}"
     ))
@@ -83,7 +104,8 @@ fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> R
 fn render_once(template: &str, context: &RenderContext) -> Result<String, Error> {
     let mut jinja = Environment::new();
     // As in Ansible.
-    jinja.set_syntax(SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?);
+    jinja
+        .set_syntax(SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?);
     jinja.set_undefined_behavior(UndefinedBehavior::Strict);
     jinja.set_auto_escape_callback(|_| AutoEscape::None);
     let lines = context.lines.clone();
@@ -107,8 +129,12 @@ fn render_once(template: &str, context: &RenderContext) -> Result<String, Error>
 
 fn explain(error: &Error, template: &str, missing: &[String]) -> String {
     let reason = match (error.kind(), error.detail()) {
-        (ErrorKind::OutOfFuel, _) => "the template takes too many steps. Check its loops".to_owned(),
-        (ErrorKind::WriteFailure, _) => format!("the output is larger than {} MiB", OUTPUT_BYTES_MAX >> 20),
+        (ErrorKind::OutOfFuel, _) => {
+            "the template takes too many steps. Check its loops".to_owned()
+        }
+        (ErrorKind::WriteFailure, _) => {
+            format!("the output is larger than {} MiB", OUTPUT_BYTES_MAX >> 20)
+        }
         (ErrorKind::CannotUnpack, _) => {
             "cannot unpack. To get names and values, use keys('prefix/').items()".to_owned()
         }
@@ -116,7 +142,8 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> String {
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),
     };
-    let missing = Vec::from_iter(missing.iter().take(NAMED_KEYS_MAX).map(|key| go::quote(key.as_bytes())));
+    let missing =
+        Vec::from_iter(missing.iter().take(NAMED_KEYS_MAX).map(|key| go::quote(key.as_bytes())));
     let advice = if !missing.is_empty() {
         let keys = missing.join(", ");
         format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
@@ -126,7 +153,8 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> String {
         String::new()
     };
     let line = error.line().and_then(|number| {
-        let text: String = template.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
+        let text: String =
+            template.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
         Some(format!("line {number} (`{text}`): "))
     });
     format!("{}{reason}{advice}", line.unwrap_or_default())

@@ -8,9 +8,10 @@
 //!
 //! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
 //!
-//! A member is *needed* if there is no quorum without it. A member with a full disk that is not needed is *paused*
-//! instead: the leader sends it no entries. NOSPACE is also raised when the store reaches its quota, and CORRUPT when
-//! the members' checksums differ. `NodeId(0)` in a CORRUPT alarm means that no majority agrees on the data.
+//! A member is *needed* if there is no quorum without it. A member with a full disk that is not
+//! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
+//! store reaches its quota, and CORRUPT when the members' checksums differ. `NodeId(0)` in a
+//! CORRUPT alarm means that no majority agrees on the data.
 
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
 use solder_client::rpc::Condition;
@@ -21,7 +22,8 @@ use crate::member::engine::quota::Reserve;
 use crate::member::threads::reports::AppliedReport;
 
 impl Core {
-    /// Proposes the next alarm change, if one is due. Further changes wait until that one is applied.
+    /// Proposes the next alarm change, if one is due. Further changes wait until that one is
+    /// applied.
     pub(super) fn maybe_propose_alarm(&mut self) {
         if self.alarms.is_proposed {
             return;
@@ -36,11 +38,15 @@ impl Core {
     ///
     /// 1. Clear this member's NOSPACE alarm, if a full disk caused it and the disk has space again.
     /// 2. Raise NOSPACE for a needed member with a full disk.
-    /// 3. On the leader: clear any alarm of a removed member, or the NOSPACE alarm of a paused member.
+    /// 3. On the leader: clear any alarm of a removed member, or the NOSPACE alarm of a paused
+    ///    member.
     fn next_alarm_change(&self) -> Option<AlarmRequest> {
         let node = self.replica.node();
         let change = |action, member, kind| AlarmRequest { action, member, kind };
-        if self.alarms.is_for_full_disk && self.storage.quota.has_disk_space() && self.has_own_alarm() {
+        if self.alarms.is_for_full_disk
+            && self.storage.quota.has_disk_space()
+            && self.has_own_alarm()
+        {
             return Some(change(AlarmAction::Deactivate, self.id(), AlarmKind::NoSpace));
         }
         let is_raised = |id| self.alarms.active.contains(&(id, AlarmKind::NoSpace));
@@ -48,7 +54,8 @@ impl Core {
             return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
         }
         // Until the removal is applied, its entry may still be replaced.
-        let is_removed = |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
+        let is_removed =
+            |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
         let is_obsolete = |(id, kind): &&(NodeId, AlarmKind)| {
             is_removed(*id) || (*kind == AlarmKind::NoSpace && node.is_peer_paused(*id))
         };
@@ -71,18 +78,24 @@ impl Core {
     }
 
     pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
-        self.propose_internal(&Command::Alarm(AlarmRequest { action: AlarmAction::Activate, member, kind }));
+        self.propose_internal(&Command::Alarm(AlarmRequest {
+            action: AlarmAction::Activate,
+            member,
+            kind,
+        }));
     }
 
-    /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk) is not stored. If
-    /// the store is well below its quota, the cause was a full disk, and this member clears the alarm once it has free
-    /// space.
+    /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk)
+    /// is not stored. If the store is well below its quota, the cause was a full disk, and this
+    /// member clears the alarm once it has free space.
     pub(crate) fn adopt_alarm(&mut self) {
-        self.alarms.is_for_full_disk |= self.has_own_alarm() && !self.storage.quota.is_nearly_full();
+        self.alarms.is_for_full_disk |=
+            self.has_own_alarm() && !self.storage.quota.is_nearly_full();
     }
 
-    /// Takes the new list of alarms out of `report`, if it has one, and reacts to the changes. An alarm that arrives by
-    /// log replay or with a copy of the store may predate this process, so it is adopted.
+    /// Takes the new list of alarms out of `report`, if it has one, and reacts to the changes. An
+    /// alarm that arrives by log replay or with a copy of the store may predate this process, so it
+    /// is adopted.
     pub(super) fn apply_alarms(&mut self, report: &mut AppliedReport) {
         if let Some(alarms) = report.alarms.take() {
             let before = std::mem::replace(&mut self.alarms.active, alarms);
@@ -110,12 +123,15 @@ impl Core {
         }
     }
 
-    /// The active alarms, including those that the leader cannot commit because full disks block all writes.
+    /// The active alarms, including those that the leader cannot commit because full disks block
+    /// all writes.
     pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
         let node = self.replica.node();
-        let blocking = node.needed_despite_full().into_iter().filter(|_| node.is_blocked_by_full_disk());
         let blocking =
-            blocking.map(|id| (id, AlarmKind::NoSpace)).filter(|alarm| !self.alarms.active.contains(alarm));
+            node.needed_despite_full().into_iter().filter(|_| node.is_blocked_by_full_disk());
+        let blocking = blocking
+            .map(|id| (id, AlarmKind::NoSpace))
+            .filter(|alarm| !self.alarms.active.contains(alarm));
         self.alarms.active.iter().copied().chain(blocking).collect()
     }
 

@@ -1,26 +1,27 @@
-//! Runs autopilot: once a second, the leader checks the members and proposes at most one membership change.
+//! Runs autopilot: once a second, the leader checks the members and proposes at most one membership
+//! change.
 //!
-//! This module also tracks cluster formation. The cluster accepts no writes until all founding boards have joined.
+//! This module also tracks cluster formation. The cluster accepts no writes until all founding
+//! boards have joined.
 //!
-//! `Autopilot::advise` decides which members to promote, demote or remove. This file collects its input and acts on
-//! its advice.
-//! Besides the change, the advice lists the learners that must first get the CA key (which a voter needs to admit
-//! boards), the learners that must test their connections, and the reason for each member's role.
+//! `Autopilot::advise` decides which members to promote, demote or remove. This file collects its
+//! input and acts on its advice. Besides the change, the advice lists the learners that must first
+//! get the CA key (which a voter needs to admit boards), the learners that must test their
+//! connections, and the reason for each member's role.
 //!
-//! A *row* is a member's record in the member table. A member *has served* once it has run and published its name and
-//! the id of its data there. The cluster's row holds two settings that matter here: `voters_max` is 0 if autopilot is
-//! off, and `forming` is the number of founding boards, or 0 once the cluster has formed.
+//! A *row* is a member's record in the member table. A member *has served* once it has run and
+//! published its name and the id of its data there. The cluster's row holds two settings that
+//! matter here: `voters_max` is 0 if autopilot is off, and `forming` is the number of founding
+//! boards, or 0 once the cluster has formed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::time::{Duration, Instant};
 
-use solder_base::collections::VecMap;
-use solder_base::types::notes::UNREACHABLE;
-use solder_base::types::notes::WAITING_FOR;
+use solder_base::types::notes::{UNREACHABLE, WAITING_FOR};
 use solder_base::types::{
-    AutopilotChange, Bytes, Command, Error, MemberRow, MembershipChange, NodeId, Payload, RoleChange, Term,
-    scaled_timeout,
+    AutopilotChange, Bytes, Command, Error, MemberRow, MembershipChange, NodeId, Payload,
+    RoleChange, Term, scaled_timeout,
 };
 use solder_core::autopilot::{
     Advice, Autopilot, AutopilotSettings, Contact, MembershipStep, Observation, STABILIZATION_TIME,
@@ -31,7 +32,8 @@ use solder_core::replica::{Event, RequestResult};
 use super::{Append, Core, RequestWaiter, is_due};
 use crate::member::engine::role_times::issue_stamp;
 
-/// How often the leader checks the members. Boards fail on longer timescales, and each check costs CPU time.
+/// How often the leader checks the members. Boards fail on longer timescales, and each check costs
+/// CPU time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The default for the cluster setting `replace_after_s`.
@@ -40,7 +42,8 @@ pub(crate) const REPLACE_AFTER_S: u32 = 600;
 /// The feature level that introduced autopilot.
 pub(crate) const LEVEL: u32 = 2;
 
-/// If a learner cannot be given the CA key for this long, it is promoted anyway. Its vote matters more than the key.
+/// If a learner cannot be given the CA key for this long, it is promoted anyway. Its vote matters
+/// more than the key.
 const CA_KEY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// This member's state for autopilot.
@@ -62,8 +65,9 @@ pub(super) struct AutopilotState {
     /// The learners that must have the CA key before they become voters.
     awaiting_key: Vec<NodeId>,
     /// When each of those learners was first seen without the key in this term.
-    awaiting_key_since: VecMap<NodeId, Instant>,
-    /// Different boards that report the same hardware id. The leader proposes to clear the id in their rows.
+    awaiting_key_since: BTreeMap<NodeId, Instant>,
+    /// Different boards that report the same hardware id. The leader proposes to clear the id in
+    /// their rows.
     hardware_clashes: Vec<NodeId>,
     /// This board was a voter at the previous tick.
     was_voter: bool,
@@ -74,8 +78,8 @@ pub(super) struct AutopilotState {
 }
 
 impl AutopilotState {
-    /// `was_voter` is the role stored on disk. The caller passes it because the log may change the role before the
-    /// first tick.
+    /// `was_voter` is the role stored on disk. The caller passes it because the log may change the
+    /// role before the first tick.
     pub(super) fn new(was_voter: bool) -> AutopilotState {
         AutopilotState { was_voter, ..AutopilotState::default() }
     }
@@ -120,30 +124,34 @@ impl Core {
         self.is_leader() && self.member_table.cluster.voters_max > 0
     }
 
-    /// Returns whether it is time to check which peers are connected. A leader that runs autopilot skips this check,
-    /// because it can tell from the peers' responses.
+    /// Returns whether it is time to check which peers are connected. A leader that runs autopilot
+    /// skips this check, because it can tell from the peers' responses.
     pub(crate) fn is_link_check_due(&self) -> bool {
         !self.runs_autopilot() && self.has_others() && self.autopilot.is_due(Instant::now())
     }
 
-    /// Every member remembers how long the others have been connected, because it may be the next leader.
+    /// Every member remembers how long the others have been connected, because it may be the next
+    /// leader.
     pub(crate) fn record_connected(&mut self, connected: &[NodeId]) {
         let now = Instant::now();
         let node = self.replica.node();
-        let is_reachable = |id| id == node.id() || node.leader() == Some(id) || connected.contains(&id);
-        let members: Vec<_> = node.membership().members().map(|id| (id, is_reachable(id))).collect();
+        let is_reachable =
+            |id| id == node.id() || node.leader() == Some(id) || connected.contains(&id);
+        let members: Vec<_> =
+            node.membership().members().map(|id| (id, is_reachable(id))).collect();
         self.autopilot.checked_at = Some(now);
         let uptime = now.saturating_duration_since(self.peers.started_at);
         self.autopilot.autopilot.record_members(uptime, members);
     }
 
-    /// Asks autopilot for advice and acts on it. While the cluster is being founded, members need not be stable for a
-    /// while before they are promoted. Founding ends when the cluster has formed, all members are caught up, and
-    /// autopilot has nothing left to change.
+    /// Asks autopilot for advice and acts on it. While the cluster is being founded, members need
+    /// not be stable for a while before they are promoted. Founding ends when the cluster has
+    /// formed, all members are caught up, and autopilot has nothing left to change.
     fn check_members(&mut self, now: Instant) {
         self.autopilot.checked_at = Some(now);
         self.autopilot.is_founding |= self.member_table.cluster.forming > 0;
-        let (me, members, settings) = (self.id(), self.observe_members(now), self.autopilot_settings());
+        let (me, members, settings) =
+            (self.id(), self.observe_members(now), self.autopilot_settings());
         let uptime = now.saturating_duration_since(self.peers.started_at);
         let Advice { step, reasons, need_ca_key, to_test, distinct } =
             self.autopilot.autopilot.advise(uptime, &settings, me, &members);
@@ -179,7 +187,8 @@ impl Core {
         if self.is_leader() { &self.autopilot.awaiting_key } else { &[] }
     }
 
-    /// Records whether the member now has the CA key. If it does not, it moves to the end of the queue.
+    /// Records whether the member now has the CA key. If it does not, it moves to the end of the
+    /// queue.
     pub(crate) fn record_key_result(&mut self, id: NodeId, has_key: bool) {
         if has_key {
             self.autopilot.key_holders.insert(id);
@@ -200,7 +209,8 @@ impl Core {
         self.autopilot.can_send_key = can_send_key;
     }
 
-    /// Returns whether the member has the CA key, or there is no point in waiting for it any longer.
+    /// Returns whether the member has the CA key, or there is no point in waiting for it any
+    /// longer.
     fn has_key(&self, id: NodeId, now: Instant) -> bool {
         let autopilot = &self.autopilot;
         let is_late = |since: &Instant| now.saturating_duration_since(*since) >= CA_KEY_TIMEOUT;
@@ -221,14 +231,16 @@ impl Core {
         self.autopilot.hardware_clashes = distinct;
     }
 
-    /// Makes autopilot check the members at the next tick, because something it was waiting for has happened.
+    /// Makes autopilot check the members at the next tick, because something it was waiting for has
+    /// happened.
     pub(super) fn schedule_member_check(&mut self) {
         self.autopilot.checked_at = None;
     }
 
-    /// Describes each member as the leader sees it. Another member is reachable if it responds and its storage was not
-    /// rolled back (has not lost acknowledged writes). It is caught up if it is reachable, has served, and Raft
-    /// considers its log up to date. The leader itself is always both.
+    /// Describes each member as the leader sees it. Another member is reachable if it responds and
+    /// its storage was not rolled back (has not lost acknowledged writes). It is caught up if it is
+    /// reachable, has served, and Raft considers its log up to date. The leader itself is always
+    /// both.
     fn observe_members(&self, now: Instant) -> Vec<Observation> {
         let node = self.replica.node();
         let membership = node.membership();
@@ -243,7 +255,9 @@ impl Core {
                 hardware_id: row.map_or_else(Bytes::new, |row| row.board.clone()),
                 is_reachable,
                 is_caught_up: is_me
-                    || (is_reachable && row.is_some_and(MemberRow::has_served) && node.is_caught_up(id)),
+                    || (is_reachable
+                        && row.is_some_and(MemberRow::has_served)
+                        && node.is_caught_up(id)),
                 has_ca_key: self.has_key(id, now),
                 is_tested: self.is_test_done(id, now),
                 unreachable_peers: self.disconnected_from(id),
@@ -254,7 +268,8 @@ impl Core {
 
     fn autopilot_settings(&self) -> AutopilotSettings {
         let row = &self.member_table.cluster;
-        let replace_after_s = if row.replace_after_s == 0 { REPLACE_AFTER_S } else { row.replace_after_s };
+        let replace_after_s =
+            if row.replace_after_s == 0 { REPLACE_AFTER_S } else { row.replace_after_s };
         let stabilization = scaled_timeout(STABILIZATION_TIME);
         AutopilotSettings {
             voters_max: row.voters_max as usize,
@@ -272,11 +287,20 @@ impl Core {
         self.submit(RequestWaiter::Autopilot(step, why), event);
     }
 
-    /// Handles the result of a proposed change. A rejected change is reconsidered at the next check, a second later.
-    pub(super) fn handle_step_result(&mut self, step: MembershipStep, why: &str, answer: &RequestResult) {
-        if matches!(answer, RequestResult::Applied(_) | RequestResult::Refused(Error::MembershipBusy)) {
-            // Check again at the next tick, so that an even number of voters does not last. A learner that received its
-            // entries through a relay is ready after one round trip.
+    /// Handles the result of a proposed change. A rejected change is reconsidered at the next
+    /// check, a second later.
+    pub(super) fn handle_step_result(
+        &mut self,
+        step: MembershipStep,
+        why: &str,
+        answer: &RequestResult,
+    ) {
+        if matches!(
+            answer,
+            RequestResult::Applied(_) | RequestResult::Refused(Error::MembershipBusy)
+        ) {
+            // Check again at the next tick, so that an even number of voters does not last. A
+            // learner that received its entries through a relay is ready after one round trip.
             self.autopilot.checked_at = None;
         }
         if !matches!(answer, RequestResult::Applied(_)) {
@@ -291,8 +315,8 @@ impl Core {
         }
     }
 
-    /// Logs a warning if this board is no longer a voter. If the demotion arrived with a store transfer from the
-    /// leader, its reason is unknown.
+    /// Logs a warning if this board is no longer a voter. If the demotion arrived with a store
+    /// transfer from the leader, its reason is unknown.
     fn log_demotion(&mut self) {
         if self.autopilot.was_voter && self.is_learner(self.id()) {
             let why = match &*self.autopilot.demotion_reason {
@@ -308,7 +332,8 @@ impl Core {
     pub(super) fn record_demotion(&mut self, append: &Append) {
         let me = self.id();
         for entry in &append.entries {
-            if let Payload::Membership { change: MembershipChange::Demote(id), info, .. } = &entry.payload
+            if let Payload::Membership { change: MembershipChange::Demote(id), info, .. } =
+                &entry.payload
                 && *id == me
             {
                 self.autopilot.demotion_reason =
@@ -317,23 +342,28 @@ impl Core {
         }
     }
 
-    /// A member that has not responded to the leader for this long counts as unreachable (`Node::is_responsive`).
+    /// A member that has not responded to the leader for this long counts as unreachable
+    /// (`Node::is_responsive`).
     fn contact_timeout(&self) -> Duration {
         self.options.election * 2
     }
 
-    /// Returns whether this member became the leader so recently that the others may not have responded yet.
+    /// Returns whether this member became the leader so recently that the others may not have
+    /// responded yet.
     pub(crate) fn is_new_leader(&self) -> bool {
-        // `run_autopilot` records a new term only at the next tick. Until then, the leader counts as new.
+        // `run_autopilot` records a new term only at the next tick. Until then, the leader counts
+        // as new.
         let is_noticed = self.autopilot.term == self.leader_term();
-        let is_recent = self.autopilot.term_since.is_some_and(|at| at.elapsed() < self.contact_timeout());
+        let is_recent =
+            self.autopilot.term_since.is_some_and(|at| at.elapsed() < self.contact_timeout());
         self.is_leader() && (!is_noticed || is_recent)
     }
 
     /// The reason for each member's role, or `None` if this member is not the leader.
     ///
-    /// A new leader shows an unreachable member as pending, because it may not have responded yet. Notes on broken
-    /// links are appended to each reason, and the number of missing founding boards to the leader's own.
+    /// A new leader shows an unreachable member as pending, because it may not have responded yet.
+    /// Notes on broken links are appended to each reason, and the number of missing founding boards
+    /// to the leader's own.
     pub(crate) fn role_reasons(&self) -> Option<Vec<(NodeId, String)>> {
         let (note, is_new) = (self.formation_note(), self.is_new_leader());
         let why = |(id, why): &(NodeId, String)| {
@@ -350,7 +380,8 @@ impl Core {
         self.is_leader().then(|| contacts.collect())
     }
 
-    /// Says whether a member responds to this leader, in the form that `Contact::from_reason` reads.
+    /// Says whether a member responds to this leader, in the form that `Contact::from_reason`
+    /// reads.
     fn describe_contact(&self, id: NodeId) -> String {
         let role = if self.is_voter(id) { "voter" } else { "learner" };
         let responds = id == self.id() || self.replica.node().is_responsive(id);
@@ -363,13 +394,16 @@ impl Core {
         awaited.map(|(missing, size)| format!("{WAITING_FOR}{missing} more of {size} boards"))
     }
 
-    /// The autopilot settings of a board that founds a cluster alone. Returns `None` once the cluster has stored its
-    /// own.
+    /// The autopilot settings of a board that founds a cluster alone. Returns `None` once the
+    /// cluster has stored its own.
     pub(crate) fn pending_autopilot(&self) -> Option<AutopilotChange> {
-        self.options.autopilot.filter(|_| self.member_table.cluster.voters_max == 0 && self.is_alone())
+        self.options
+            .autopilot
+            .filter(|_| self.member_table.cluster.voters_max == 0 && self.is_alone())
     }
 
-    /// The next update that the leader has to propose, once all members support autopilot. In order of priority:
+    /// The next update that the leader has to propose, once all members support autopilot. In order
+    /// of priority:
     ///
     /// 1. Store the founder's autopilot settings.
     /// 2. Clear the hardware id (`board`) in the rows of different boards that report the same id.
@@ -390,13 +424,17 @@ impl Core {
         (forming > 0 && self.count_boards() >= forming).then_some(Command::Autopilot(change))
     }
 
-    /// Counts the boards that have served. Being admitted is not enough, because a board may never start, or may return
-    /// as a different member. Two members with the same hardware id count as two boards only while both are connected.
+    /// Counts the boards that have served. Being admitted is not enough, because a board may never
+    /// start, or may return as a different member. Two members with the same hardware id count as
+    /// two boards only while both are connected.
     fn count_boards(&self) -> u32 {
-        let (node, mut online_by_hardware_id) = (self.replica.node(), VecMap::<Bytes, u32>::new());
+        let (node, mut online_by_hardware_id) =
+            (self.replica.node(), BTreeMap::<Bytes, u32>::new());
         let mut without_hardware_id = 0;
         for id in node.membership().members() {
-            let Some(row) = self.member_table.row(id).filter(|row| row.has_served()) else { continue };
+            let Some(row) = self.member_table.row(id).filter(|row| row.has_served()) else {
+                continue;
+            };
             let is_online = id == node.id() || node.is_responsive(id);
             if row.board.is_empty() {
                 without_hardware_id += 1
@@ -404,10 +442,12 @@ impl Core {
                 *online_by_hardware_id.entry(row.board.clone()).or_default() += u32::from(is_online)
             }
         }
-        without_hardware_id + online_by_hardware_id.into_values().map(|online| online.max(1)).sum::<u32>()
+        without_hardware_id
+            + online_by_hardware_id.into_values().map(|online| online.max(1)).sum::<u32>()
     }
 
-    /// The number of missing founding boards, and their total number. Returns `None` once the cluster has formed.
+    /// The number of missing founding boards, and their total number. Returns `None` once the
+    /// cluster has formed.
     pub(crate) fn missing_boards(&self) -> Option<(u32, u32)> {
         let size = match self.pending_autopilot() {
             Some(change) => change.forming.unwrap_or(0),
@@ -416,8 +456,9 @@ impl Core {
         (size > 0).then(|| (size.saturating_sub(self.count_boards()), size))
     }
 
-    /// Returns whether this member's copy of the cluster's row can be trusted to say if the cluster is still forming. A
-    /// board that has just joined has no such row yet, so its feature level is 0.
+    /// Returns whether this member's copy of the cluster's row can be trusted to say if the cluster
+    /// is still forming. A board that has just joined has no such row yet, so its feature level
+    /// is 0.
     pub(crate) fn has_cluster_state(&self) -> bool {
         self.autopilot.has_cluster_state || self.member_table.cluster.level > 0
     }

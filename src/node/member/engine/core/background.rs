@@ -1,7 +1,7 @@
 //! The core's background work: lease expiry and catching up slow watchers. See also `alarms`.
 //!
-//! The *lessor* tracks leases, and expires them only while it is *promoted*, which it is on the leader. This file also
-//! records when each revision was created.
+//! The *lessor* tracks leases, and expires them only while it is *promoted*, which it is on the
+//! leader. This file also records when each revision was created.
 
 use std::time::Instant;
 
@@ -12,14 +12,16 @@ use super::{Core, RequestWaiter, command_name};
 use crate::member::engine::event_loop::{EngineRequest, Proposer};
 use crate::member::engine::revision_times::Freshness;
 use crate::member::threads::oneshot::{ResultSlot, Slot};
-use crate::member::threads::{store_thread::StoreJob, watch_feed::ScanQuery};
+use crate::member::threads::store_thread::StoreJob;
+use crate::member::threads::watch_feed::ScanQuery;
 
 impl Core {
-    /// Keeps the lessor promoted while this member is a serving leader, and proposes its due commands, such as revoking
-    /// expired leases.
+    /// Keeps the lessor promoted while this member is a serving leader, and proposes its due
+    /// commands, such as revoking expired leases.
     pub(super) fn drive_leases(&mut self) {
         let term = self.leader_term();
-        // The lessor is promoted only after a linearizable read has confirmed this member's leadership.
+        // The lessor is promoted only after a linearizable read has confirmed this member's
+        // leadership.
         if self.leases.set_leader_term(term) {
             self.submit_read(RequestWaiter::LeaseBarrier);
         }
@@ -29,9 +31,15 @@ impl Core {
     }
 
     pub(super) fn propose_lease(&mut self, command: Command, slot: Option<ResultSlot<()>>) {
-        assert!(self.is_supported_by_all(&command), "proposed {command:?}, which a member does not support");
+        assert!(
+            self.is_supported_by_all(&command),
+            "proposed {command:?}, which a member does not support"
+        );
         let data = command.encode();
-        self.submit(RequestWaiter::Lease(command, slot), |request| Event::Propose { request, data });
+        self.submit(RequestWaiter::Lease(command, slot), |request| Event::Propose {
+            request,
+            data,
+        });
     }
 
     pub(super) fn handle_lease_result(
@@ -40,7 +48,8 @@ impl Core {
         slot: Option<ResultSlot<()>>,
         answer: RequestResult,
     ) {
-        // The flag says whether the command reached the log. If it did, the lessor waits longer before it retries.
+        // The flag says whether the command reached the log. If it did, the lessor waits longer
+        // before it retries.
         match &answer {
             RequestResult::Refused(_) => self.leases.on_rejected(command, false),
             RequestResult::Applied(Outcome::Rejected(_)) => self.leases.on_rejected(command, true),
@@ -77,7 +86,10 @@ impl Core {
 
     /// Proposes a command for which no client waits.
     pub(super) fn propose_internal(&mut self, command: &Command) {
-        assert!(self.is_supported_by_all(command), "proposed {command:?}, which a member does not support");
+        assert!(
+            self.is_supported_by_all(command),
+            "proposed {command:?}, which a member does not support"
+        );
         let proposer = Proposer::new(command_name(command), Slot::new());
         self.handle_request(EngineRequest::Propose(command.encode(), proposer));
     }

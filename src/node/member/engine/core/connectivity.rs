@@ -1,5 +1,6 @@
-//! Finds out which voters can reach each other. The leader sees only its own connections, so the other members report
-//! theirs. A broken link names a peer that a member cannot reach. All messages are unsolicited replies (`UNSOLICITED`).
+//! Finds out which voters can reach each other. The leader sees only its own connections, so the
+//! other members report theirs. A broken link names a peer that a member cannot reach. All messages
+//! are unsolicited replies (`UNSOLICITED`).
 //!
 //! ```text
 //!   voter: cannot reach another voter  -- broken links ------> leader: warns operators
@@ -7,18 +8,17 @@
 //!   learner: has finished the test     -- broken links ------> leader: decides whether to promote it
 //! ```
 //!
-//! If all voters reach each other, nothing is sent. Otherwise a voter sends a report of less than 4 KB every 10
-//! seconds. Only a few learners are tested at a time, regardless of the cluster's size.
+//! If all voters reach each other, nothing is sent. Otherwise a voter sends a report of less than 4
+//! KB every 10 seconds. Only a few learners are tested at a time, regardless of the cluster's size.
 //!
-//! Reports and test requests both travel as `PeerResponse::Roles`, a list of member ids with a text each. In a report
-//! the text says why the peer is unreachable, and in a test request it is empty. The leader turns the reports into
-//! input for autopilot and into conditions (problems shown to operators), which also cover members that share a peer
-//! URL.
+//! Reports and test requests both travel as `PeerResponse::Roles`, a list of member ids with a text
+//! each. In a report the text says why the peer is unreachable, and in a test request it is empty.
+//! The leader turns the reports into input for autopilot and into conditions (problems shown to
+//! operators), which also cover members that share a peer URL.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use solder_base::collections::{Gather, VecMap};
 use solder_base::types::NodeId;
 use solder_client::rpc::{Condition, conditions};
 use solder_core::replica::{PeerMessage, PeerResponse, UNSOLICITED};
@@ -29,26 +29,30 @@ use crate::peer::PeerReachability;
 /// How long test connections are kept open.
 const TEST_DURATION: Duration = Duration::from_secs(30);
 
-/// A peer is reported once it has been unreachable for this long. A connection attempt takes equally long to time out.
+/// A peer is reported once it has been unreachable for this long. A connection attempt takes
+/// equally long to time out.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// How often voters check their connections. A learner under test checks at every tick, because the leader is waiting.
+/// How often voters check their connections. A learner under test checks at every tick, because the
+/// leader is waiting.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An unchanged report is repeated after this time.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a returning member needs to reconnect to the others: one retry delay, plus one attempt that was already in
-/// progress. Earlier reports still describe the time when it was offline.
+/// How long a returning member needs to reconnect to the others: one retry delay, plus one attempt
+/// that was already in progress. Earlier reports still describe the time when it was offline.
 const RECONNECTED_AFTER: Duration = Duration::from_secs(10);
 
 /// A report that is not repeated is dropped after this time.
 const REPORT_TTL: Duration = Duration::from_secs(30);
 
-/// A learner that does not respond within this time is promoted untested. Early builds of 0.1.0 never respond.
+/// A learner that does not respond within this time is promoted untested. Early builds of 0.1.0
+/// never respond.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The maximum number of broken links in a report. No cluster has more voters. Each reason is limited to one line.
+/// The maximum number of broken links in a report. No cluster has more voters. Each reason is
+/// limited to one line.
 const BROKEN_LINKS_MAX: usize = 16;
 const REASON_CHARS_MAX: usize = 200;
 
@@ -78,13 +82,14 @@ struct SentReport {
 /// The other members' reports to the leader.
 #[derive(Debug, Default)]
 pub(super) struct LinkReports {
-    by_member: VecMap<NodeId, (Instant, BrokenLinks)>,
+    by_member: BTreeMap<NodeId, (Instant, BrokenLinks)>,
     /// Since when this leader has been receiving responses from each member.
-    online_since: VecMap<NodeId, Instant>,
+    online_since: BTreeMap<NodeId, Instant>,
     /// Learners that were asked to test their connections, and when.
-    under_test: VecMap<NodeId, Instant>,
+    under_test: BTreeMap<NodeId, Instant>,
     requested_at: Option<Instant>,
-    /// The broken links that were logged. Only a new one triggers a warning, because logging wears out SD cards.
+    /// The broken links that were logged. Only a new one triggers a warning, because logging wears
+    /// out SD cards.
     warned: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -95,10 +100,10 @@ impl Core {
         self.test_peers(self.voters(), leader_requested);
     }
 
-    /// Starts a test of these peers, or extends the running test if it has the same peers. Setting `table_dirty` sends
-    /// the `peer` module a new member table, which makes it connect to them.
+    /// Starts a test of these peers, or extends the running test if it has the same peers. Setting
+    /// `table_dirty` sends the `peer` module a new member table, which makes it connect to them.
     fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, leader_requested: bool) {
-        let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).gather();
+        let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).collect();
         let now = Instant::now();
         let test = &mut self.peers.connection_test;
         (test.until, test.leader_requested) = (Some(now + TEST_DURATION), leader_requested);
@@ -112,7 +117,10 @@ impl Core {
     pub(super) fn end_connection_test(&mut self, now: Instant) {
         let test = &mut self.peers.connection_test;
         if test.until.is_some_and(|until| now >= until) {
-            *test = ConnectionTest { last_report: test.last_report.take(), ..ConnectionTest::default() };
+            *test = ConnectionTest {
+                last_report: test.last_report.take(),
+                ..ConnectionTest::default()
+            };
             self.peers.table_dirty = true;
         }
     }
@@ -126,16 +134,17 @@ impl Core {
         }
     }
 
-    /// Returns whether this peer is under test, so that its connection stays open even if there is nothing to send.
+    /// Returns whether this peer is under test, so that its connection stays open even if there is
+    /// nothing to send.
     pub(super) fn is_under_test(&self, id: NodeId) -> bool {
         self.peers.connection_test.peers.contains(&id)
     }
 
     /// Returns whether it is time to check which peers this member can reach. Called at each tick.
     ///
-    /// Only a member that follows a leader checks. It checks at every tick during a test that the leader requested.
-    /// Otherwise only voters check, every `CHECK_INTERVAL`, and only if there is a third voter besides them and the
-    /// leader. Returning true restarts the interval.
+    /// Only a member that follows a leader checks. It checks at every tick during a test that the
+    /// leader requested. Otherwise only voters check, every `CHECK_INTERVAL`, and only if there is
+    /// a third voter besides them and the leader. Returning true restarts the interval.
     pub(crate) fn is_link_report_due(&mut self) -> bool {
         let now = Instant::now();
         let follows_leader = self.leader().is_some_and(|leader| leader != self.id());
@@ -149,24 +158,30 @@ impl Core {
         is_needed
     }
 
-    /// Reports to the leader which voters, and which of the peers under test, this member cannot reach.
+    /// Reports to the leader which voters, and which of the peers under test, this member cannot
+    /// reach.
     ///
-    /// 1. A peer is relevant if it is under test, or if both it and this member are voters. The leader never is.
-    /// 2. In a test that the leader requested, the report waits until each relevant peer is connected or has been
-    ///    unreachable for `UNREACHABLE_AFTER`, but no longer than twice that time.
-    /// 3. A report that differs from the last one to this leader is sent immediately. An unchanged report is repeated
-    ///    every `REPORT_INTERVAL`.
+    /// 1. A peer is relevant if it is under test, or if both it and this member are voters. The
+    ///    leader never is.
+    /// 2. In a test that the leader requested, the report waits until each relevant peer is
+    ///    connected or has been unreachable for `UNREACHABLE_AFTER`, but no longer than twice that
+    ///    time.
+    /// 3. A report that differs from the last one to this leader is sent immediately. An unchanged
+    ///    report is repeated every `REPORT_INTERVAL`.
     /// 4. Outside such a test, an empty report is sent only to withdraw an earlier report.
     pub(crate) fn report_links(&mut self, links: &[PeerReachability]) {
         let (now, me) = (Instant::now(), self.id());
         let Some(leader) = self.leader() else { return };
         let is_voter = self.is_voter(me);
         let is_relevant = |id: NodeId| {
-            ![me, leader].contains(&id) && ((is_voter && self.is_voter(id)) || self.is_under_test(id))
+            ![me, leader].contains(&id)
+                && ((is_voter && self.is_voter(id)) || self.is_under_test(id))
         };
         let is_broken = |link: &&PeerReachability| link.tried_for >= Some(UNREACHABLE_AFTER);
         let has_result = |id: &NodeId| {
-            links.iter().any(|link| link.id == *id && (link.disconnected_for.is_none() || is_broken(&link)))
+            links
+                .iter()
+                .any(|link| link.id == *id && (link.disconnected_for.is_none() || is_broken(&link)))
         };
         let test = &self.peers.connection_test;
         let leader_test_started_at = test.started_at.filter(|_| test.leader_requested);
@@ -176,7 +191,8 @@ impl Core {
             return;
         }
         let broken = links.iter().filter(|link| is_relevant(link.id)).filter(is_broken);
-        let describe = |link: &PeerReachability| (link.id, truncate_reason(&self.describe_unreachable(link)));
+        let describe =
+            |link: &PeerReachability| (link.id, truncate_reason(&self.describe_unreachable(link)));
         let broken: BrokenLinks = broken.take(BROKEN_LINKS_MAX).map(describe).collect();
         let ids: Vec<NodeId> = broken.iter().map(|(id, _)| *id).collect();
         let has_nothing_to_report = ids.is_empty() && leader_test_started_at.is_none();
@@ -188,14 +204,20 @@ impl Core {
             None => has_nothing_to_report,
         };
         if !skips_report {
-            self.peers.connection_test.last_report = Some(SentReport { at: now, to: leader, broken: ids });
+            self.peers.connection_test.last_report =
+                Some(SentReport { at: now, to: leader, broken: ids });
             self.send_link_message(leader, broken);
         }
     }
 
     fn send_link_message(&mut self, to: NodeId, broken: BrokenLinks) {
         let (from, response) = (self.id(), PeerResponse::Roles(broken));
-        self.outbox.to_peers.push(PeerMessage::Response { from, to, number: UNSOLICITED, response });
+        self.outbox.to_peers.push(PeerMessage::Response {
+            from,
+            to,
+            number: UNSOLICITED,
+            response,
+        });
     }
 
     /// Handles a report (on the leader) or a test request from the leader (on any other member).
@@ -216,11 +238,12 @@ impl Core {
         }
     }
 
-    /// On the leader: asks these learners to test their connections to the voters and to each other. The voters are
-    /// asked to connect to the learners too, because a voter behind NAT can dial but cannot be dialled.
+    /// On the leader: asks these learners to test their connections to the voters and to each
+    /// other. The voters are asked to connect to the learners too, because a voter behind NAT can
+    /// dial but cannot be dialled.
     ///
-    /// The request goes out immediately if one of the learners is new, and is otherwise repeated every
-    /// `UNREACHABLE_AFTER`. Learners that are not in the list are no longer under test.
+    /// The request goes out immediately if one of the learners is new, and is otherwise repeated
+    /// every `UNREACHABLE_AFTER`. Learners that are not in the list are no longer under test.
     pub(super) fn request_link_tests(&mut self, learners: &[NodeId], now: Instant) {
         let reports = &mut self.peers.link_reports;
         let is_new = !learners.iter().all(|id| reports.under_test.contains_key(id));
@@ -228,11 +251,13 @@ impl Core {
         learners.iter().for_each(|id| {
             reports.under_test.entry(*id).or_insert(now);
         });
-        if learners.is_empty() || !(is_new || is_due(reports.requested_at, UNREACHABLE_AFTER, now)) {
+        if learners.is_empty() || !(is_new || is_due(reports.requested_at, UNREACHABLE_AFTER, now))
+        {
             return;
         }
         reports.requested_at = Some(now);
-        let peers: Vec<NodeId> = self.voters().into_iter().chain(learners.iter().copied()).collect();
+        let peers: Vec<NodeId> =
+            self.voters().into_iter().chain(learners.iter().copied()).collect();
         let me = self.id();
         for tester in peers.iter().filter(|id| **id != me) {
             let others = peers.iter().filter(|id| *id != tester);
@@ -245,7 +270,8 @@ impl Core {
         self.peers.link_reports = LinkReports::default();
     }
 
-    /// Returns whether the learner has reported its test result, or has not responded within `TEST_TIMEOUT`.
+    /// Returns whether the learner has reported its test result, or has not responded within
+    /// `TEST_TIMEOUT`.
     pub(super) fn is_test_done(&self, id: NodeId, now: Instant) -> bool {
         let reports = &self.peers.link_reports;
         let Some(&requested_at) = reports.under_test.get(&id) else { return false };
@@ -253,22 +279,28 @@ impl Core {
         has_reported || is_due(Some(requested_at), TEST_TIMEOUT, now)
     }
 
-    /// The peers that a member has last reported as unreachable. Members that this leader does not reach either are
-    /// left out.
+    /// The peers that a member has last reported as unreachable. Members that this leader does not
+    /// reach either are left out.
     fn broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let node = self.replica.node();
         let is_online = move |id: NodeId| node.membership().contains(id) && node.is_responsive(id);
         let report = self.peers.link_reports.by_member.get(&id);
         let report = report.filter(|(at, _)| at.elapsed() < REPORT_TTL && is_online(id));
-        report.into_iter().flat_map(|(_, broken)| broken).filter(move |(other, _)| is_online(*other))
+        report
+            .into_iter()
+            .flat_map(|(_, broken)| broken)
+            .filter(move |(other, _)| is_online(*other))
     }
 
-    /// Like `broken_links`, but for display to operators. Omits links of members that have just come back online.
+    /// Like `broken_links`, but for display to operators. Omits links of members that have just
+    /// come back online.
     fn lasting_broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let reported_at = self.peers.link_reports.by_member.get(&id).map(|(at, _)| *at);
         let was_online = move |member: NodeId| {
             let times = self.peers.link_reports.online_since.get(&member).zip(reported_at);
-            times.is_some_and(|(since, at)| at.saturating_duration_since(*since) >= RECONNECTED_AFTER)
+            times.is_some_and(|(since, at)| {
+                at.saturating_duration_since(*since) >= RECONNECTED_AFTER
+            })
         };
         self.broken_links(id).filter(move |(other, _)| was_online(id) && was_online(*other))
     }
@@ -277,18 +309,22 @@ impl Core {
     pub(super) fn disconnected_from(&self, id: NodeId) -> Vec<NodeId> {
         let reporters = self.peers.link_reports.by_member.keys().copied();
         let by_others = reporters.filter(|by| self.broken_links(*by).any(|(peer, _)| *peer == id));
-        let broken: BTreeSet<_> = self.broken_links(id).map(|(peer, _)| *peer).chain(by_others).gather();
+        let broken: BTreeSet<_> =
+            self.broken_links(id).map(|(peer, _)| *peer).chain(by_others).collect();
         broken.into_iter().collect()
     }
 
-    /// Notes about a member's connections, such as `cannot reach attic (10.0.0.3:2380, timed out, for 40 s)`. Also
-    /// notes whether other members have the same peer URL.
+    /// Notes about a member's connections, such as
+    /// `cannot reach attic (10.0.0.3:2380, timed out, for 40 s)`. Also notes whether other members
+    /// have the same peer URL.
     pub(super) fn link_notes(&self, id: NodeId) -> Vec<String> {
-        let describe = |(peer, reason): &(NodeId, String)| format!("{} ({reason})", self.display_name(*peer));
+        let describe =
+            |(peer, reason): &(NodeId, String)| format!("{} ({reason})", self.display_name(*peer));
         let broken: Vec<String> = self.lasting_broken_links(id).map(describe).collect();
         let broken = (!broken.is_empty()).then(|| format!("cannot reach {}", broken.join(", ")));
         let shared = self.shared_peer_url(id);
-        let shared = shared.map(|(url, others)| format!("has the same peer URL ({url}) as {others}"));
+        let shared =
+            shared.map(|(url, others)| format!("has the same peer URL ({url}) as {others}"));
         broken.into_iter().chain(shared).collect()
     }
 
@@ -307,11 +343,11 @@ impl Core {
 
     /// The problems with the links between all members.
     ///
-    /// There is one condition for each shared peer URL, and one for all broken links together. Links reported by a
-    /// member with a shared URL are left out.
+    /// There is one condition for each shared peer URL, and one for all broken links together.
+    /// Links reported by a member with a shared URL are left out.
     pub(super) fn link_conditions(&self) -> Vec<Condition> {
         let members = || self.membership().members();
-        let mut shared = VecMap::<&str, Vec<String>>::new();
+        let mut shared = BTreeMap::<&str, Vec<String>>::new();
         for (id, (url, _)) in members().filter_map(|id| Some((id, self.shared_peer_url(id)?))) {
             shared.entry(url).or_default().push(self.display_name(id));
         }
@@ -322,11 +358,16 @@ impl Core {
                  NAME --peer-urls=URL`, or set --initial-advertise-peer-urls at the first start",
             )
         });
-        let broken = members().flat_map(|id| self.lasting_broken_links(id).map(move |peer| (id, peer)));
+        let broken =
+            members().flat_map(|id| self.lasting_broken_links(id).map(move |peer| (id, peer)));
         let broken = broken.filter(|(id, _)| self.shared_peer_url(*id).is_none());
         let broken: Vec<String> = broken
             .map(|(id, (peer, reason))| {
-                format!("{} cannot reach {} ({reason})", self.display_name(id), self.display_name(*peer))
+                format!(
+                    "{} cannot reach {} ({reason})",
+                    self.display_name(id),
+                    self.display_name(*peer)
+                )
             })
             .collect();
         let broken = (!broken.is_empty()).then(|| {
@@ -340,9 +381,11 @@ impl Core {
     }
 
     fn warn_broken_links(&mut self) {
-        let pairs =
-            |by: NodeId| self.lasting_broken_links(by).map(move |(peer, _)| (by.min(*peer), by.max(*peer)));
-        let broken: BTreeSet<_> = self.peers.link_reports.by_member.keys().copied().flat_map(pairs).gather();
+        let pairs = |by: NodeId| {
+            self.lasting_broken_links(by).map(move |(peer, _)| (by.min(*peer), by.max(*peer)))
+        };
+        let broken: BTreeSet<_> =
+            self.peers.link_reports.by_member.keys().copied().flat_map(pairs).collect();
         if !broken.is_subset(&self.peers.link_reports.warned) {
             self.link_conditions().iter().for_each(|note| log::warn!("{note}"));
             self.peers.link_reports.warned.extend(broken);

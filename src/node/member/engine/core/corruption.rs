@@ -1,14 +1,15 @@
-//! Handles a checksum mismatch between members. It raises the CORRUPT alarm, and a member that differs from the
-//! majority rejects all requests.
+//! Handles a checksum mismatch between members. It raises the CORRUPT alarm, and a member that
+//! differs from the majority rejects all requests.
 //!
-//! Checksums are exchanged after each compaction. If no majority agrees, no single member can be blamed, and the leader
-//! raises the alarm for `NodeId(0)`, which stands for the whole cluster.
+//! Checksums are exchanged after each compaction. If no majority agrees, no single member can be
+//! blamed, and the leader raises the alarm for `NodeId(0)`, which stands for the whole cluster.
 
 use solder_base::types::{AlarmKind, NodeId, Revision};
 use solder_core::replica::{DigestScope, PeerMessage};
 
 use super::{Core, Event, RequestWaiter};
-use crate::member::{engine::checksums::Verdict, threads::oneshot::Slot};
+use crate::member::engine::checksums::Verdict;
+use crate::member::threads::oneshot::Slot;
 
 impl Core {
     /// Called when a compaction has been applied here.
@@ -20,8 +21,8 @@ impl Core {
         self.alarms.checksum_revision = Some(revision);
     }
 
-    /// Called when the alarms may have changed. An alarm about this member survives restarts until an operator clears
-    /// it.
+    /// Called when the alarms may have changed. An alarm about this member survives restarts until
+    /// an operator clears it.
     pub(crate) fn apply_corrupt_alarm(&mut self, alarms_before: &[(NodeId, AlarmKind)]) {
         let own = (self.id(), AlarmKind::Corrupt);
         // The pair says whether this member had the alarm before, and whether it has the alarm now.
@@ -39,12 +40,19 @@ impl Core {
         }
     }
 
-    /// Compares this member's checksum with the voters' checksums. Only voters send theirs, because no others count.
+    /// Compares this member's checksum with the voters' checksums. Only voters send theirs, because
+    /// no others count.
     pub(crate) fn broadcast_checksum(&mut self, subject: DigestScope, hash: u32) {
         let from = self.id();
         let is_voter = self.is_voter(from);
-        let others = self.replica.node().membership().members().filter(|id| is_voter && *id != from);
-        self.outbox.to_peers.extend(others.map(|to| PeerMessage::Digest { from, to, of: subject, hash }));
+        let others =
+            self.replica.node().membership().members().filter(|id| is_voter && *id != from);
+        self.outbox.to_peers.extend(others.map(|to| PeerMessage::Digest {
+            from,
+            to,
+            of: subject,
+            hash,
+        }));
         self.receive_checksum(subject, from, hash);
     }
 
@@ -73,8 +81,8 @@ impl Core {
         }
     }
 
-    /// Refuses all requests from now on. Watches end with an error, since they might report changes that never
-    /// happened.
+    /// Refuses all requests from now on. Watches end with an error, since they might report changes
+    /// that never happened.
     fn mark_corrupt(&mut self) {
         self.alarms.is_corrupt = true;
         self.watches.wake_all();

@@ -1,13 +1,14 @@
-//! Reports members whose disk is nearly full: in the log, in the status, and in the error for a rejected write.
+//! Reports members whose disk is nearly full: in the log, in the status, and in the error for a
+//! rejected write.
 //!
-//! The leader pauses replication to such a member, and the others continue without it (see `raft::disk_space`).
-//! An alarm is raised only if the cluster needs that member (see `alarms`).
+//! The leader pauses replication to such a member, and the others continue without it (see
+//! `raft::disk_space`). An alarm is raised only if the cluster needs that member (see `alarms`).
 
 use std::collections::BTreeSet;
 
-use solder_base::collections::Gather;
 use solder_base::types::{AlarmKind, NodeId};
-use solder_client::rpc::{Condition, conditions::DISK_FULL};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::DISK_FULL;
 use solder_core::replica::Event;
 
 use super::Core;
@@ -25,7 +26,7 @@ impl Core {
     pub(super) fn log_paused_members(&mut self) {
         let node = self.replica.node();
         let is_paused = |id: &NodeId| self.is_leader() && node.is_peer_paused(*id);
-        let paused: BTreeSet<NodeId> = node.membership().members().filter(is_paused).gather();
+        let paused: BTreeSet<NodeId> = node.membership().members().filter(is_paused).collect();
         if paused == self.storage.paused_members {
             return;
         }
@@ -40,27 +41,36 @@ impl Core {
 
     pub(super) fn paused_condition(&self, id: NodeId) -> Condition {
         let member = self.describe_member(id);
-        let details = format!("the disk of {member} is full, so the cluster continues without that member");
+        let details =
+            format!("the disk of {member} is full, so the cluster continues without that member");
         let fix = "free some space on that board. It then catches up automatically";
         self.attribute_to(id, DISK_FULL.with(details, fix))
     }
 
-    /// Returns a condition if this board's disk is full. The board may then never receive the entries that a request
-    /// waits for.
+    /// Returns a condition if this board's disk is full. The board may then never receive the
+    /// entries that a request waits for.
     pub(crate) fn disk_full_condition(&self) -> Option<Condition> {
         (!self.storage.quota.has_disk_space()).then(|| {
             let name = &self.options.name;
-            let details =
-                format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
+            let details = format!(
+                "the disk of this board ({name}) is full, so it rejects puts and may miss changes"
+            );
             let alternative = if self.has_others() { ", or use another member" } else { "" };
             DISK_FULL.with(details, format!("free some space on this board{alternative}"))
         })
     }
 
-    /// Explains a NOSPACE error: lists the active NOSPACE alarms, or reports this board's full disk.
+    /// Explains a NOSPACE error: lists the active NOSPACE alarms, or reports this board's full
+    /// disk.
     pub(crate) fn explain_no_space(&self) -> Option<String> {
-        let alarms = self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
-        let alarms: Vec<String> = alarms.map(|alarm| self.alarm_condition(alarm).to_string()).collect();
-        Some(if alarms.is_empty() { self.disk_full_condition()?.to_string() } else { alarms.join("; ") })
+        let alarms =
+            self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
+        let alarms: Vec<String> =
+            alarms.map(|alarm| self.alarm_condition(alarm).to_string()).collect();
+        Some(if alarms.is_empty() {
+            self.disk_full_condition()?.to_string()
+        } else {
+            alarms.join("; ")
+        })
     }
 }

@@ -1,11 +1,14 @@
-//! `Core`: the engine's state, and the work of one turn of the event loop. It feeds events to the replica, queues the
-//! replica's effects for the threads, and delivers its results to the waiting requests.
+//! `Core`: the engine's state, and the work of one turn of the event loop. It feeds events to the
+//! replica, queues the replica's effects for the threads, and delivers its results to the waiting
+//! requests.
 //!
-//! `event_loop` owns the tasks, wakers and threads. `background` contains the work that no request triggers.
+//! `event_loop` owns the tasks, wakers and threads. `background` contains the work that no request
+//! triggers.
 //!
-//! The *replica* is the Raft state machine, and does no I/O. The WAL thread writes the log. The store thread applies
-//! entries in memory, where they are *pending changes* until a *flush* writes them to the database. The *lessor* tracks
-//! lease expiry. A *pin* keeps compaction from removing history that a response still has to read.
+//! The *replica* is the Raft state machine, and does no I/O. The WAL thread writes the log. The
+//! store thread applies entries in memory, where they are *pending changes* until a *flush* writes
+//! them to the database. The *lessor* tracks lease expiry. A *pin* keeps compaction from removing
+//! history that a response still has to read.
 
 mod admission;
 mod alarms;
@@ -25,21 +28,25 @@ mod tests;
 pub(crate) mod trace;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::mem;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{mem, rc::Rc};
 
 use solder_base::types::{
-    AlarmKind, AuthState, ClusterId, Command, Error, Index, MemberRow, Membership, NodeId, Outcome, ROOT,
-    Revision, Term,
+    AlarmKind, AuthState, ClusterId, Command, Error, Index, MemberRow, Membership, NodeId, Outcome,
+    ROOT, Revision, Term,
 };
+use solder_core::autopilot::MembershipStep;
+use solder_core::raft::Role;
 use solder_core::replica::{
     Append, DigestScope, Effect, Event, PeerMessage, Replica, RequestId, RequestResult,
 };
-use solder_core::{autopilot::MembershipStep, raft::Role, store::Store};
+use solder_core::store::Store;
 
+use self::autopilot::AutopilotState;
 use self::connectivity::{ConnectionTest, LinkReports};
+use self::progress::Transfers;
 use self::stages::{RequestTimings, Stage};
-use self::{autopilot::AutopilotState, progress::Transfers};
 use super::checksums::Checksums;
 use super::event_loop::{EngineRequest, FatalError, Proposer};
 use super::handle::Applied;
@@ -51,11 +58,14 @@ use super::revision_times::RevisionTimes;
 use super::timeout_advice::TimeoutAdvisor;
 use super::token_cache::TokenCache;
 use super::watches::Watches;
-use crate::member::board::{data_dir::Identity, options::Options};
+use crate::member::board::data_dir::Identity;
+use crate::member::board::options::Options;
 use crate::member::threads::oneshot::{Query, ResultSlot};
+use crate::member::threads::pins::HistoryPin;
 use crate::member::threads::reports::{AppliedReport, ThreadReport};
 use crate::member::threads::store_thread::{StoreJob, revision_to_pin};
-use crate::member::threads::{pins::HistoryPin, token_feed::TokenRow, wal_thread::WalJob};
+use crate::member::threads::token_feed::TokenRow;
+use crate::member::threads::wal_thread::WalJob;
 use crate::peer::PeerEvent;
 
 /// The recipient of the replica's result for a request.
@@ -106,8 +116,9 @@ pub(crate) struct StorageState {
     paused_members: BTreeSet<NodeId>,
     revision_times: RevisionTimes,
     transfers: Transfers,
-    /// This board's storage had lost acknowledged writes and has now caught up. The event loop must then reset the list
-    /// of recent process starts in `member.toml`, by which peers detect such a loss.
+    /// This board's storage had lost acknowledged writes and has now caught up. The event loop must
+    /// then reset the list of recent process starts in `member.toml`, by which peers detect such a
+    /// loss.
     pub(super) rollback_repaired: bool,
     /// When the WAL and store threads were last pinged.
     last_ping: Instant,
@@ -136,7 +147,8 @@ struct PeerState {
 pub(crate) struct LogProgress {
     /// The first index after the entries that the log held when this process started.
     pub(crate) replay_until: Index,
-    /// The last entry that was known to be committed before the start: reads wait until it is applied.
+    /// The last entry that was known to be committed before the start: reads wait until it is
+    /// applied.
     pub(super) serves_from: Index,
     pub(crate) applied: Index,
     pub(crate) flushed: Index,
@@ -338,9 +350,13 @@ impl Core {
         self.replica.node().role() == Role::Leader
     }
 
-    /// Handles everything that has arrived since the previous turn: the tick, peer events, thread reports and requests,
-    /// in that order. The resulting jobs and messages are left in `outbox`.
-    pub(crate) fn turn(&mut self, ticked: bool, requests: Vec<EngineRequest>) -> Result<(), FatalError> {
+    /// Handles everything that has arrived since the previous turn: the tick, peer events, thread
+    /// reports and requests, in that order. The resulting jobs and messages are left in `outbox`.
+    pub(crate) fn turn(
+        &mut self,
+        ticked: bool,
+        requests: Vec<EngineRequest>,
+    ) -> Result<(), FatalError> {
         if ticked {
             self.tick();
         }
@@ -358,13 +374,16 @@ impl Core {
         Ok(())
     }
 
-    /// While the log is being replayed, returns the applied index and the index that must be applied before reads are
-    /// served. Waiting ensures that the member never serves older data than it did before the restart.
+    /// While the log is being replayed, returns the applied index and the index that must be
+    /// applied before reads are served. Waiting ensures that the member never serves older data
+    /// than it did before the restart.
     ///
-    /// Returns `None` once replay is complete, or while the member is receiving a store, which replaces its data.
+    /// Returns `None` once replay is complete, or while the member is receiving a store, which
+    /// replaces its data.
     pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
         let LogProgress { applied, serves_from, .. } = self.storage.progress;
-        (applied < serves_from && !self.replica.node().is_catching_up()).then_some((applied, serves_from))
+        (applied < serves_from && !self.replica.node().is_catching_up())
+            .then_some((applied, serves_from))
     }
 
     fn leader_term(&self) -> Option<Term> {
@@ -377,13 +396,15 @@ impl Core {
         lease.into_iter().chain(watch).min().map(|moment| self.leases.to_instant(moment))
     }
 
-    /// Advances Raft's clock, rejects deferred writes that have timed out, and runs the periodic checks.
+    /// Advances Raft's clock, rejects deferred writes that have timed out, and runs the periodic
+    /// checks.
     fn tick(&mut self) {
         let now = Instant::now();
         self.step(Event::Corrupt(self.alarms.is_corrupt));
         self.step(Event::Tick);
-        while let Some(EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer)) =
-            self.requests.deferred.front()
+        while let Some(
+            EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer),
+        ) = self.requests.deferred.front()
             && now.saturating_duration_since(proposer.submitted_at) >= self.options.request_timeout
         {
             reject_overloaded(self.requests.deferred.pop_front().expect("the queue is not empty"));
@@ -396,7 +417,8 @@ impl Core {
             self.outbox.to_wal.push(WalJob::Ping);
             self.outbox.to_store.push(StoreJob::Ping);
         }
-        // The flush has not freed WAL space in time (see `set_wal_space`), so the replica must reject proposals.
+        // The flush has not freed WAL space in time (see `set_wal_space`), so the replica must
+        // reject proposals.
         if self.storage.wal_low_since.take_if(|since| now - *since >= FLUSH_GRACE).is_some() {
             self.step(Event::WalSpace(false));
         }
@@ -411,11 +433,15 @@ impl Core {
     }
 
     fn handle_request(&mut self, incoming: EngineRequest) {
-        let is_write = matches!(incoming, EngineRequest::Propose(..) | EngineRequest::ChangeMembers(..));
+        let is_write =
+            matches!(incoming, EngineRequest::Propose(..) | EngineRequest::ChangeMembers(..));
         match incoming {
             _ if is_write && !self.storage.store_has_space => self.defer(incoming),
             EngineRequest::Propose(data, proposer) => {
-                self.submit(RequestWaiter::Proposal(proposer), |request| Event::Propose { request, data });
+                self.submit(RequestWaiter::Proposal(proposer), |request| Event::Propose {
+                    request,
+                    data,
+                });
             }
             EngineRequest::Read(query) if !self.can_read_locally() => {
                 self.submit_read(RequestWaiter::Read(query, Instant::now()))
@@ -435,7 +461,10 @@ impl Core {
                 }
             }
             EngineRequest::TransferLeader(to, slot) => {
-                self.submit(RequestWaiter::Done(slot), |request| Event::TransferLeader { request, to });
+                self.submit(RequestWaiter::Done(slot), |request| Event::TransferLeader {
+                    request,
+                    to,
+                });
             }
             EngineRequest::Lease(command, slot) => self.propose_lease(command, Some(slot)),
             EngineRequest::Store(job) => self.outbox.to_store.push(job),
@@ -447,13 +476,13 @@ impl Core {
         }
     }
 
-    /// Returns whether linearizable reads can skip Raft because this is the only member. Reads then need not wait for
-    /// committed entries that cannot be applied while the disk is full.
+    /// Returns whether linearizable reads can skip Raft because this is the only member. Reads then
+    /// need not wait for committed entries that cannot be applied while the disk is full.
     ///
-    /// This is safe because a sole member has applied every acknowledged write. No other member could have acknowledged
-    /// one, and once an entry of the current term is applied, so are all entries of earlier terms. A removed member may
-    /// have acknowledged writes before its removal, so its row must be gone too, which happens when the removal is
-    /// applied.
+    /// This is safe because a sole member has applied every acknowledged write. No other member
+    /// could have acknowledged one, and once an entry of the current term is applied, so are all
+    /// entries of earlier terms. A removed member may have acknowledged writes before its removal,
+    /// so its row must be gone too, which happens when the removal is applied.
     fn can_read_locally(&self) -> bool {
         let node = self.replica.node();
         self.is_alone()
@@ -489,7 +518,10 @@ impl Core {
         let stage = Stage::ended_by(&event);
         self.requests.timings.ending = stage;
         let effects = self.replica.handle(event);
-        self.requests.traces.iter().for_each(|trace| trace.borrow_mut().observe(self, &effects, stage));
+        self.requests
+            .traces
+            .iter()
+            .for_each(|trace| trace.borrow_mut().observe(self, &effects, stage));
         effects.into_iter().for_each(|effect| self.execute(effect));
         let leader = self.leader();
         if leader != self.peers.known_leader {
@@ -521,7 +553,9 @@ impl Core {
                 self.step(Event::Transfer(done));
             }
             ThreadReport::TransferDiskFull(command) => self.storage.transfers.on_disk_full(command),
-            ThreadReport::QueryResults(results) => results.iter().for_each(|result| result.deliver()),
+            ThreadReport::QueryResults(results) => {
+                results.iter().for_each(|result| result.deliver())
+            }
             ThreadReport::Flushed { index, usage, pending_bytes, took } => {
                 self.storage.progress.flushed = index;
                 took.into_iter().for_each(|took| self.metrics.flushes.observe(took));
@@ -530,14 +564,17 @@ impl Core {
                 self.storage.quota.on_flushed(usage.used_bytes, pending_bytes);
                 self.outbox.to_wal.push(WalJob::Release(index));
             }
-            ThreadReport::Failed(message) => return Err(FatalError { message, is_permanent: false }),
+            ThreadReport::Failed(message) => {
+                return Err(FatalError { message, is_permanent: false });
+            }
         }
         Ok(())
     }
 
-    /// The WAL reports low space before it has used up its segments. It can reuse a segment once the database has that
-    /// segment's entries, and on a full disk this is the only way to make space for deletes. So this starts a flush,
-    /// and proposals are rejected only if the flush does not help within `FLUSH_GRACE`.
+    /// The WAL reports low space before it has used up its segments. It can reuse a segment once
+    /// the database has that segment's entries, and on a full disk this is the only way to make
+    /// space for deletes. So this starts a flush, and proposals are rejected only if the flush does
+    /// not help within `FLUSH_GRACE`.
     fn set_wal_space(&mut self, has_space: bool) {
         self.storage.wal_has_space = has_space;
         if has_space {
@@ -560,8 +597,9 @@ impl Core {
         }
     }
 
-    /// Updates the engine's copies of the store's state from a batch of applied entries. The replica is last,
-    /// because that completes the waiting requests, whose results take the report's pin from `requests.pin`.
+    /// Updates the engine's copies of the store's state from a batch of applied entries. The
+    /// replica is last, because that completes the waiting requests, whose results take the
+    /// report's pin from `requests.pin`.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
         let metrics = &mut self.metrics;
         (metrics.revision, metrics.compacted) = (report.revision, report.compacted);
@@ -590,7 +628,8 @@ impl Core {
         }
         self.storage.progress.applied = report.index;
         self.requests.timings.committed_at = Some(report.queued_at);
-        // The WAL reports low space only once. These entries may have missed the flush that `set_wal_space` started.
+        // The WAL reports low space only once. These entries may have missed the flush that
+        // `set_wal_space` started.
         if !self.storage.wal_has_space {
             self.outbox.to_store.push(StoreJob::FlushAll);
         }
@@ -634,7 +673,11 @@ impl Core {
                 self.requests.timings.commit = self.requests.timings.ending;
                 let durable = self.replica.node().durable();
                 self.storage.progress.durable_sent = durable;
-                self.outbox.to_store.push(StoreJob::Apply { entries, durable, queued_at: Instant::now() });
+                self.outbox.to_store.push(StoreJob::Apply {
+                    entries,
+                    durable,
+                    queued_at: Instant::now(),
+                });
             }
             Effect::Transfer(job) => {
                 self.storage.transfers.on_job(&job, self.metrics.revision);
@@ -645,7 +688,8 @@ impl Core {
         }
     }
 
-    /// Tells the store thread how far the WAL is durable. The store flushes only entries that this board's WAL has.
+    /// Tells the store thread how far the WAL is durable. The store flushes only entries that this
+    /// board's WAL has.
     fn send_durable_index(&mut self) {
         let durable = self.replica.node().durable();
         if durable != self.storage.progress.durable_sent {
@@ -713,7 +757,9 @@ impl Core {
 }
 
 fn reject_overloaded(incoming: EngineRequest) {
-    if let EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer) = incoming {
+    if let EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer) =
+        incoming
+    {
         proposer.slot.put(Err(Error::TooManyRequests));
     }
 }

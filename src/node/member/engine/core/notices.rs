@@ -1,21 +1,25 @@
-//! Logs and repeats warnings about a missing leader and about rolled-back storage (`raft::Notice`). Storage is rolled
-//! back if it has lost writes that it had acknowledged, as when an SD card is replaced by an older copy.
+//! Logs and repeats warnings about a missing leader and about rolled-back storage (`raft::Notice`).
+//! Storage is rolled back if it has lost writes that it had acknowledged, as when an SD card is
+//! replaced by an older copy.
 //!
-//! A member with rolled-back storage normally stops voting until a leader has *refilled* it, which means sent it the
-//! lost entries again. It follows a leader only once a majority of the voters has *confirmed* that leader without it.
+//! A member with rolled-back storage normally stops voting until a leader has *refilled* it, which
+//! means sent it the lost entries again. It follows a leader only once a majority of the voters has
+//! *confirmed* that leader without it.
 
 use std::mem;
 use std::time::{Duration, Instant};
 
-use solder_base::collections::CompactSort as _;
 use solder_base::logging::RateLimit;
-use solder_base::types::{EntryId, NodeId, notes::NO_LEADER};
-use solder_client::rpc::{Condition, conditions::STORAGE_ROLLED_BACK};
+use solder_base::types::notes::NO_LEADER;
+use solder_base::types::{EntryId, NodeId};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_core::raft::Notice;
 
 use super::{Core, is_due};
 
-/// The delay before a warning. If a leader can repair the rolled-back storage, it has started by then.
+/// The delay before a warning. If a leader can repair the rolled-back storage, it has started by
+/// then.
 const WARN_AFTER: Duration = Duration::from_secs(20);
 
 /// The reminder is repeated until an operator has acted.
@@ -32,9 +36,9 @@ pub(super) struct Notices {
 }
 
 impl Core {
-    /// Logs a notice from Raft. `StorageIsWhole` also ends the reminder and sets `rollback_repaired`, which makes the
-    /// event loop update `member.toml`. The *source* in `SourceDiffers` is a member that relays entries to this
-    /// learner.
+    /// Logs a notice from Raft. `StorageIsWhole` also ends the reminder and sets
+    /// `rollback_repaired`, which makes the event loop update `member.toml`. The *source* in
+    /// `SourceDiffers` is a member that relays entries to this learner.
     pub(super) fn log_notice(&mut self, notice: Notice) {
         let now = Instant::now();
         match notice {
@@ -110,16 +114,25 @@ impl Core {
     pub(crate) fn rolled_back_voters(&self) -> Vec<String> {
         let node = self.replica.node();
         let is_rolled_back = |id: &&NodeId| {
-            if **id == node.id() { node.is_rolled_back() } else { node.rolled_back_peers().contains(*id) }
+            if **id == node.id() {
+                node.is_rolled_back()
+            } else {
+                node.rolled_back_peers().contains(*id)
+            }
         };
-        let mut names: Vec<String> =
-            node.membership().voters.iter().filter(is_rolled_back).map(|id| self.display_name(*id)).collect();
-        names.compact_sort();
+        let mut names: Vec<String> = node
+            .membership()
+            .voters
+            .iter()
+            .filter(is_rolled_back)
+            .map(|id| self.display_name(*id))
+            .collect();
+        names.sort();
         names
     }
 
-    /// If rolled-back storage prevents a leader from being elected or trusted, explains that and what an operator can
-    /// do.
+    /// If rolled-back storage prevents a leader from being elected or trusted, explains that and
+    /// what an operator can do.
     pub(crate) fn explain_rollback(&self) -> Option<String> {
         let rolled_back = self.rolled_back_voters();
         let (voters, needed) = (self.membership().voters.len(), self.membership().quorum_size());
@@ -127,9 +140,9 @@ impl Core {
         let names = rolled_back.join(", ");
         let restart = "(without the service, start it once with --force-new-cluster). Then join the other \
             boards again with empty data directories";
-        // The cases, in order: no voter is rolled back; the only voter is, and no known member has newer data; the only
-        // voter is, and a learner has newer data; too few intact voters remain for a quorum; enough remain, but they
-        // must be online.
+        // The cases, in order: no voter is rolled back; the only voter is, and no known member has
+        // newer data; the only voter is, and a learner has newer data; too few intact voters remain
+        // for a quorum; enough remain, but they must be online.
         Some(match rolled_back.len() {
             0 => return None,
             _ if voters == 1 && rolled_back.contains(&newest) => format!(
@@ -160,8 +173,8 @@ impl Core {
         })
     }
 
-    /// Rolled-back storage that no leader is repairing needs an operator, so every member that knows of it logs a
-    /// reminder.
+    /// Rolled-back storage that no leader is repairing needs an operator, so every member that
+    /// knows of it logs a reminder.
     pub(super) fn remind_of_rollback(&mut self, now: Instant) {
         let has_leader = self.leader().is_some() && self.replica.node().is_leader_confirmed();
         let Some(why) = self.explain_rollback().filter(|_| !has_leader) else {
@@ -170,24 +183,29 @@ impl Core {
         };
         let notices = &mut self.health.notices;
         let since = *notices.rolled_back_since.get_or_insert(now);
-        if is_due(Some(since), WARN_AFTER, now) && is_due(notices.reminded_at, REMINDER_INTERVAL, now) {
+        if is_due(Some(since), WARN_AFTER, now)
+            && is_due(notices.reminded_at, REMINDER_INTERVAL, now)
+        {
             notices.reminded_at = Some(now);
             log::warn!("{NO_LEADER}: {why}");
         }
     }
 
-    /// Called at each tick. Returns true if there has been no leader for long enough to log the reason. It returns true
-    /// only once per outage, because logging wears out SD cards.
+    /// Called at each tick. Returns true if there has been no leader for long enough to log the
+    /// reason. It returns true only once per outage, because logging wears out SD cards.
     pub(crate) fn is_leader_warning_due(&mut self, now: Instant) -> bool {
         if self.leader().is_some() || self.voters().is_empty() {
-            (self.health.notices.leaderless_since, self.health.notices.leaderless_logged) = (None, false);
+            (self.health.notices.leaderless_since, self.health.notices.leaderless_logged) =
+                (None, false);
             return false;
         }
         let notices = &mut self.health.notices;
         let since = *notices.leaderless_since.get_or_insert(now);
         let is_late = is_due(Some(since), WARN_AFTER, now);
         // Rolled-back storage has its own reminder.
-        is_late && !mem::replace(&mut notices.leaderless_logged, true) && self.explain_rollback().is_none()
+        is_late
+            && !mem::replace(&mut notices.leaderless_logged, true)
+            && self.explain_rollback().is_none()
     }
 
     /// Tells whether this member has had no leader for much longer than an election takes.
@@ -200,7 +218,8 @@ impl Core {
     fn newest_log(&self) -> (EntryId, String) {
         let node = self.replica.node();
         let own = (node.last(), node.id());
-        let (last, id) = node.peer_log_ends().map(|(id, last)| (last, id)).chain([own]).max().unwrap_or(own);
+        let (last, id) =
+            node.peer_log_ends().map(|(id, last)| (last, id)).chain([own]).max().unwrap_or(own);
         (last, self.display_name(id))
     }
 }

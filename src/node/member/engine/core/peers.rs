@@ -1,6 +1,7 @@
 //! Handles events from peer connections, and builds the member table for the `peer` module.
 //!
-//! Some events are fatal: the member exits if a peer says that it was removed, or that it has lost its data.
+//! Some events are fatal: the member exits if a peer says that it was removed, or that it has lost
+//! its data.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -8,11 +9,13 @@ use std::time::{Duration, Instant};
 use solder_base::types::{NodeId, Revision};
 use solder_core::replica::{Event, PeerMessage, PeerResponse};
 
-use super::{Core, health::Departure};
+use super::Core;
+use super::health::Departure;
 use crate::member::engine::event_loop::FatalError;
 use crate::peer::{MemberList, PeerEvent, PeerRejection, PeerTable, PeerUrl};
 
-/// How long a removed member waits before it exits. etcd waits equally long: ten heartbeats of 100 ms.
+/// How long a removed member waits before it exits. etcd waits equally long: ten heartbeats of 100
+/// ms.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
 impl Core {
@@ -23,7 +26,8 @@ impl Core {
                 PeerEvent::Received(PeerMessage::Digest { from, of, hash, .. }) => {
                     self.receive_checksum(of, from, hash);
                 }
-                // Responses to requests have already gone to their tasks. Only `UNSOLICITED` replies arrive here.
+                // Responses to requests have already gone to their tasks. Only `UNSOLICITED`
+                // replies arrive here.
                 PeerEvent::Received(PeerMessage::Response { from, response, .. }) => {
                     if let PeerResponse::Roles(links) = response {
                         self.receive_link_message(from, links);
@@ -33,9 +37,11 @@ impl Core {
                     Some(rejection) => self.outbox.to_peers.push(rejection),
                     None => self.step(Event::Received(message)),
                 },
-                // What the peer remembers of this member. Raft uses it to detect that this board's storage has lost
-                // writes.
-                PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
+                // What the peer remembers of this member. Raft uses it to detect that this board's
+                // storage has lost writes.
+                PeerEvent::MemoryReport { by, memory } => {
+                    self.step(Event::Handshake { by, memory })
+                }
                 PeerEvent::Connected(id) => {
                     self.peers.exited.remove(&id);
                     self.health.departed_member.take_if(|(left, _)| *left == id);
@@ -58,7 +64,9 @@ impl Core {
                 PeerEvent::Restored(id) => {
                     self.record_departure(id, Departure::Restored { seen_at: Instant::now() })
                 }
-                PeerEvent::FormerPeer { address, has_leader } => self.record_former_peer(address, has_leader),
+                PeerEvent::FormerPeer { address, has_leader } => {
+                    self.record_former_peer(address, has_leader)
+                }
             }
         }
         self.inbox.peer_events = events;
@@ -79,21 +87,23 @@ impl Core {
 
     /// Handles a peer's claim that this board is not the member that it knows under this id.
     ///
-    /// This happens when a board founds a cluster alone, others join, and the board then loses its disk and starts with
-    /// its original settings. It founds a new cluster with the same ids and does not know the other members. It never
-    /// contacts them, so they have to tell it. It must exit before it accepts writes in their cluster's name.
+    /// This happens when a board founds a cluster alone, others join, and the board then loses its
+    /// disk and starts with its original settings. It founds a new cluster with the same ids and
+    /// does not know the other members. It never contacts them, so they have to tell it. It must
+    /// exit before it accepts writes in their cluster's name.
     ///
-    /// The claim is not proof, because boards founded with the same settings have the same ids. The sender may have
-    /// connected to the wrong address, or may belong to an abandoned cluster from whose snapshot this one was restored.
-    /// So a board exits only if it is the sole member and one of these holds:
+    /// The claim is not proof, because boards founded with the same settings have the same ids. The
+    /// sender may have connected to the wrong address, or may belong to an abandoned cluster from
+    /// whose snapshot this one was restored. So a board exits only if it is the sole member and one
+    /// of these holds:
     ///
     /// - No client has ever written here, so exiting loses nothing.
-    /// - The sender has a leader. A majority is then running without this board, and would never see the writes that
-    ///   this board accepts.
+    /// - The sender has a leader. A majority is then running without this board, and would never
+    ///   see the writes that this board accepts.
     ///
-    /// A member of a larger cluster trusts only its own peers, which reject it when it connects. The claim gives an
-    /// attacker nothing new: without TLS, an attacker can already pose as the leader, and with TLS, the sender needs a
-    /// certificate from the cluster's CA.
+    /// A member of a larger cluster trusts only its own peers, which reject it when it connects.
+    /// The claim gives an attacker nothing new: without TLS, an attacker can already pose as the
+    /// leader, and with TLS, the sender needs a certificate from the cluster's CA.
     fn on_identity_dispute(&mut self, peer: NodeId, has_leader: bool) -> Result<(), FatalError> {
         let is_empty = self.metrics.revision <= Revision(1);
         if !self.has_others() && (has_leader || is_empty) {
@@ -109,7 +119,8 @@ impl Core {
 
     fn lost_data_error(&self, peer: NodeId) -> FatalError {
         let me = self.id();
-        // `solder join` (also in released versions) matches "has already been bootstrapped" and "--fresh".
+        // `solder join` (also in released versions) matches "has already been bootstrapped" and
+        // "--fresh".
         FatalError::permanent(format!(
             "member {me} has already been bootstrapped with different data, according to member {peer}. This \
              board has lost the record of its votes, so it must not rejoin under its old ID. Run `solder \
@@ -120,7 +131,8 @@ impl Core {
 
     /// Advice on how a board without data can rejoin, for error messages.
     pub(super) fn rejoin_advice(&self) -> &'static str {
-        // A board that was admitted but never reached the others does not know how they authenticate each other.
+        // A board that was admitted but never reached the others does not know how they
+        // authenticate each other.
         let is_new = !self.member_table.has_other_rows(self.id()) && self.options.uses_board_keys;
         if is_new || self.member_table.uses_board_keys() {
             "start it with a URL from `solder invite` (if Solder runs as a service, `sudo solder join \
@@ -130,7 +142,8 @@ impl Core {
         }
     }
 
-    /// Stops a removed member after a delay, so that the client that requested the removal receives its response.
+    /// Stops a removed member after a delay, so that the client that requested the removal receives
+    /// its response.
     pub(super) fn exit_if_removed(&self) -> Result<(), FatalError> {
         match &self.peers.removal {
             Some((since, why)) if since.elapsed() >= EXIT_DELAY => Err(why.clone()),
@@ -138,14 +151,16 @@ impl Core {
         }
     }
 
-    /// Records that a member was found at a URL other than the one in its row. Returns false if nothing changed.
+    /// Records that a member was found at a URL other than the one in its row. Returns false if
+    /// nothing changed.
     pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
         let changed = self.member_table.add_url_hint(id, url);
         self.peers.table_dirty |= changed;
         changed
     }
 
-    /// Records the member list on a board that knows no members yet. Returns false if nothing changed.
+    /// Records the member list on a board that knows no members yet. Returns false if nothing
+    /// changed.
     pub(crate) fn set_initial_members(&mut self, list: MemberList, url: PeerUrl) -> bool {
         let changed = self.member_table.set_initial_members(list, url);
         self.peers.table_dirty |= changed;
@@ -155,10 +170,11 @@ impl Core {
     /// The table of members for peers, if it has changed since the last call.
     pub(crate) fn take_peer_table(&mut self) -> Option<PeerTable> {
         mem::take(&mut self.peers.table_dirty).then(|| {
-            let mut table = self.member_table.peer_table(self.membership(), self.id(), self.leader());
+            let mut table =
+                self.member_table.peer_table(self.membership(), self.id(), self.leader());
             for member in &mut table.members {
-                // To the `peer` module, `is_voter` means that the member may fetch the CA key. A learner that is about
-                // to be promoted may do so too.
+                // To the `peer` module, `is_voter` means that the member may fetch the CA key. A
+                // learner that is about to be promoted may do so too.
                 member.is_voter |= self.awaiting_key().contains(&member.id);
                 member.keep_alive |= self.is_under_test(member.id);
             }

@@ -1,13 +1,15 @@
-//! Reports the progress of store transfers, startup and cluster formation in the log and the status. It also logs
-//! advice on timeouts that suit the network.
+//! Reports the progress of store transfers, startup and cluster formation in the log and the
+//! status. It also logs advice on timeouts that suit the network.
 //!
-//! A *store transfer* sends a copy of the store to a member that is too far behind for the log. The receiver is
-//! *catching up*. *Cluster formation* is the wait until all founding boards have joined.
+//! A *store transfer* sends a copy of the store to a member that is too far behind for the log. The
+//! receiver is *catching up*. *Cluster formation* is the wait until all founding boards have
+//! joined.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use solder_base::collections::VecMap;
-use solder_base::types::{NodeId, Revision, notes::SENDING};
+use solder_base::types::notes::SENDING;
+use solder_base::types::{NodeId, Revision};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::replica::{TransferDone, TransferJob};
 
@@ -16,7 +18,8 @@ use super::{Core, is_due};
 /// How often to log progress. This shows that a transfer is alive without logging every chunk.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often to sample round-trip times. It matches the ping interval (`peer::Limits::tick_interval`).
+/// How often to sample round-trip times. It matches the ping interval
+/// (`peer::Limits::tick_interval`).
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often to repeat the advice on timeouts.
@@ -25,7 +28,7 @@ const ADVICE_INTERVAL: Duration = Duration::from_secs(3600);
 /// Outgoing and incoming store transfers.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    outgoing: VecMap<NodeId, TransferProgress>,
+    outgoing: BTreeMap<NodeId, TransferProgress>,
     incoming: Option<TransferProgress>,
     /// Set while incoming records cannot be stored, with the reason.
     blocked: Option<Condition>,
@@ -61,8 +64,9 @@ impl Transfers {
         self.incoming.map(|progress| progress.records)
     }
 
-    /// Tracks a job on its way to the store thread. `Open`, `Read` and `Close` are the sender's jobs, and `Begin` and
-    /// `Store` the receiver's. `newest` is this store's revision, from which the sender computes a percentage.
+    /// Tracks a job on its way to the store thread. `Open`, `Read` and `Close` are the sender's
+    /// jobs, and `Begin` and `Store` the receiver's. `newest` is this store's revision, from which
+    /// the sender computes a percentage.
     pub(super) fn on_job(&mut self, job: &TransferJob, newest: Revision) {
         let now = Instant::now();
         match job {
@@ -77,7 +81,9 @@ impl Transfers {
                 }
             }
             TransferJob::Close { peer } => {
-                let Some(TransferProgress { started_at, revision, .. }) = self.outgoing.remove(peer) else {
+                let Some(TransferProgress { started_at, revision, .. }) =
+                    self.outgoing.remove(peer)
+                else {
                     return;
                 };
                 if revision > Revision(0) {
@@ -124,13 +130,16 @@ impl Transfers {
     pub(super) fn on_done(&mut self, done: &TransferDone) {
         let is_incoming = matches!(
             done,
-            TransferDone::Begun { .. } | TransferDone::Stored { .. } | TransferDone::Finished { .. }
+            TransferDone::Begun { .. }
+                | TransferDone::Stored { .. }
+                | TransferDone::Finished { .. }
         );
         if is_incoming && self.blocked.take().is_some() {
             log::info!("there is free space again, so catching up continues");
         }
         if matches!(done, TransferDone::Finished { .. })
-            && let Some(TransferProgress { started_at, records, revision, .. }) = self.incoming.take()
+            && let Some(TransferProgress { started_at, records, revision, .. }) =
+                self.incoming.take()
         {
             let took = started_at.elapsed();
             log::info!("caught up: {records} records, up to revision {revision}, in {took:.1?}");
@@ -144,22 +153,28 @@ fn describe_sending(peer: NodeId, progress: &TransferProgress, newest: Revision)
 }
 
 fn describe_receiving(progress: &TransferProgress) -> String {
-    format!("catching up: received {} records so far, up to revision {}", progress.records, progress.revision)
+    format!(
+        "catching up: received {} records so far, up to revision {}",
+        progress.records, progress.revision
+    )
 }
 
 impl Core {
     pub(super) fn transfer_conditions(&self) -> impl Iterator<Item = Condition> {
         let Transfers { outgoing, incoming, blocked } = &self.storage.transfers;
-        let incoming =
-            incoming.iter().map(|progress| conditions::CATCHING_UP.with(describe_receiving(progress), ""));
+        let incoming = incoming
+            .iter()
+            .map(|progress| conditions::CATCHING_UP.with(describe_receiving(progress), ""));
         let outgoing = outgoing.iter().map(|(peer, progress)| {
-            conditions::SENDING_STORE.with(describe_sending(*peer, progress, self.metrics.revision), "")
+            conditions::SENDING_STORE
+                .with(describe_sending(*peer, progress, self.metrics.revision), "")
         });
         let all = blocked.iter().cloned().chain(incoming).chain(outgoing);
         all.map(|condition| self.attribute_to(self.id(), condition))
     }
 
-    /// While the cluster is forming, reports how many boards are missing and how to continue without them.
+    /// While the cluster is forming, reports how many boards are missing and how to continue
+    /// without them.
     pub(crate) fn formation_condition(&self) -> Option<Condition> {
         let note = self.formation_note()?;
         let (missing, size) = self.missing_boards()?;
@@ -181,11 +196,12 @@ impl Core {
         Some(conditions::STARTING.with(details, ""))
     }
 
-    /// Returns whether it is time to sample round-trip times. The rate matches the ping rate, so that no measurement is
-    /// counted twice.
+    /// Returns whether it is time to sample round-trip times. The rate matches the ping rate, so
+    /// that no measurement is counted twice.
     pub(crate) fn is_rtt_sample_due(&mut self) -> bool {
         let now = Instant::now();
-        let is_needed = self.has_others() && is_due(Some(self.peers.advice.sampled_at), SAMPLE_INTERVAL, now);
+        let is_needed =
+            self.has_others() && is_due(Some(self.peers.advice.sampled_at), SAMPLE_INTERVAL, now);
         if is_needed {
             self.peers.advice.sampled_at = now;
         }
@@ -203,7 +219,9 @@ impl Core {
         if !self.is_leader() || !is_due(self.peers.advice.logged_at, ADVICE_INTERVAL, now) {
             return;
         }
-        if let Some(suggestion) = self.peers.advice.suggest(self.options.heartbeat, self.options.election) {
+        if let Some(suggestion) =
+            self.peers.advice.suggest(self.options.heartbeat, self.options.election)
+        {
             self.peers.advice.logged_at = Some(now);
             log::warn!("{suggestion}");
         }

@@ -1,5 +1,5 @@
-//! Keeps this member's row and the cluster settings up to date. They are kept in the store, so all members agree on
-//! them.
+//! Keeps this member's row and the cluster settings up to date. They are kept in the store, so all
+//! members agree on them.
 //!
 //! ```text
 //!   this member's name, client URLs, level  --> Publish        whenever the member table differs
@@ -11,19 +11,25 @@
 //!   leader: the end of cluster formation    --> Autopilot      once all founding boards have joined
 //! ```
 //!
-//! A *row* is a member's record in the member table. A *feature level* numbers the kinds of log entries that a version
-//! understands. The *incarnation* is a random id of the member's data directory. This file also applies the cluster's
-//! stored level and timeouts to this member (`member_table_changed`).
+//! A *row* is a member's record in the member table. A *feature level* numbers the kinds of log
+//! entries that a version understands. The *incarnation* is a random id of the member's data
+//! directory. This file also applies the cluster's stored level and timeouts to this member
+//! (`member_table_changed`).
 
 use std::time::{Duration, Instant};
 
+use solder_base::input::Url;
+use solder_base::logging;
 use solder_base::types::{ClusterChange, ClusterRow, Command, MemberRow};
-use solder_base::{input::Url, logging};
-use solder_client::rpc::{Condition, conditions::TIMEOUTS_BELOW_PROFILE};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::TIMEOUTS_BELOW_PROFILE;
 
 use super::{Core, LogProgress, is_due};
-use crate::member::board::{open_error::check_level, options::Options};
-use crate::member::engine::{client_urls, event_loop::FatalError, replica_options::replica_options};
+use crate::member::board::open_error::check_level;
+use crate::member::board::options::Options;
+use crate::member::engine::client_urls;
+use crate::member::engine::event_loop::FatalError;
+use crate::member::engine::replica_options::replica_options;
 
 /// The retry delay for a failed proposal.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -50,7 +56,8 @@ impl Core {
 
     /// Have all members published that they serve clients by https?
     pub(crate) fn all_serve_https(&self) -> bool {
-        let serves = |row: &MemberRow| row.client_urls.iter().any(|url| Url::https_host(url).is_some());
+        let serves =
+            |row: &MemberRow| row.client_urls.iter().any(|url| Url::https_host(url).is_some());
         self.membership().members().all(|id| self.member_table.row(id).is_some_and(serves))
     }
 
@@ -63,7 +70,10 @@ impl Core {
     /// Changes the client URLs and schedules their publication.
     pub(crate) fn publish_client_urls(&mut self, urls: Vec<String>) {
         if self.options.client_urls != urls {
-            log::info!("client URLs of this board, as published to the cluster: {}", urls.join(", "));
+            log::info!(
+                "client URLs of this board, as published to the cluster: {}",
+                urls.join(", ")
+            );
             self.options.client_urls = urls;
             self.peers.published.proposed_at = None;
         }
@@ -94,8 +104,8 @@ impl Core {
         self.founder_time_update(row)
     }
 
-    /// Records the founding time as the time this founder became a voter, unless its row already has a time. Only
-    /// autopilot needs this time.
+    /// Records the founding time as the time this founder became a voter, unless its row already
+    /// has a time. Only autopilot needs this time.
     fn founder_time_update(&self, row: &MemberRow) -> Option<Command> {
         let (me, founded_s) = (self.id(), self.identity.founded_s);
         let is_needed = self.member_table.cluster.voters_max > 0 && row.since_s == 0;
@@ -104,19 +114,23 @@ impl Core {
         Some(command).filter(|command| is_needed && is_founder && self.is_supported_by_all(command))
     }
 
-    /// The leader's next change to the cluster's settings. It stores its own timeouts if the cluster has none, or if it
-    /// is the only member and its timeouts differ. It raises the feature level to the highest that all members support.
-    /// Autopilot's updates come after both.
+    /// The leader's next change to the cluster's settings. It stores its own timeouts if the
+    /// cluster has none, or if it is the only member and its timeouts differ. It raises the feature
+    /// level to the highest that all members support. Autopilot's updates come after both.
     fn next_cluster_update(&self) -> Option<Command> {
         if !self.is_leader() {
             return None;
         }
         let stored = &self.member_table.cluster;
-        let (own, is_automatic) = (self.options.timeouts_ms(), self.options.profile_timeouts_ms.is_some());
+        let (own, is_automatic) =
+            (self.options.timeouts_ms(), self.options.profile_timeouts_ms.is_some());
         let is_alone = self.membership().members().count() == 1;
-        let keeps_stored_timeouts = stored.timeouts_ms().is_some_and(|stored| !is_alone || stored == own);
-        let timeouts_ms = (!keeps_stored_timeouts).then(|| ClusterRow::stored_timeouts(own, is_automatic));
-        let level = Some(self.member_table.level(self.membership())).filter(|level| *level > stored.level);
+        let keeps_stored_timeouts =
+            stored.timeouts_ms().is_some_and(|stored| !is_alone || stored == own);
+        let timeouts_ms =
+            (!keeps_stored_timeouts).then(|| ClusterRow::stored_timeouts(own, is_automatic));
+        let level =
+            Some(self.member_table.level(self.membership())).filter(|level| *level > stored.level);
         if timeouts_ms.is_some() || level.is_some() {
             return Some(Command::UpdateCluster(ClusterChange { timeouts_ms, level }));
         }
@@ -126,49 +140,57 @@ impl Core {
     /// The timeouts of this voter's profile, if the cluster's election timeout is shorter.
     fn longer_profile_timeouts(&self) -> Option<(u32, u32)> {
         let (_, stored_ms) = self.member_table.cluster.timeouts_ms()?;
-        self.options.profile_timeouts_ms.filter(|(_, own_ms)| *own_ms > stored_ms && self.is_voter(self.id()))
+        self.options
+            .profile_timeouts_ms
+            .filter(|(_, own_ms)| *own_ms > stored_ms && self.is_voter(self.id()))
     }
 
-    /// Raises automatic timeouts to those of this voter's profile. If two voters do so at once and the shorter timeouts
-    /// win, the other voter proposes again. A member that is behind waits, because an operator may have set the
-    /// timeouts in an entry that it has not applied yet.
+    /// Raises automatic timeouts to those of this voter's profile. If two voters do so at once and
+    /// the shorter timeouts win, the other voter proposes again. A member that is behind waits,
+    /// because an operator may have set the timeouts in an entry that it has not applied yet.
     fn raise_timeouts(&self) -> Option<Command> {
         let stored = ClusterRow::stored_timeouts(self.longer_profile_timeouts()?, true);
         let LogProgress { applied, replay_until, .. } = self.storage.progress;
-        let is_up_to_date = applied.0 + 1 >= replay_until.0 && applied >= self.replica.node().leader_commit();
-        (is_up_to_date && self.member_table.cluster.has_automatic_timeouts())
-            .then_some(Command::UpdateCluster(ClusterChange { timeouts_ms: Some(stored), level: None }))
+        let is_up_to_date =
+            applied.0 + 1 >= replay_until.0 && applied >= self.replica.node().leader_commit();
+        (is_up_to_date && self.member_table.cluster.has_automatic_timeouts()).then_some(
+            Command::UpdateCluster(ClusterChange { timeouts_ms: Some(stored), level: None }),
+        )
     }
 
-    /// Suggests the timeouts of this voter's profile where it may not raise them. The default election timeout is never
-    /// suggested, because only an operator can have chosen a shorter one.
+    /// Suggests the timeouts of this voter's profile where it may not raise them. The default
+    /// election timeout is never suggested, because only an operator can have chosen a shorter one.
     pub(super) fn profile_timeouts_condition(&self) -> Option<Condition> {
         let (heartbeat, election) = self.longer_profile_timeouts()?;
         let details = "the cluster's timeouts are shorter than this voter's profile recommends";
         let flags = format!("--heartbeat-interval {heartbeat} --election-timeout {election}");
         (election > ELECTION_DEFAULT_MS && !self.member_table.cluster.has_automatic_timeouts())
-            .then(|| TIMEOUTS_BELOW_PROFILE.with(details, format!("run `solder cluster set {flags}`")))
+            .then(|| {
+                TIMEOUTS_BELOW_PROFILE.with(details, format!("run `solder cluster set {flags}`"))
+            })
     }
 
-    /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry is used as soon as
-    /// all members support it.
+    /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry
+    /// is used as soon as all members support it.
     #[cfg(feature = "testing")]
     fn probe(&mut self) -> Option<Command> {
-        let is_due =
-            self.is_leader() && !self.peers.published.probed && self.is_supported_by_all(&Command::Probe);
+        let is_due = self.is_leader()
+            && !self.peers.published.probed
+            && self.is_supported_by_all(&Command::Probe);
         self.peers.published.probed |= is_due;
         is_due.then_some(Command::Probe)
     }
 
-    /// Returns whether all members support this command. A cluster without a feature level is treated as level 1.
+    /// Returns whether all members support this command. A cluster without a feature level is
+    /// treated as level 1.
     pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
         command.level() <= self.member_table.cluster.level.max(1)
     }
 
     /// Called when rows of the member table may have changed.
     ///
-    /// Fails if the cluster uses a feature level that this version does not support. That happens if this member was
-    /// downgraded after it published its level.
+    /// Fails if the cluster uses a feature level that this version does not support. That happens
+    /// if this member was downgraded after it published its level.
     pub(crate) fn member_table_changed(&mut self) -> Result<(), FatalError> {
         self.peers.table_dirty = true;
         self.tokens.wake();

@@ -1,8 +1,10 @@
-//! The stages in which a request can spend its time, and the slow request warning, which names the slowest stage.
+//! The stages in which a request can spend its time, and the slow request warning, which names the
+//! slowest stage.
 //!
-//! A stage is named after the event that ends it. If a follower's message lets the leader commit an entry, then the
-//! entry was waiting for that follower. So the engine only remembers its latest events, and allocates nothing for a
-//! request. The warning is therefore an estimate if many requests overlap. `trace` follows one request exactly.
+//! A stage is named after the event that ends it. If a follower's message lets the leader commit an
+//! entry, then the entry was waiting for that follower. So the engine only remembers its latest
+//! events, and allocates nothing for a request. The warning is therefore an estimate if many
+//! requests overlap. `trace` follows one request exactly.
 
 use std::time::{Duration, Instant};
 
@@ -51,13 +53,15 @@ pub(super) struct RequestTimings {
     pub(super) committed_at: Option<Instant>,
     /// The longest recent WAL sync: when it ended, and how long it took.
     long_sync: Option<(Instant, Duration)>,
-    /// The latest read that Raft was slow to confirm: when it began, what it waited for, and how long.
+    /// The latest read that Raft was slow to confirm: when it began, what it waited for, and how
+    /// long.
     slow_read: Option<(Instant, Stage, Duration)>,
     log_limit: RateLimit,
 }
 
 impl RequestTimings {
-    /// A request may wait for an earlier sync as well as its own, so a long sync outlasts the short ones after it.
+    /// A request may wait for an earlier sync as well as its own, so a long sync outlasts the short
+    /// ones after it.
     pub(super) fn record_sync(&mut self, took: Duration) {
         let longer = self.long_sync.filter(|(ended_at, long)| *long > took + ended_at.elapsed());
         self.long_sync = longer.or(Some((Instant::now(), took)));
@@ -67,13 +71,19 @@ impl RequestTimings {
 impl Core {
     /// A member's name, or its ID if it has not published a name.
     pub(super) fn label(&self, id: NodeId) -> String {
-        Some(self.member_table.name(id)).filter(|name| !name.is_empty()).map_or(id.to_string(), str::to_owned)
+        Some(self.member_table.name(id))
+            .filter(|name| !name.is_empty())
+            .map_or(id.to_string(), str::to_owned)
     }
 
-    /// Names the stage with the longest total time in `spans`. `quorum` describes the quorum, if that is the stage.
+    /// Names the stage with the longest total time in `spans`. `quorum` describes the quorum, if
+    /// that is the stage.
     pub(super) fn describe_slowest(&self, spans: &[(Stage, Duration)], quorum: &str) -> String {
-        let total = |stage| spans.iter().filter(|span| span.0 == stage).map(|span| span.1).sum::<Duration>();
-        let stage = spans.iter().map(|span| span.0).max_by_key(|stage| total(*stage)).unwrap_or_default();
+        let total = |stage| {
+            spans.iter().filter(|span| span.0 == stage).map(|span| span.1).sum::<Duration>()
+        };
+        let stage =
+            spans.iter().map(|span| span.0).max_by_key(|stage| total(*stage)).unwrap_or_default();
         let (what, whom) = match stage {
             Stage::Queue => ("queueing on", self.label(self.id())),
             Stage::Election => ("waiting for", "a leader".to_owned()),
@@ -88,10 +98,15 @@ impl Core {
 
     /// What a request that Raft has not completed is waiting for.
     pub(super) fn blocking_stage(&self) -> Stage {
-        if self.is_leader() { Stage::Quorum } else { self.leader().map_or(Stage::Election, Stage::Member) }
+        if self.is_leader() {
+            Stage::Quorum
+        } else {
+            self.leader().map_or(Stage::Election, Stage::Member)
+        }
     }
 
-    /// Counts the request if it was slow. Returns `Some` if it should be logged, which is subject to a rate limit.
+    /// Counts the request if it was slow. Returns `Some` if it should be logged, which is subject
+    /// to a rate limit.
     pub(crate) fn record_if_slow(&mut self, took: Duration) -> Option<Suppressed> {
         if took < self.options.slow_request {
             return None;
@@ -100,7 +115,12 @@ impl Core {
         self.requests.timings.log_limit.try_acquire(Instant::now())
     }
 
-    pub(super) fn log_if_slow(&mut self, command: &'static str, proposed_at: Instant, is_applied: bool) {
+    pub(super) fn log_if_slow(
+        &mut self,
+        command: &'static str,
+        proposed_at: Instant,
+        is_applied: bool,
+    ) {
         let took = proposed_at.elapsed();
         let Some(suppressed) = self.record_if_slow(took) else { return };
         let RequestTimings { commit, resumed, committed_at, long_sync, .. } = self.requests.timings;
@@ -109,7 +129,8 @@ impl Core {
         let (resumed_at, blocker) = resumed.unwrap_or((proposed_at, Stage::Queue));
         let blocked = resumed_at.min(at).saturating_duration_since(proposed_at);
         let to_commit = at.saturating_duration_since(proposed_at) - blocked;
-        // Only the leader's message commits on a follower, but the leader may have waited for this disk.
+        // Only the leader's message commits on a follower, but the leader may have waited for this
+        // disk.
         let sync = long_sync.filter(|(ended_at, _)| *ended_at <= at && !self.is_leader());
         let synced = sync.map(|(end, took)| took.min(end.saturating_duration_since(proposed_at)));
         let commit = if synced > Some(to_commit / 2) { Stage::Sync } else { commit };
@@ -121,9 +142,12 @@ impl Core {
     /// Remembers a read's wait for Raft, if that wait could be most of a slow request.
     pub(super) fn record_read_wait(&mut self, started_at: Instant, is_confirmed: bool) {
         let (timings, waited) = (&self.requests.timings, started_at.elapsed());
-        // If an election or a flush ended late in the wait, that was the cause, and not the member that responded.
-        let late = timings.resumed.filter(|(at, _)| *at > started_at + waited / 2).map(|(_, stage)| stage);
-        let stage = late.unwrap_or(if is_confirmed { timings.ending } else { self.blocking_stage() });
+        // If an election or a flush ended late in the wait, that was the cause, and not the member
+        // that responded.
+        let late =
+            timings.resumed.filter(|(at, _)| *at > started_at + waited / 2).map(|(_, stage)| stage);
+        let stage =
+            late.unwrap_or(if is_confirmed { timings.ending } else { self.blocking_stage() });
         let slow = (waited >= self.options.slow_request / 2).then_some((started_at, stage, waited));
         self.requests.timings.slow_read = slow.or(self.requests.timings.slow_read);
     }
@@ -132,6 +156,9 @@ impl Core {
     pub(crate) fn slowest_read_stage(&self, started_at: Instant) -> String {
         let wait = self.requests.timings.slow_read.filter(|(at, ..)| *at >= started_at);
         let (stage, waited) = wait.map(|(_, stage, waited)| (stage, waited)).unwrap_or_default();
-        self.describe_slowest(&[(stage, waited), (Stage::Respond, started_at.elapsed() - waited)], "a quorum")
+        self.describe_slowest(
+            &[(stage, waited), (Stage::Respond, started_at.elapsed() - waited)],
+            "a quorum",
+        )
     }
 }

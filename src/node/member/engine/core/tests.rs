@@ -7,8 +7,10 @@ use solder_core::raft::{Envelope, Message};
 use solder_core::replica::{PeerResponse, UNSOLICITED};
 
 use super::*;
+use crate::member::board::options::Bootstrap;
+use crate::member::engine::opened::OpenedMember;
+use crate::member::startup::open::open;
 use crate::member::threads::watch_feed::EventBatch;
-use crate::member::{board::options::Bootstrap, engine::opened::OpenedMember, startup::open::open};
 use crate::peer::PeerReachability;
 
 /// Runs the first election, completing the replica's effects synchronously.
@@ -27,14 +29,18 @@ fn lead(replica: &mut Replica, options: &Options) {
     }
 }
 
-/// Until the removal of another member is applied, that member may have acknowledged entries that are not applied here.
+/// Until the removal of another member is applied, that member may have acknowledged entries that
+/// are not applied here.
 #[test]
 fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
     let dir = tempfile::tempdir().unwrap();
     let OpenedMember { options, identity, mut replica, store, leases, .. } =
         open(Options::new(dir.path())).unwrap();
     lead(&mut replica, &options);
-    assert!(replica.node().membership().members().eq([identity.member]), "the log has no other member");
+    assert!(
+        replica.node().membership().members().eq([identity.member]),
+        "the log has no other member"
+    );
     let row = |id: NodeId| (id, MemberRow::default().encode());
     let both = [row(identity.member), row(NodeId(1))];
     let mut core = Core::new(replica, &store, MemberTable::new(&both), leases, &identity, &options);
@@ -54,7 +60,8 @@ fn one_of_three(dir: &std::path::Path) -> (Core, [NodeId; 2]) {
         start: Bootstrap::Static(members.into()),
         ..Options::new(dir)
     };
-    let OpenedMember { options, identity, replica, store, member_table, leases, .. } = open(options).unwrap();
+    let OpenedMember { options, identity, replica, store, member_table, leases, .. } =
+        open(options).unwrap();
     let core = Core::new(replica, &store, member_table, leases, &identity, &options);
     let others = core.voters().into_iter().filter(|id| *id != identity.member).collect::<Vec<_>>();
     (core, others.try_into().expect("two others"))
@@ -71,7 +78,10 @@ fn elect(core: &mut Core) {
         core.step(Event::Tick);
         for message in mem::take(&mut core.outbox.to_peers) {
             if let PeerMessage::Raft(Envelope {
-                to, term, message: Message::VoteRequest { pre, .. }, ..
+                to,
+                term,
+                message: Message::VoteRequest { pre, .. },
+                ..
             }) = message
             {
                 receive(core, to, term, Message::VoteResponse { pre, granted: true });
@@ -90,7 +100,10 @@ fn sent_link_messages(core: &mut Core) -> Vec<(NodeId, Vec<NodeId>)> {
     let sent_link_messages =
         mem::take(&mut core.outbox.to_peers).into_iter().filter_map(|message| match message {
             PeerMessage::Response {
-                to, number: UNSOLICITED, response: PeerResponse::Roles(cuts), ..
+                to,
+                number: UNSOLICITED,
+                response: PeerResponse::Roles(cuts),
+                ..
             } => Some((to, cuts.into_iter().map(|(id, _)| id).collect())),
             _ => None,
         });
@@ -136,7 +149,8 @@ fn the_log_says_once_that_nobody_leads() {
     let names = core.voters().into_iter().map(|id| core.display_name(id)).collect::<BTreeSet<_>>();
     assert!(names.iter().eq(["a", "b", "c"]), "members have names before they serve: {names:?}");
     let begun = Instant::now();
-    let after = |core: &mut Core, seconds| core.is_leader_warning_due(begun + Duration::from_secs(seconds));
+    let after =
+        |core: &mut Core, seconds| core.is_leader_warning_due(begun + Duration::from_secs(seconds));
     assert_eq!(
         [0, 19, 20, 21, 3600].map(|seconds| after(&mut core, seconds)),
         [false, false, true, false, false]
@@ -153,7 +167,8 @@ fn voters_take_part_in_the_test_of_a_learner() {
     elect(&mut core);
     let learner = NodeId(77);
     core.request_link_tests(&[learner], Instant::now());
-    let asked = sent_link_messages(&mut core).into_iter().map(|(to, peers)| (to, peers.contains(&learner)));
+    let asked =
+        sent_link_messages(&mut core).into_iter().map(|(to, peers)| (to, peers.contains(&learner)));
     assert_eq!(asked.collect::<Vec<_>>(), [(one, true), (other, true), (learner, false)]);
 }
 
@@ -165,23 +180,34 @@ fn a_leader_says_which_voters_do_not_reach_each_other() {
     let term = core.replica.node().term();
     assert_eq!(core.link_conditions(), []);
     core.receive_link_message(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
-    assert_eq!(core.disconnected_from(other), [], "a leader that hears neither has nothing to say of them");
+    assert_eq!(
+        core.disconnected_from(other),
+        [],
+        "a leader that hears neither has nothing to say of them"
+    );
     for id in [one, other] {
         receive(&mut core, id, term, Message::HeartbeatAck { round: 1, has_room: true });
     }
-    assert_eq!((core.disconnected_from(one), core.disconnected_from(other)), (vec![other], vec![one]));
+    assert_eq!(
+        (core.disconnected_from(one), core.disconnected_from(other)),
+        (vec![other], vec![one])
+    );
     core.record_online(Instant::now());
     assert_eq!(core.link_conditions(), [], "it is just back, and the report is from before");
     core.clear_link_reports();
     core.record_online(Instant::now() - Duration::from_secs(60));
     core.receive_link_message(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
     let notes = format!("{:?}", core.link_conditions());
-    assert!(notes.contains("(c:2380, timed out, for 60 s)") && notes.contains("cannot reach"), "{notes}");
+    assert!(
+        notes.contains("(c:2380, timed out, for 60 s)") && notes.contains("cannot reach"),
+        "{notes}"
+    );
     core.receive_link_message(one, Vec::new());
     assert_eq!((core.disconnected_from(one), core.link_conditions().len()), (vec![], 0));
 }
 
-/// The WAL can use up the segment that a flush has released, and still have no spare. It sends no second report then.
+/// The WAL can use up the segment that a flush has released, and still have no spare. It sends no
+/// second report then.
 #[test]
 fn applied_entries_are_flushed_while_the_wal_lacks_space() {
     let dir = tempfile::tempdir().unwrap();
@@ -206,8 +232,13 @@ fn applied_entries_are_flushed_while_the_wal_lacks_space() {
             tokens: None,
         }))
     };
-    let reports =
-        [applied(), ThreadReport::WalSpace(false), applied(), ThreadReport::WalSpace(true), applied()];
+    let reports = [
+        applied(),
+        ThreadReport::WalSpace(false),
+        applied(),
+        ThreadReport::WalSpace(true),
+        applied(),
+    ];
     let flushes = reports.map(|report| {
         core.handle_report(report).unwrap();
         core.outbox.to_store.drain(..).any(|job| matches!(job, StoreJob::FlushAll))

@@ -1,4 +1,5 @@
-//! The store's size quota. It is checked only before a proposal, because every board must apply all committed entries.
+//! The store's size quota. It is checked only before a proposal, because every board must apply all
+//! committed entries.
 
 mod reserve;
 
@@ -7,8 +8,8 @@ pub(super) use self::reserve::Reserve;
 /// The quota usage, in percent, above which Solder logs a warning.
 const WARN_PERCENT: u64 = 80;
 
-/// The percentage of the quota that restricted clients may fill. The rest is reserved for other clients and for device
-/// commands.
+/// The percentage of the quota that restricted clients may fill. The rest is reserved for other
+/// clients and for device commands.
 const RESTRICTED_PERCENT: u64 = 90;
 
 pub(crate) struct Quota {
@@ -33,7 +34,8 @@ impl Quota {
         }
     }
 
-    /// Records a flush. Both values must change together, or the flushed bytes would be counted twice.
+    /// Records a flush. Both values must change together, or the flushed bytes would be counted
+    /// twice.
     pub(crate) fn on_flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
         (self.used_bytes, self.pending_bytes) = (used_bytes, pending_bytes);
         // Warn once each time the limit is crossed.
@@ -68,7 +70,8 @@ impl Quota {
 
     /// Does the quota allow this many more bytes?
     pub(crate) fn allows(&self, more_bytes: u64) -> bool {
-        self.used_bytes.saturating_add(self.pending_bytes).saturating_add(more_bytes) <= self.quota_bytes
+        self.used_bytes.saturating_add(self.pending_bytes).saturating_add(more_bytes)
+            <= self.quota_bytes
     }
 
     /// Returns whether more than 80% of the quota is used.
@@ -78,7 +81,8 @@ impl Quota {
 
     /// Returns whether restricted clients may still write. See `RESTRICTED_PERCENT`.
     pub(crate) fn allows_restricted_writes(&self) -> bool {
-        self.used_bytes.saturating_add(self.pending_bytes) < self.quota_bytes / 100 * RESTRICTED_PERCENT
+        self.used_bytes.saturating_add(self.pending_bytes)
+            < self.quota_bytes / 100 * RESTRICTED_PERCENT
     }
 
     fn warn_bytes(&self) -> u64 {

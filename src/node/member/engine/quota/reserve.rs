@@ -22,7 +22,12 @@ struct Spent {
 
 impl Reserve {
     /// Takes `bytes` from the reserve. Returns false if too little is left.
-    pub(crate) fn try_spend(&mut self, purpose: ReservePurpose, bytes: u64, revision: Revision) -> bool {
+    pub(crate) fn try_spend(
+        &mut self,
+        purpose: ReservePurpose,
+        bytes: u64,
+        revision: Revision,
+    ) -> bool {
         let spent = self.spent.entry(purpose).or_default();
         let total = spent.bytes.saturating_add(bytes);
         if total > purpose.limit_bytes() {

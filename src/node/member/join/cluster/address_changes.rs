@@ -1,5 +1,5 @@
-//! Handles address changes, for example by DHCP. A member is identified by its key, so it can publish its new URLs
-//! itself.
+//! Handles address changes, for example by DHCP. A member is identified by its key, so it can
+//! publish its new URLs itself.
 //!
 //! ```text
 //!   this board's address changed    --> propose UpdateMember; URLs that an operator has set since are kept
@@ -18,7 +18,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use futures_lite::future::{or, zip};
-use solder_base::collections::CompactSort as _;
 use solder_base::logging::Reminder;
 use solder_base::signal::{join_all, within};
 use solder_base::types::{Command, NodeId};
@@ -53,12 +52,13 @@ const LOGGED_URLS_MAX: usize = 4;
 struct LeaderOutage {
     since: Instant,
     searched_at: Option<Instant>,
-    /// Limits the rate of warnings. The flag is `knows_no_members`, which selects the warning's text.
+    /// Limits the rate of warnings. The flag is `knows_no_members`, which selects the warning's
+    /// text.
     reminder: Reminder<bool>,
 }
 
-/// Background task that publishes this board's URLs when they change, and searches for members while there is no
-/// leader.
+/// Background task that publishes this board's URLs when they change, and searches for members
+/// while there is no leader.
 pub(crate) async fn publish_addresses<T>(member: Member) -> T {
     let (mut outage, mut previous) = (None::<LeaderOutage>, None);
     loop {
@@ -71,14 +71,21 @@ pub(crate) async fn publish_addresses<T>(member: Member) -> T {
             outage = None;
             member.joining().publish_if_moved(&network, &mut previous).await;
         } else {
-            member.joining().search_and_warn(&network, outage.get_or_insert_with(LeaderOutage::new)).await;
+            member
+                .joining()
+                .search_and_warn(&network, outage.get_or_insert_with(LeaderOutage::new))
+                .await;
         }
     }
 }
 
 impl LeaderOutage {
     fn new() -> LeaderOutage {
-        LeaderOutage { since: Instant::now(), searched_at: None, reminder: Reminder::after(WARN_AFTER) }
+        LeaderOutage {
+            since: Instant::now(),
+            searched_at: None,
+            reminder: Reminder::after(WARN_AFTER),
+        }
     }
 }
 
@@ -88,37 +95,47 @@ impl JoiningHandle<'_> {
         self.engine.board_tls.borrow().as_ref().is_some_and(|tls| tls.has_certificate())
     }
 
-    /// Publishes this board's URLs if they have changed. `previous` holds the URLs from the previous check.
+    /// Publishes this board's URLs if they have changed. `previous` holds the URLs from the
+    /// previous check.
     async fn publish_if_moved(self, network: &PeerNetwork, previous: &mut Option<Vec<String>>) {
         let me = self.member.id();
         let Some(address) = self.own_address() else { return };
         if network.has_fixed_urls() {
             return;
         }
-        let Some(known) = self.engine.with_core(|core| core.member_table.row(me).cloned()) else { return };
+        let Some(known) = self.engine.with_core(|core| core.member_table.row(me).cloned()) else {
+            return;
+        };
         let urls = network.urls(address);
         if !should_publish(previous.as_deref(), &urls, &known.peer_urls) {
             *previous = Some(urls);
             return;
         }
         let url_list = urls.join(",");
-        match self.engine.propose(&Command::UpdateMember { member: me, peer_urls: urls.clone() }).await {
+        match self
+            .engine
+            .propose(&Command::UpdateMember { member: me, peer_urls: urls.clone() })
+            .await
+        {
             Ok(_) => {
                 let old_list = known.peer_urls.join(",");
                 log::info!("this board's peer URLs have changed from {old_list} to {url_list}");
                 *previous = Some(urls);
             }
-            Err(error) => log::debug!("cannot publish this board's new peer URLs {url_list} yet: {error}"),
+            Err(error) => {
+                log::debug!("cannot publish this board's new peer URLs {url_list} yet: {error}")
+            }
         }
     }
 
     /// This board's address as another member sees it.
     pub(crate) fn own_address(self) -> Option<IpAddr> {
         let others = self.member.membership().others();
-        let hosts = others.flat_map(|info| info.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
+        let hosts =
+            others.flat_map(|info| info.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
         let addresses = hosts.filter_map(|url| url.host.parse::<IpAddr>().ok());
-        // The route to a member's old address may leave the local network. The source address is the same for all such
-        // routes, so it is still useful.
+        // The route to a member's old address may leave the local network. The source address is
+        // the same for all such routes, so it is still useful.
         let seen = addresses.filter_map(source_address_for).find(|address| !address.is_loopback());
         seen.or_else(primary_address)
     }
@@ -152,31 +169,35 @@ impl JoiningHandle<'_> {
         self.engine.with_core(|core| core.membership().is_unknown())
     }
 
-    /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it finds.
+    /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it
+    /// finds.
     async fn search(self, network: &PeerNetwork) {
         let tls = Tls::Board(self.engine.tls_dir());
         let client = match MemberListClient::new(Some(tls), SystemTime::now) {
             Ok(client) => client,
             Err(why) => return log::warn!("cannot search for members: {why}"),
         };
-        // Run the searches in parallel. Each can take long if the members or a DNS server are no longer at their
-        // addresses.
+        // Run the searches in parallel. Each can take long if the members or a DNS server are no
+        // longer at their addresses.
         let (named, known): (Vec<_>, _) =
             self.candidates(network).into_iter().partition(|url| is_host_name(&url.host));
         let by_mdns = async { self.query_urls(&client, browse_mdns().await).await };
-        let by_name = join_all(named.into_iter().take(NAMES_MAX).map(|url| self.query_host(&client, url)));
-        let searched = async { drop(zip(zip(self.query_urls(&client, known), by_mdns), by_name).await) };
+        let by_name =
+            join_all(named.into_iter().take(NAMES_MAX).map(|url| self.query_host(&client, url)));
+        let searched =
+            async { drop(zip(zip(self.query_urls(&client, known), by_mdns), by_name).await) };
         let found = self.engine.wait_until(|core| core.leader().is_some());
         within(SEARCH_TIMEOUT, or(searched, found)).await;
     }
 
-    /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS, because the system
-    /// resolver may depend on an unreachable DNS server.
+    /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS,
+    /// because the system resolver may depend on an unreachable DNS server.
     async fn query_host(self, client: &MemberListClient, url: PeerUrl) {
         let by_system = async {
             match client.resolve(&url).await {
                 Ok(found) => {
-                    self.query_urls(client, found.into_iter().map(PeerUrl::from_address).collect()).await
+                    self.query_urls(client, found.into_iter().map(PeerUrl::from_address).collect())
+                        .await
                 }
                 Err(why) => log::debug!("searching for members: {why}"),
             }
@@ -185,17 +206,20 @@ impl JoiningHandle<'_> {
             if url.host.ends_with(".local") {
                 let found = mdns::resolve(&url.host, &mdns_source_addresses()).await;
                 let found = found.into_iter().filter(is_advertisable);
-                let urls = found.map(|address| PeerUrl::from_address(SocketAddr::new(address, url.port)));
+                let urls =
+                    found.map(|address| PeerUrl::from_address(SocketAddr::new(address, url.port)));
                 self.query_urls(client, urls.collect()).await;
             }
         };
         zip(by_system, by_mdns).await;
     }
 
-    /// Fetches the member list from each URL in turn, until there is a leader again. The first rule that applies wins:
+    /// Fetches the member list from each URL in turn, until there is a leader again. The first rule
+    /// that applies wins:
     ///
     /// 1. A response from this board itself is ignored.
-    /// 2. If a voter now belongs to another cluster, this board connects to the voters to find out why.
+    /// 2. If a voter now belongs to another cluster, this board connects to the voters to find out
+    ///    why.
     /// 3. If the list says that this board was removed, the board exits.
     /// 4. A board that knows no members yet adopts the list.
     /// 5. Otherwise the URL is remembered as an address of the member that responded.
@@ -207,13 +231,15 @@ impl JoiningHandle<'_> {
             }
             match client.fetch(std::slice::from_ref(&url), QUERY_TIMEOUT).await {
                 Ok(list) if list.member == me => {}
-                // Connect to find out whether that member was recovered into a new cluster. A learner would not connect
-                // otherwise.
-                Ok(list) if list.cluster != self.engine.identity.cluster => self.engine.with_core(|core| {
-                    if core.is_voter(list.member) {
-                        core.test_voters();
-                    }
-                }),
+                // Connect to find out whether that member was recovered into a new cluster. A
+                // learner would not connect otherwise.
+                Ok(list) if list.cluster != self.engine.identity.cluster => {
+                    self.engine.with_core(|core| {
+                        if core.is_voter(list.member) {
+                            core.test_voters();
+                        }
+                    })
+                }
                 Ok(list) if list.removed.contains(&me) => {
                     return self.engine.with_core(|core| core.on_removed(list.member));
                 }
@@ -240,13 +266,13 @@ impl JoiningHandle<'_> {
         }
     }
 
-    /// Returns the hosts of the join URL, the members' old URLs (this board may be the one that moved), and the
-    /// members' names. A member's name is its host name unless the operator chose another. Voters come before learners,
-    /// because one of them is the leader.
+    /// Returns the hosts of the join URL, the members' old URLs (this board may be the one that
+    /// moved), and the members' names. A member's name is its host name unless the operator chose
+    /// another. Voters come before learners, because one of them is the leader.
     fn candidates(self, network: &PeerNetwork) -> Vec<PeerUrl> {
         let mut found = network.hints.clone();
         let mut infos: Vec<_> = self.member.membership().others().collect();
-        infos.compact_sort_by_key(|info| info.is_learner);
+        infos.sort_by_key(|info| info.is_learner);
         for info in infos {
             let urls = || info.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok());
             let port = urls().map(|url| url.port).next().unwrap_or(network.port());
@@ -270,11 +296,12 @@ async fn browse_mdns() -> Vec<PeerUrl> {
     found.into_iter().map(PeerUrl::from_address).collect()
 }
 
-/// Whether to publish `urls`. A board publishes only if its own address has changed. If the member table differs for
-/// another reason, an operator set those URLs. After a restart the previous address is unknown, so only URLs with a
-/// host name are assumed to be an operator's.
+/// Whether to publish `urls`. A board publishes only if its own address has changed. If the member
+/// table differs for another reason, an operator set those URLs. After a restart the previous
+/// address is unknown, so only URLs with a host name are assumed to be an operator's.
 ///
-/// `previous` and `urls` are this board's URLs at the previous check and now. `known` are its URLs in the member table.
+/// `previous` and `urls` are this board's URLs at the previous check and now. `known` are its URLs
+/// in the member table.
 fn should_publish(previous: Option<&[String]>, urls: &[String], known: &[String]) -> bool {
     let has_moved = match previous {
         Some(previous) => previous != urls,
@@ -303,7 +330,10 @@ mod tests {
             should_publish(previous.map(urls).as_deref(), &urls(now), &urls(known))
         };
         assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.1"), "it has moved");
-        assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "kitchen"), "it has moved, whatever was said before");
+        assert!(
+            publishes(Some("10.0.0.1"), "10.0.0.2", "kitchen"),
+            "it has moved, whatever was said before"
+        );
         assert!(!publishes(Some("10.0.0.1"), "10.0.0.1", "10.0.0.9"), "an operator set the URL");
         assert!(!publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.2"), "it is known");
         assert!(publishes(None, "10.0.0.2", "10.0.0.1"), "it has moved while it was off");

@@ -6,19 +6,18 @@
 //!           --> otherwise: count a use of the token, pick a name, commit AddLearner --> Welcome
 //! ```
 //!
-//! A board may retry at any point, because its key identifies it. An ID that was assigned to one key is never assigned
-//! to another.
+//! A board may retry at any point, because its key identifies it. An ID that was assigned to one
+//! key is never assigned to another.
 //!
-//! A *token* is the stored part of an invitation or discovery URL, and may limit its number of uses. A member *has
-//! served* once it has started and published its name and data directory ID in its row of the member table. `board`, in
-//! a row or a request, is a fingerprint of the hardware.
+//! A *token* is the stored part of an invitation or discovery URL, and may limit its number of
+//! uses. A member *has served* once it has started and published its name and data directory ID in
+//! its row of the member table. `board`, in a row or a request, is a fingerprint of the hardware.
 
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use solder_base::signal::unblock;
 use solder_base::tls::sha256;
 use solder_base::types::{Bytes, Error, MemberRow, MembershipChange, NodeId, hex};
 
@@ -26,7 +25,8 @@ use super::tokens::{AdmissionError, JoinRole, unknown_token};
 use crate::member::engine::event_loop::Engine;
 use crate::member::engine::handle::{JoiningHandle, Member};
 use crate::peer::{
-    JoinHandler, JoinRequest, JoinResponse, JoinVerifier, LocalBoxFuture, MemberList, PeerUrl, TlsIdentity,
+    JoinHandler, JoinRequest, JoinResponse, JoinVerifier, LocalBoxFuture, MemberList, PeerUrl,
+    TlsIdentity,
 };
 
 /// The longest member name. Names are printed, and stored in every member row.
@@ -38,7 +38,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The most URLs of a board, for peers and for clients each.
 const URLS_MAX: usize = 8;
 
-/// Handles join requests for `peer`. Holds a weak reference, because the engine owns this object indirectly.
+/// Handles join requests for `peer`. Holds a weak reference, because the engine owns this object
+/// indirectly.
 struct Admissions(Weak<Engine>);
 
 impl JoinHandler for Admissions {
@@ -49,8 +50,12 @@ impl JoinHandler for Admissions {
             loop {
                 let member = self.member()?;
                 match member.joining().token(&token).await {
-                    Ok(Some(stored)) => return stored.token.verifier().ok_or_else(|| unknown_token(&token)),
-                    Ok(None) if !member.joining().is_token_pending() => return Err(unknown_token(&token)),
+                    Ok(Some(stored)) => {
+                        return stored.token.verifier().ok_or_else(|| unknown_token(&token));
+                    }
+                    Ok(None) if !member.joining().is_token_pending() => {
+                        return Err(unknown_token(&token));
+                    }
                     Ok(None) => {}
                     Err(error) => log::debug!("cannot look up the token {token} now: {error}"),
                 }
@@ -107,13 +112,19 @@ impl JoiningHandle<'_> {
 
     /// Admits the board as a learner, and returns its id and name.
     ///
-    /// 1. If a member has this key but has never served, the board is repeating its request, and gets the same id. If
-    ///    that member has served, the board has lost its data or is a clone, and is rejected.
-    /// 2. The board must support the cluster's feature level, and needs a free name and a free learner slot.
-    /// 3. A use of the token is counted. A key that has used this token before gets its earlier id, which must not have
-    ///    been removed since.
+    /// 1. If a member has this key but has never served, the board is repeating its request, and
+    ///    gets the same id. If that member has served, the board has lost its data or is a clone,
+    ///    and is rejected.
+    /// 2. The board must support the cluster's feature level, and needs a free name and a free
+    ///    learner slot.
+    /// 3. A use of the token is counted. A key that has used this token before gets its earlier id,
+    ///    which must not have been removed since.
     /// 4. The learner is added. If that is rejected, the use is given back.
-    async fn try_admit(self, token: &str, request: &JoinRequest) -> Result<(NodeId, String), AdmissionError> {
+    async fn try_admit(
+        self,
+        token: &str,
+        request: &JoinRequest,
+    ) -> Result<(NodeId, String), AdmissionError> {
         validate_request(request).map_err(AdmissionError::Rejected)?;
         let key = Bytes::from(&sha256(&request.public_key));
         let membership = self.member.membership();
@@ -142,11 +153,13 @@ impl JoiningHandle<'_> {
         if candidate_names(request, &key).iter().all(|name| self.is_name_taken(name, request)) {
             return Err(AdmissionError::Rejected(name_taken_message(request)));
         }
-        // Check this before counting a use of the token, so that a rejected board does not consume one.
+        // Check this before counting a use of the token, so that a rejected board does not consume
+        // one.
         if !membership.has_learner_slot() {
             return Err(Error::TooManyLearners.into());
         }
-        let (role, id) = self.use_token(token, &hex(&key), membership.new_id(&request.peer_urls)).await?;
+        let (role, id) =
+            self.use_token(token, &hex(&key), membership.new_id(&request.peer_urls)).await?;
         if membership.was_removed(id) {
             return Err(AdmissionError::Rejected(format!(
                 "this board joined as member {id}, which was removed. To join again with a new key, clear \
@@ -174,8 +187,8 @@ impl JoiningHandle<'_> {
         Ok((id, name))
     }
 
-    /// Adds the board under the first candidate name that the leader accepts. The leader also knows the names of boards
-    /// that are joining concurrently.
+    /// Adds the board under the first candidate name that the leader accepts. The leader also knows
+    /// the names of boards that are joining concurrently.
     async fn add_learner(
         self,
         id: NodeId,
@@ -198,8 +211,10 @@ impl JoiningHandle<'_> {
 
     fn member_with_key(self, key: &Bytes) -> Option<(NodeId, MemberRow)> {
         self.engine.with_core(|core| {
-            let mut rows =
-                core.membership().members().filter_map(|id| Some((id, core.member_table.latest_row(id)?)));
+            let mut rows = core
+                .membership()
+                .members()
+                .filter_map(|id| Some((id, core.member_table.latest_row(id)?)));
             rows.find(|(_, row)| row.key == *key).map(|(id, row)| (id, row.clone()))
         })
     }
@@ -221,16 +236,19 @@ impl JoiningHandle<'_> {
         })
     }
 
-    /// Signs the board's certificate and builds the response. Signing is slow on a small board and reads keys from
-    /// disk, so it runs on another thread.
+    /// Signs the board's certificate and builds the response. Signing is slow on a small board and
+    /// reads keys from disk, so it runs on another thread.
     async fn welcome(self, member: NodeId, name: String, request: &JoinRequest) -> JoinResponse {
         let (dir, public_key) = (self.engine.tls_dir(), request.public_key.clone());
-        let signed = unblock(move || {
+        let signed = smol::unblock(move || {
             let tls = TlsIdentity::open(&dir).map_err(AdmissionError::RetryLater)?;
             let Some((tls, ca)) = tls.and_then(|tls| tls.ca().map(|ca| (tls, ca))) else {
-                return Err(AdmissionError::RetryLater("this member cannot issue certificates yet".into()));
+                return Err(AdmissionError::RetryLater(
+                    "this member cannot issue certificates yet".into(),
+                ));
             };
-            let certificate = tls.issue_certificate(&public_key, member).map_err(AdmissionError::Rejected)?;
+            let certificate =
+                tls.issue_certificate(&public_key, member).map_err(AdmissionError::Rejected)?;
             Ok((ca, certificate))
         });
         match signed.await {
@@ -262,8 +280,8 @@ fn name_taken_message(request: &JoinRequest) -> String {
     )
 }
 
-/// Returns the names to try: the requested name and, if it is only a default, that name with increasingly long
-/// suffixes.
+/// Returns the names to try: the requested name and, if it is only a default, that name with
+/// increasingly long suffixes.
 fn candidate_names(request: &JoinRequest, key: &Bytes) -> Vec<String> {
     let name = &request.name;
     if !request.is_default_name {
@@ -271,7 +289,8 @@ fn candidate_names(request: &JoinRequest, key: &Bytes) -> Vec<String> {
     }
     let hex = hex(key);
     let suffixes = [4, 8, 16].map(|digits| hex[..digits.min(hex.len())].to_owned());
-    let suffixes = [request.suffix.clone()].into_iter().chain(suffixes).filter(|suffix| !suffix.is_empty());
+    let suffixes =
+        [request.suffix.clone()].into_iter().chain(suffixes).filter(|suffix| !suffix.is_empty());
     [name.clone()].into_iter().chain(suffixes.map(|suffix| format!("{name}-{suffix}"))).collect()
 }
 
@@ -292,7 +311,10 @@ fn validate_request(request: &JoinRequest) -> Result<(), String> {
     }
     let is_url = |url: &String| PeerUrl::parse(url).is_ok_and(|url| url.is_tls);
     if !(1..=URLS_MAX).contains(&request.peer_urls.len()) || !request.peer_urls.iter().all(is_url) {
-        return Err(format!("invalid peer URLs {:?}. Use the form https://HOST:PORT", request.peer_urls));
+        return Err(format!(
+            "invalid peer URLs {:?}. Use the form https://HOST:PORT",
+            request.peer_urls
+        ));
     }
     if request.board.len() > 32 {
         return Err("the board's hardware ID is too long".into());

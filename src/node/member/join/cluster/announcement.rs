@@ -1,5 +1,5 @@
-//! Announces voters by mDNS while an invitation is open. An invitation lists addresses, and DHCP may
-//! change them before the invited board boots.
+//! Announces voters by mDNS while an invitation is open. An invitation lists addresses, and DHCP
+//! may change them before the invited board boots.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! Founds a cluster of several boards. The founder stores the discovery token, then admits the boards that prove they
-//! know its secret. The cluster accepts no writes until all of them have joined (`engine/core/autopilot`).
+//! Founds a cluster of several boards. The founder stores the discovery token, then admits the
+//! boards that prove they know its secret. The cluster accepts no writes until all of them have
+//! joined (`engine/core/autopilot`).
 //!
-//! The token's lifetime starts only when all boards have joined, because they may be powered on weeks apart. Until then
-//! the leader periodically logs how many are missing.
+//! The token's lifetime starts only when all boards have joined, because they may be powered on
+//! weeks apart. Until then the leader periodically logs how many are missing.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,8 @@ const WARN_AFTER: Duration = Duration::from_secs(1);
 const DISCOVERY_ID_BYTES: usize = 32;
 
 impl JoiningHandle<'_> {
-    /// Stores the token and the cluster size, retrying until other boards can join. Does nothing if they already can.
+    /// Stores the token and the cluster size, retrying until other boards can join. Does nothing if
+    /// they already can.
     pub async fn start_formation(self, formation: &Formation, secret: [u8; 16]) {
         loop {
             match self.try_start_formation(formation, secret).await {
@@ -44,17 +46,23 @@ impl JoiningHandle<'_> {
 
     /// Whether founding has begun but the token is not stored yet, so that no board can join.
     pub(super) fn is_token_pending(self) -> bool {
-        self.engine.with_core(|core| core.member_table.cluster.forming) == ClusterRow::FORMING_NOT_READY
+        self.engine.with_core(|core| core.member_table.cluster.forming)
+            == ClusterRow::FORMING_NOT_READY
     }
 
-    async fn try_start_formation(self, formation: &Formation, secret: [u8; 16]) -> Result<(), Error> {
+    async fn try_start_formation(
+        self,
+        formation: &Formation,
+        secret: [u8; 16],
+    ) -> Result<(), Error> {
         self.member.read_barrier().await?;
         if !self.is_token_pending() {
             return Ok(());
         }
         if self.token(&formation.token).await?.is_none() {
             let ttl_s = self.engine.options.founding_ttl_s;
-            // Propose this internally. Client commands wait for the other boards, which need this token to join.
+            // Propose this internally. Client commands wait for the other boards, which need this
+            // token to join.
             let lease = LeaseId(fastrand::i64(1..));
             self.engine.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
             self.store_token(&formation.token, &JoinToken::from_secret(secret), lease).await?;
@@ -63,8 +71,8 @@ impl JoiningHandle<'_> {
         Ok(())
     }
 
-    /// Returns the number of missing boards and the expected total. Returns `None` if this member is not the leader or
-    /// no board is missing.
+    /// Returns the number of missing boards and the expected total. Returns `None` if this member
+    /// is not the leader or no board is missing.
     fn missing_boards(self) -> Option<(u32, u32)> {
         let missing = |core: &mut Core| core.missing_boards().filter(|_| core.is_leader());
         self.engine.with_core(missing).filter(|_| !self.is_token_pending())
@@ -74,7 +82,8 @@ impl JoiningHandle<'_> {
         self.engine.with_core(|core| core.has_cluster_state() && core.missing_boards().is_none())
     }
 
-    /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has changed.
+    /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has
+    /// changed.
     async fn renew_discovery_tokens(self) -> Result<(), Error> {
         for stored in self.tokens().await? {
             if stored.id.len() == DISCOVERY_ID_BYTES && !stored.lease.is_none() {
@@ -84,11 +93,13 @@ impl JoiningHandle<'_> {
         Ok(())
     }
 
-    /// Lets the operator found the cluster with fewer boards than planned. Boards that have already joined remain
-    /// members.
+    /// Lets the operator found the cluster with fewer boards than planned. Boards that have already
+    /// joined remain members.
     pub(crate) async fn set_formation_size(self, size: u32) -> Result<(), Error> {
-        let awaited =
-            self.engine.with_core(|core| core.missing_boards()).filter(|_| !self.is_token_pending());
+        let awaited = self
+            .engine
+            .with_core(|core| core.missing_boards())
+            .filter(|_| !self.is_token_pending());
         let Some((_, most)) = awaited else { return Err(Error::AlreadyFormed) };
         if !(1..=most).contains(&size) {
             return Err(Error::OutOfRange { name: "size", given: size, least: 1, most });
@@ -97,8 +108,8 @@ impl JoiningHandle<'_> {
     }
 }
 
-/// While boards are missing, the leader renews the token and logs a warning now and then. Does nothing once the cluster
-/// is founded, and never returns.
+/// While boards are missing, the leader renews the token and logs a warning now and then. Does
+/// nothing once the cluster is founded, and never returns.
 pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
     let ttl = Duration::from_secs(member.engine.options.founding_ttl_s.unsigned_abs());
     let (started_at, mut reminder) = (Instant::now(), Reminder::after(WARN_AFTER));

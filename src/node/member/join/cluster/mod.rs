@@ -1,5 +1,5 @@
-//! The cluster's side of joining: invitations and their tokens, admission, founding a cluster, address changes, and
-//! replacing a dead board.
+//! The cluster's side of joining: invitations and their tokens, admission, founding a cluster,
+//! address changes, and replacing a dead board.
 
 pub(crate) mod address_changes;
 pub(crate) mod admission;

@@ -1,5 +1,5 @@
-//! Replaces a dead board. `--replace attic` gives the new board that member's name, and with it its devices, commands
-//! and wires.
+//! Replaces a dead board. `--replace attic` gives the new board that member's name, and with it its
+//! devices, commands and wires.
 //!
 //! ```text
 //!   no data --joins--> a member named attic, or attic-4455 if attic exists
@@ -9,13 +9,15 @@
 //!                        '-- the leader can reach attic ---------------> keeps its own name and logs a warning
 //! ```
 //!
-//! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member is reachable. The
-//!   new board asks it with an ordinary client request, so the other members may run version 0.1.
-//! - `member.toml` records the pending replacement from the first start until one of these outcomes. So the power may
-//!   fail at any point, and the setting has no effect on a member that already has data.
+//! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member
+//!   is reachable. The new board asks it with an ordinary client request, so the other members may
+//!   run version 0.1.
+//! - `member.toml` records the pending replacement from the first start until one of these
+//!   outcomes. So the power may fail at any point, and the setting has no effect on a member that
+//!   already has data.
 //!
-//! *Autopilot* is the leader's automatic management of members and their roles. If it is off, the board removes no
-//! member.
+//! *Autopilot* is the leader's automatic management of members and their roles. If it is off, the
+//! board removes no member.
 
 use std::time::{Duration, Instant};
 
@@ -29,14 +31,16 @@ use crate::member::engine::handle::JoiningHandle;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the old board must be unreachable. A reboot takes less. If autopilot replaces voters sooner, its shorter
-/// delay is used.
+/// How long the old board must be unreachable. A reboot takes less. If autopilot replaces voters
+/// sooner, its shorter delay is used.
 const OFFLINE_MIN: Duration = Duration::from_secs(60);
 
-/// How long the old board must stay reachable to count as alive. A dead board still appears reachable for a moment.
+/// How long the old board must stay reachable to count as alive. A dead board still appears
+/// reachable for a moment.
 const ONLINE_MIN: Duration = Duration::from_secs(10);
 
-/// The old board's reachability as the leader last reported it, and when this board first saw that state.
+/// The old board's reachability as the leader last reported it, and when this board first saw that
+/// state.
 struct LastContact {
     contact: Contact,
     since: Instant,
@@ -45,7 +49,8 @@ struct LastContact {
 /// What a pending replacement does next.
 enum ReplacementStep {
     Wait(String),
-    /// The name is free, or autopilot will free it. `was_free` means that no member had it when this board joined.
+    /// The name is free, or autopilot will free it. `was_free` means that no member had it when
+    /// this board joined.
     TakeName {
         was_free: bool,
     },
@@ -59,8 +64,8 @@ impl JoiningHandle<'_> {
         self.engine.saved_identity(|identity| identity.replaces.clone())
     }
 
-    /// Runs a pending replacement until it succeeds or is abandoned. Returns immediately if none is pending. Calls
-    /// `report_progress` with a description of what the board is waiting for.
+    /// Runs a pending replacement until it succeeds or is abandoned. Returns immediately if none is
+    /// pending. Calls `report_progress` with a description of what the board is waiting for.
     pub async fn run_replacement(self, report_progress: impl Fn(&str)) {
         let mut last = LastContact::new(Contact::Pending);
         if let Some(name) = self.pending_replacement() {
@@ -73,7 +78,8 @@ impl JoiningHandle<'_> {
                 Ok(ReplacementStep::Wait(reason)) => self.wait(&report_progress, &reason).await,
                 Err(error) => {
                     last = LastContact::new(Contact::Pending);
-                    self.wait(&report_progress, &format!("cannot replace {name} yet: {error}")).await;
+                    self.wait(&report_progress, &format!("cannot replace {name} yet: {error}"))
+                        .await;
                 }
             }
         }
@@ -84,7 +90,8 @@ impl JoiningHandle<'_> {
         Timer::after(CHECK_INTERVAL).await;
     }
 
-    /// Decides the next step, and removes the old member if it has been unreachable for long enough.
+    /// Decides the next step, and removes the old member if it has been unreachable for long
+    /// enough.
     async fn next_step(self, name: &str, last: &mut LastContact) -> Result<ReplacementStep, Error> {
         let linearizable = true;
         let members = self.member.membership().list(linearizable).await?;
@@ -99,17 +106,17 @@ impl JoiningHandle<'_> {
         let roles = self.member.membership().roles().await?;
         // The list of roles is empty if autopilot is off.
         if roles.is_empty() {
-            let reason =
-                "this cluster's voters are managed manually, so members are not removed automatically";
+            let reason = "this cluster's voters are managed manually, so members are not removed automatically";
             return Ok(ReplacementStep::KeepName(reason.to_owned()));
         }
         let reported = roles.iter().find(|role| role.id == other.id);
         last.update(reported.map_or(Contact::Pending, |role| role.contact));
         let unchanged_for = last.since.elapsed();
-        let offline_min = match self.engine.with_core(|core| core.member_table.cluster.replace_after_s) {
-            0 => OFFLINE_MIN,
-            seconds => Duration::from_secs(seconds.into()).min(OFFLINE_MIN),
-        };
+        let offline_min =
+            match self.engine.with_core(|core| core.member_table.cluster.replace_after_s) {
+                0 => OFFLINE_MIN,
+                seconds => Duration::from_secs(seconds.into()).min(OFFLINE_MIN),
+            };
         Ok(match last.contact {
             Contact::Unreachable if unchanged_for >= offline_min => {
                 let id = other.id;
@@ -124,26 +131,28 @@ impl JoiningHandle<'_> {
             Contact::Reachable if unchanged_for >= ONLINE_MIN => {
                 ReplacementStep::KeepName(format!("{name} is running and the leader can reach it"))
             }
-            Contact::Reachable => {
-                ReplacementStep::Wait(format!("cannot replace {name} while the leader can still reach it"))
-            }
+            Contact::Reachable => ReplacementStep::Wait(format!(
+                "cannot replace {name} while the leader can still reach it"
+            )),
             Contact::Pending => ReplacementStep::Wait(format!(
                 "the newly elected leader is still checking whether {name} is offline"
             )),
         })
     }
 
-    /// Whether member `id` has the same hardware fingerprint as this board. An empty fingerprint matches none.
+    /// Whether member `id` has the same hardware fingerprint as this board. An empty fingerprint
+    /// matches none.
     fn is_same_board(self, id: NodeId) -> bool {
         self.engine.with_core(|core| {
-            let board =
-                |id| core.member_table.row(id).map(|row| &row.board).filter(|board| !board.is_empty());
+            let board = |id| {
+                core.member_table.row(id).map(|row| &row.board).filter(|board| !board.is_empty())
+            };
             board(id).is_some_and(|other| board(core.id()) == Some(other))
         })
     }
 
-    /// Ends the replacement: saves the new name on disk, and publishes it in the member table. Warns if `was_free`,
-    /// because then no member was replaced.
+    /// Ends the replacement: saves the new name on disk, and publishes it in the member table.
+    /// Warns if `was_free`, because then no member was replaced.
     async fn take_name(self, name: &str, was_free: bool) {
         let written = self.engine.update_identity(|identity| {
             // The operator chose this name, so it no longer follows the host name.
@@ -161,7 +170,8 @@ impl JoiningHandle<'_> {
             self.member.health().warn(NOT_REPLACED.with(details, ""));
         }
         self.engine.with_core(|core| core.publish_name(name.to_owned()));
-        let is_published = self.engine.wait_until(|core| core.own_row().is_some_and(|row| row.name == name));
+        let is_published =
+            self.engine.wait_until(|core| core.own_row().is_some_and(|row| row.name == name));
         // Without a leader it is published later.
         within(self.engine.request_timeout(), is_published).await;
     }

@@ -1,4 +1,5 @@
-//! Stores join tokens and counts their uses. A board is admitted if it proves that it knows a token's secret.
+//! Stores join tokens and counts their uses. A board is admitted if it proves that it knows a
+//! token's secret.
 //!
 //! ```text
 //!   /_solder/join/ID            {"public":"..","role":"auto","uses":0,"used":2,"cluster":".."}
@@ -6,14 +7,15 @@
 //!   /_solder/joined/ID/KEY      the member ID assigned to the board with that key; attached to the same lease
 //! ```
 //!
-//! Tokens are ordinary keys, so every member has them and a transaction can count their uses. They are hidden from
-//! clients (`types::private`).
+//! Tokens are ordinary keys, so every member has them and a transaction can count their uses. They
+//! are hidden from clients (`types::private`).
 //!
-//! `public` can verify a proof of the URL's secret, but is not enough to join (`peer/protocol/join_proof`). While any
-//! member runs an early build of 0.1.0 (below feature level 3), the token stores `secret` instead. The leader replaces
-//! it once no member needs it.
+//! `public` can verify a proof of the URL's secret, but is not enough to join
+//! (`peer/protocol/join_proof`). While any member runs an early build of 0.1.0 (below feature level
+//! 3), the token stores `secret` instead. The leader replaces it once no member needs it.
 //!
-//! Tokens that came with the data of another cluster are ignored, because one URL must not lead to two clusters.
+//! Tokens that came with the data of another cluster are ignored, because one URL must not lead to
+//! two clusters.
 //!
 //! `admission` decides which boards to admit, and `invitations` builds the URLs.
 
@@ -22,8 +24,8 @@ use std::time::Duration;
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    Bytes, ClusterId, Command, CompareValue, Error, KeyRange, LeaseId, NodeId, RangeRequest, Revision, TxnOp,
-    from_hex, hex,
+    Bytes, ClusterId, Command, CompareValue, Error, KeyRange, LeaseId, NodeId, RangeRequest,
+    Revision, TxnOp, from_hex, hex,
 };
 
 use crate::member::engine::core::Core;
@@ -121,7 +123,8 @@ impl JoinToken {
         JoinToken { secret: hex(secret), ..JoinToken::default() }
     }
 
-    /// Returns what checks a joining board's proof: the public key, or else the secret. `None` if neither is valid.
+    /// Returns what checks a joining board's proof: the public key, or else the secret. `None` if
+    /// neither is valid.
     pub(crate) fn verifier(&self) -> Option<JoinVerifier> {
         match from_hex(&self.public) {
             Some(public) => Some(JoinVerifier::PublicKey(public)),
@@ -136,7 +139,9 @@ impl JoinToken {
     /// Returns the token with its secret replaced by the derived public key.
     fn without_secret(self) -> JoinToken {
         match self.verifier() {
-            Some(verifier) => JoinToken { secret: String::new(), public: hex(verifier.public_key()), ..self },
+            Some(verifier) => {
+                JoinToken { secret: String::new(), public: hex(verifier.public_key()), ..self }
+            }
             None => self,
         }
     }
@@ -148,14 +153,23 @@ impl JoinToken {
 
 impl JoiningHandle<'_> {
     /// Stores a token, unless one with this ID already exists.
-    pub(super) async fn store_token(self, id: &str, token: &JoinToken, lease: LeaseId) -> Result<(), Error> {
+    pub(super) async fn store_token(
+        self,
+        id: &str,
+        token: &JoinToken,
+        lease: LeaseId,
+    ) -> Result<(), Error> {
         let key = token_key(id);
         let absent = compare(&key, CompareValue::Create(Revision(0)));
-        let mut token = JoinToken { cluster: self.engine.identity.cluster.to_string(), ..token.clone() };
+        let mut token =
+            JoinToken { cluster: self.engine.identity.cluster.to_string(), ..token.clone() };
         if self.member.membership().cluster_level() >= PUBLIC_KEY_LEVEL {
             token = token.without_secret();
         }
-        self.member.internal_txn(vec![absent], vec![put(key, token.encode(), lease)]).await.map(drop)
+        self.member
+            .internal_txn(vec![absent], vec![put(key, token.encode(), lease)])
+            .await
+            .map(drop)
     }
 
     pub(crate) async fn token(self, id: &str) -> Result<Option<StoredToken>, Error> {
@@ -172,23 +186,29 @@ impl JoiningHandle<'_> {
     /// have all moved must find each other too.
     pub(super) async fn has_open_token(self) -> Result<bool, Error> {
         let rows = self.member.read_hidden(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await?;
-        let mut tokens = rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
+        let mut tokens =
+            rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
         Ok(tokens.any(|token| self.is_ours(&token) && (token.uses == 0 || token.used < token.uses)))
     }
 
     async fn read_tokens(self, range: KeyRange) -> Result<Vec<StoredToken>, Error> {
-        let reader = self.member.range_with_hidden(RangeRequest { range, ..RangeRequest::default() }).await?;
+        let reader = self
+            .member
+            .range_with_hidden(RangeRequest { range, ..RangeRequest::default() })
+            .await?;
         // Keys that do not hold a token are skipped.
         let tokens = reader.filter_map(|row| {
-            let id = str::from_utf8(row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?).ok()?.to_owned();
-            let token = serde_json::from_slice(row.value).ok().filter(|token| self.is_ours(token))?;
+            let id =
+                str::from_utf8(row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?).ok()?.to_owned();
+            let token =
+                serde_json::from_slice(row.value).ok().filter(|token| self.is_ours(token))?;
             Some(StoredToken { id, token, lease: row.lease, mod_revision: row.rev.main })
         });
         tokens.await
     }
 
-    /// Replaces the secrets that early builds of 0.1.0 stored with public keys. Old revisions still contain the secrets
-    /// until the next compaction.
+    /// Replaces the secrets that early builds of 0.1.0 stored with public keys. Old revisions still
+    /// contain the secrets until the next compaction.
     async fn strip_secrets(self) -> Result<(), Error> {
         for StoredToken { id, token, lease, mod_revision } in self.tokens().await? {
             if token.has_secret() {
@@ -209,18 +229,27 @@ impl JoiningHandle<'_> {
         Ok(self.tokens().await?.iter().any(|stored| stored.token.has_secret()))
     }
 
-    /// Whether the token belongs to this cluster, or to the cluster from whose data this one was created.
+    /// Whether the token belongs to this cluster, or to the cluster from whose data this one was
+    /// created.
     fn is_ours(self, token: &JoinToken) -> bool {
         let follows = self.engine.with_core(|core| core.member_table.cluster.follows);
-        [self.engine.identity.cluster, ClusterId(follows)].iter().any(|id| id.to_string() == token.cluster)
+        [self.engine.identity.cluster, ClusterId(follows)]
+            .iter()
+            .any(|id| id.to_string() == token.cluster)
     }
 
-    /// Revokes an invitation by deleting its token, lease and recorded uses. Returns false if it does not exist.
+    /// Revokes an invitation by deleting its token, lease and recorded uses. Returns false if it
+    /// does not exist.
     pub async fn revoke_invitation(self, id: &str) -> Result<bool, Error> {
         let Some(stored) = self.token(id).await? else { return Ok(false) };
         if !stored.lease.is_none() {
-            // Propose this internally, because client commands wait while a cluster is being founded.
-            match self.engine.propose(&Command::LeaseRevoke { id: stored.lease, only_in: None }).await {
+            // Propose this internally, because client commands wait while a cluster is being
+            // founded.
+            match self
+                .engine
+                .propose(&Command::LeaseRevoke { id: stored.lease, only_in: None })
+                .await
+            {
                 Ok(_) | Err(Error::LeaseNotFound) => {}
                 Err(error) => return Err(error),
             }
@@ -230,8 +259,9 @@ impl JoiningHandle<'_> {
         Ok(true)
     }
 
-    /// Records that the board with this key uses the token to become member `id`. Repeated calls for one key count
-    /// once. Returns the token's role and the recorded ID, which may come from an earlier call.
+    /// Records that the board with this key uses the token to become member `id`. Repeated calls
+    /// for one key count once. Returns the token's role and the recorded ID, which may come from an
+    /// earlier call.
     pub(super) async fn use_token(
         self,
         token: &str,
@@ -240,8 +270,10 @@ impl JoiningHandle<'_> {
     ) -> Result<(JoinRole, NodeId), AdmissionError> {
         let used = use_key(token, key_hash);
         for _ in 0..ATTEMPTS_MAX {
-            let stored =
-                self.token(token).await?.ok_or_else(|| AdmissionError::Rejected(unknown_token(token)))?;
+            let stored = self
+                .token(token)
+                .await?
+                .ok_or_else(|| AdmissionError::Rejected(unknown_token(token)))?;
             let (role, uses_max, count) = (stored.token.role, stored.token.uses, stored.token.used);
             if let Some(before) = self.recorded_member(&used).await? {
                 return Ok((role, before));
@@ -256,16 +288,24 @@ impl JoiningHandle<'_> {
                 Ok(true) => return Ok((role, id)),
                 Ok(false) => {}
                 // The token has just expired or been revoked.
-                Err(Error::LeaseNotFound) => return Err(AdmissionError::Rejected(unknown_token(token))),
+                Err(Error::LeaseNotFound) => {
+                    return Err(AdmissionError::Rejected(unknown_token(token)));
+                }
                 Err(error) => return Err(error.into()),
             }
         }
         Err(Error::TooManyRequests.into())
     }
 
-    /// Undoes `use_token`, so that a rejected board does not consume a use. If another member concurrently admits the
-    /// same board on the strength of that use, the admission goes uncounted.
-    pub(super) async fn undo_token_use(self, token: &str, key_hash: &str, id: NodeId) -> Result<(), Error> {
+    /// Undoes `use_token`, so that a rejected board does not consume a use. If another member
+    /// concurrently admits the same board on the strength of that use, the admission goes
+    /// uncounted.
+    pub(super) async fn undo_token_use(
+        self,
+        token: &str,
+        key_hash: &str,
+        id: NodeId,
+    ) -> Result<(), Error> {
         let used = use_key(token, key_hash);
         for _ in 0..ATTEMPTS_MAX {
             let Some(stored) = self.token(token).await? else { return Ok(()) };
@@ -283,9 +323,14 @@ impl JoiningHandle<'_> {
         Err(Error::TooManyRequests)
     }
 
-    /// Writes the new use count and applies `use_op` in one transaction. Returns false if the token changed since it
-    /// was read.
-    async fn set_use_count(self, stored: StoredToken, used: u32, use_op: TxnOp) -> Result<bool, Error> {
+    /// Writes the new use count and applies `use_op` in one transaction. Returns false if the token
+    /// changed since it was read.
+    async fn set_use_count(
+        self,
+        stored: StoredToken,
+        used: u32,
+        use_op: TxnOp,
+    ) -> Result<bool, Error> {
         let key = token_key(&stored.id);
         let unchanged = compare(&key, CompareValue::Mod(stored.mod_revision));
         let update = put(key, JoinToken { used, ..stored.token }.encode(), stored.lease);
@@ -294,25 +339,33 @@ impl JoiningHandle<'_> {
 
     /// Returns the member ID that `use_token` recorded under this key, if any.
     async fn recorded_member(self, key: &str) -> Result<Option<NodeId>, Error> {
-        let request = RangeRequest { range: KeyRange::single(key.as_bytes()), ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: KeyRange::single(key.as_bytes()), ..RangeRequest::default() };
         let mut reader = self.member.range_with_hidden(request).await?;
         let slice = reader.next().await?;
-        let id =
-            slice.rows.iter().find_map(|row| u64::from_str_radix(str::from_utf8(row.value).ok()?, 16).ok());
+        let id = slice
+            .rows
+            .iter()
+            .find_map(|row| u64::from_str_radix(str::from_utf8(row.value).ok()?, 16).ok());
         Ok(id.map(NodeId))
     }
 }
 
-/// Background task that replaces stored secrets with public keys once no member needs them. It checks once each time
-/// this member becomes leader.
+/// Background task that replaces stored secrets with public keys once no member needs them. It
+/// checks once each time this member becomes leader.
 pub(crate) async fn strip_secrets_task<T>(member: Member) -> T {
     loop {
-        let is_due =
-            |core: &mut Core| core.is_leader() && core.member_table.cluster.level >= PUBLIC_KEY_LEVEL;
+        let is_due = |core: &mut Core| {
+            core.is_leader() && core.member_table.cluster.level >= PUBLIC_KEY_LEVEL
+        };
         member.engine.wait_on_ticks(is_due).await;
-        while member.engine.with_core(is_due) && !matches!(member.joining().has_secrets().await, Ok(false)) {
+        while member.engine.with_core(is_due)
+            && !matches!(member.joining().has_secrets().await, Ok(false))
+        {
             if let Err(error) = member.joining().strip_secrets().await {
-                log::debug!("cannot replace the stored invitation secrets with public keys yet: {error}");
+                log::debug!(
+                    "cannot replace the stored invitation secrets with public keys yet: {error}"
+                );
                 Timer::after(RETRY_DELAY).await;
             }
         }
@@ -336,10 +389,13 @@ mod tests {
     use smol::LocalExecutor;
 
     use super::*;
-    use crate::member::{self, board::options::Options};
+    use crate::member::board::options::Options;
+    use crate::member::{self};
 
     /// Starts a member, waits until it is ready, and runs `test`.
-    fn with_member<F: Future<Output = ()>>(test: impl FnOnce(Member, Rc<LocalExecutor<'static>>) -> F) {
+    fn with_member<F: Future<Output = ()>>(
+        test: impl FnOnce(Member, Rc<LocalExecutor<'static>>) -> F,
+    ) {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let options = Options { wal_segment_bytes: 2 << 20, ..Options::new(dir.path()) };
         let (member, life) = member::open(options).expect("it opens").start(None);
@@ -349,14 +405,17 @@ mod tests {
             member.ready().await;
             test.await;
         };
-        async_io::block_on(executor.run(future::or(async { panic!("it ended: {:?}", life.await) }, tested)));
+        async_io::block_on(
+            executor.run(future::or(async { panic!("it ended: {:?}", life.await) }, tested)),
+        );
     }
 
     /// All boards read the same use count before the first use is committed.
     #[test]
     fn concurrent_uses_are_counted() {
         with_member(|member, executor| async move {
-            let token = JoinToken { role: JoinRole::Replica, uses: 2, ..JoinToken::from_secret([0; 16]) };
+            let token =
+                JoinToken { role: JoinRole::Replica, uses: 2, ..JoinToken::from_secret([0; 16]) };
             member.joining().store_token("t", &token, LeaseId::NONE).await.expect("it is kept");
             let uses = (1..=8).map(|board| {
                 let member = member.clone();
@@ -370,8 +429,7 @@ mod tests {
                 match used.await {
                     Ok((role, id)) => admitted.push((role, id)),
                     Err(error) => {
-                        let is_used_up =
-                            matches!(&error, AdmissionError::Rejected(why) if why.contains("is used up. "));
+                        let is_used_up = matches!(&error, AdmissionError::Rejected(why) if why.contains("is used up. "));
                         assert!(is_used_up, "{error:?}");
                     }
                 }
@@ -382,7 +440,14 @@ mod tests {
             let again = member.joining().use_token("t", &first.0.to_string(), NodeId(99)).await;
             assert_eq!(again.ok(), Some((JoinRole::Replica, first)));
             let used = async || {
-                member.joining().token("t").await.expect("it reads").expect("it is there").token.used
+                member
+                    .joining()
+                    .token("t")
+                    .await
+                    .expect("it reads")
+                    .expect("it is there")
+                    .token
+                    .used
             };
             assert_eq!(used().await, 2);
             // A refused board gives its use back, once, and only its own.
@@ -414,7 +479,10 @@ mod tests {
             };
             assert_eq!(keys().await, 2);
             assert_eq!(member.joining().revoke_invitation("t").await, Ok(true));
-            assert_eq!((keys().await, member.joining().revoke_invitation("t").await), (0, Ok(false)));
+            assert_eq!(
+                (keys().await, member.joining().revoke_invitation("t").await),
+                (0, Ok(false))
+            );
         });
     }
 
@@ -426,11 +494,15 @@ mod tests {
             let token = JoinToken { cluster, ..JoinToken::from_secret([7; 16]) };
             let old = put(token_key("old"), token.encode(), LeaseId::NONE);
             assert_eq!(member.internal_txn(Vec::new(), vec![old]).await, Ok(true));
-            member.engine.wait_until(|core| core.member_table.cluster.level >= PUBLIC_KEY_LEVEL).await;
+            member
+                .engine
+                .wait_until(|core| core.member_table.cluster.level >= PUBLIC_KEY_LEVEL)
+                .await;
             member.joining().store_token("new", &token, LeaseId::NONE).await.expect("it is kept");
             member.joining().strip_secrets().await.expect("they are written");
             let tokens = member.joining().tokens().await.expect("they are read");
-            let known: Vec<_> = tokens.iter().map(|stored| (&*stored.id, stored.token.verifier())).collect();
+            let known: Vec<_> =
+                tokens.iter().map(|stored| (&*stored.id, stored.token.verifier())).collect();
             let public = Some(JoinVerifier::PublicKey(JoinVerifier::Secret([7; 16]).public_key()));
             assert_eq!(known, [("new", public), ("old", public)]);
             assert_eq!(member.joining().has_secrets().await, Ok(false));
@@ -440,7 +512,8 @@ mod tests {
     #[test]
     fn stored_format() {
         let secret = [0x0f; 16];
-        let token = JoinToken { uses: 3, used: 1, cluster: "c".into(), ..JoinToken::from_secret(secret) };
+        let token =
+            JoinToken { uses: 3, used: 1, cluster: "c".into(), ..JoinToken::from_secret(secret) };
         let text =
             br#"{"secret":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","role":"auto","uses":3,"used":1,"cluster":"c"}"#;
         assert_eq!(token.encode()[..], text[..], "the format of older versions");

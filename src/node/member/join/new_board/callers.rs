@@ -1,8 +1,9 @@
 //! Finds members to join by listening for their connection attempts.
 //!
-//! The first board of a cluster may lose its data, and the invitation that it created names only itself. The other
-//! members still know its address and keep connecting to it, which reveals their addresses. These addresses are not
-//! trusted: like any other candidate, each must prove that it knows the invitation's secret.
+//! The first board of a cluster may lose its data, and the invitation that it created names only
+//! itself. The other members still know its address and keep connecting to it, which reveals their
+//! addresses. These addresses are not trusted: like any other candidate, each must prove that it
+//! knows the invitation's secret.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -10,13 +11,14 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use solder_base::system::{is_own_address, listen};
 
 use super::search::Candidate;
-use crate::{member::board::options::PeerNetwork, peer::PeerUrl};
+use crate::member::board::options::PeerNetwork;
+use crate::peer::PeerUrl;
 
 /// A cluster has fewer voters than this, so more callers do not help.
 const CALLERS_MAX: usize = 16;
 
-/// Records the source addresses of incoming connections until this board serves peers itself. Dropping it frees the
-/// port.
+/// Records the source addresses of incoming connections until this board serves peers itself.
+/// Dropping it frees the port.
 #[derive(Default)]
 pub(super) struct CallerListener {
     listeners: Vec<TcpListener>,
@@ -33,7 +35,9 @@ impl CallerListener {
                 listener.set_nonblocking(true)?;
                 Ok(listener)
             });
-            bound.inspect_err(|error| log::debug!("cannot listen for members at {url}: {error}")).ok()
+            bound
+                .inspect_err(|error| log::debug!("cannot listen for members at {url}: {error}"))
+                .ok()
         };
         let listeners = network.listen.iter().filter_map(bind).collect();
         CallerListener { listeners, port: network.port(), addresses: Vec::new() }
@@ -45,8 +49,8 @@ impl CallerListener {
         is_bound && url.host.parse().is_ok_and(|address: IpAddr| is_own_address(address))
     }
 
-    /// Accepts and closes pending connections, and returns all callers so far as candidates. Assumes that they listen
-    /// on the same port as this board.
+    /// Accepts and closes pending connections, and returns all callers so far as candidates.
+    /// Assumes that they listen on the same port as this board.
     pub(super) fn candidates(&mut self) -> Vec<Candidate> {
         for listener in &self.listeners {
             while let Ok((_, from)) = listener.accept() {
@@ -57,7 +61,8 @@ impl CallerListener {
                 }
             }
         }
-        let urls = self.addresses.iter().map(|ip| PeerUrl::from_address(SocketAddr::new(*ip, self.port)));
+        let urls =
+            self.addresses.iter().map(|ip| PeerUrl::from_address(SocketAddr::new(*ip, self.port)));
         urls.map(Candidate::guessed).collect()
     }
 }
@@ -80,7 +85,9 @@ mod tests {
 
     #[test]
     fn a_connection_from_this_board_itself_is_ignored() {
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
+        let free = TcpListener::bind("127.0.0.1:0")
+            .and_then(|free| free.local_addr())
+            .expect("a free port");
         let url = format!("https://{free}");
         let mut callers = CallerListener::bind(&network(&url));
         assert!(callers.is_own(&PeerUrl::parse(&url).expect("a URL")));

@@ -1,12 +1,13 @@
-//! Joins through a discovery service. The board registers, then either founds the cluster or sends join requests to the
-//! other registered boards.
+//! Joins through a discovery service. The board registers, then either founds the cluster or sends
+//! join requests to the other registered boards.
 //!
-//! The `decision` module decides which board founds the cluster, and `search` sends the join requests.
+//! The `decision` module decides which board founds the cluster, and `search` sends the join
+//! requests.
 //!
-//! In the join URL, the *token* identifies the planned cluster, and the *secret* authorizes a board. A *foreign*
-//! registration was made with the token but without the secret. `self.origin` is this board's record on disk of its
-//! registration and of the other boards. Throughout this file, `Err(String)` ends the join for good, and
-//! `AttemptResult::Retry` leads to another attempt.
+//! In the join URL, the *token* identifies the planned cluster, and the *secret* authorizes a
+//! board. A *foreign* registration was made with the token but without the secret. `self.origin` is
+//! this board's record on disk of its registration and of the other boards. Throughout this file,
+//! `Err(String)` ends the join for good, and `AttemptResult::Retry` leads to another attempt.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -28,16 +29,22 @@ const ALREADY_FOUNDED: &str = "this board already created the cluster for this t
 impl JoinState<'_> {
     /// Makes one attempt:
     ///
-    /// 1. Reads the registrations. If this board is missing and a slot is free, registers it and reads them again.
+    /// 1. Reads the registrations. If this board is missing and a slot is free, registers it and
+    ///    reads them again.
     /// 2. Checks that a registration under this board's ID was not made by a clone of its SD card.
-    /// 3. Founds the cluster, waits, or asks the other boards for admission, as `next_step` decides.
+    /// 3. Founds the cluster, waits, or asks the other boards for admission, as `next_step`
+    ///    decides.
     ///
     /// If the service fails in step 1, tries to join without it.
     pub(super) async fn join_by_discovery(
         &mut self,
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, String> {
-        let id = registration_id(&self.options.url.secret, &self.options.url.token, &identity.key_hash());
+        let id = registration_id(
+            &self.options.url.secret,
+            &self.options.url.token,
+            &identity.key_hash(),
+        );
         let mut registrations = match self.service().registrations().await {
             Ok(registrations) => registrations,
             Err(error) => return self.join_without_service(error, identity).await,
@@ -57,11 +64,15 @@ impl JoinState<'_> {
                 Err(error) => return self.join_without_service(error, identity).await,
             };
             match rejection {
-                // A rejection matters only if the token still has a free slot. If other boards filled it first, they
-                // can admit this board.
-                Some(message) if next_step(&registrations, &id, has_certificate) == JoinStep::Register => {
+                // A rejection matters only if the token still has a free slot. If other boards
+                // filled it first, they can admit this board.
+                Some(message)
+                    if next_step(&registrations, &id, has_certificate) == JoinStep::Register =>
+                {
                     let message = format!("{message}{}", foreign_note(&registrations.foreign));
-                    return self.join_without_service(DiscoveryError::Permanent(message), identity).await;
+                    return self
+                        .join_without_service(DiscoveryError::Permanent(message), identity)
+                        .await;
                 }
                 Some(message) => log::debug!("{message}"),
                 None => log::info!(
@@ -77,9 +88,10 @@ impl JoinState<'_> {
                 self.found_cluster(me, registrations.size, identity).map(AttemptResult::Done)
             }
             JoinStep::AlreadyFounded => Err(ALREADY_FOUNDED.into()),
-            JoinStep::WaitForMore => {
-                Ok(AttemptResult::Retry(WaitReason::ForeignRegistrations, explain_foreign(&registrations)))
-            }
+            JoinStep::WaitForMore => Ok(AttemptResult::Retry(
+                WaitReason::ForeignRegistrations,
+                explain_foreign(&registrations),
+            )),
             JoinStep::Join(others) => {
                 let others: Vec<RegisteredBoard> = others.into_iter().cloned().collect();
                 match self.join_candidates(self.candidates(&others), identity).await? {
@@ -101,9 +113,10 @@ impl JoinState<'_> {
         self.service.as_ref().expect("the URL names a service")
     }
 
-    /// Persists the registration before sending it, because the power may fail in between. If the service already has
-    /// this ID and this is the board's first attempt, another board registered it, and the record is rolled back.
-    /// The outer error comes from the disk, the inner error from the service.
+    /// Persists the registration before sending it, because the power may fail in between. If the
+    /// service already has this ID and this is the board's first attempt, another board registered
+    /// it, and the record is rolled back. The outer error comes from the disk, the inner error from
+    /// the service.
     async fn register(
         &mut self,
         registrations: &Registrations,
@@ -128,12 +141,14 @@ impl JoinState<'_> {
         self.origin.save_registration(self.options.key_dir, &self.options.url.token, &others)
     }
 
-    /// Checks that this board itself made the registration under its ID. Otherwise two boards could each consider
-    /// themselves first and found two clusters. If the response to the registration was lost, the address identifies
-    /// it.
-    /// If the registration is this board's, saves it together with the current list of other boards.
+    /// Checks that this board itself made the registration under its ID. Otherwise two boards could
+    /// each consider themselves first and found two clusters. If the response to the registration
+    /// was lost, the address identifies it. If the registration is this board's, saves it together
+    /// with the current list of other boards.
     async fn verify_own(&mut self, registrations: &Registrations, id: &str) -> Result<(), String> {
-        let Some(own) = registrations.boards.iter().find(|board| board.id == id) else { return Ok(()) };
+        let Some(own) = registrations.boards.iter().find(|board| board.id == id) else {
+            return Ok(());
+        };
         let is_ours = self.origin.has_registered(&self.options.url.token)
             || self.urls_for_service().await.is_some_and(|urls| own.has_any_url(&urls));
         if is_ours {
@@ -147,9 +162,9 @@ impl JoinState<'_> {
         ))
     }
 
-    /// Returns candidate URLs for the registered boards: the URLs that they registered (which may be stale), the hosts
-    /// of the discovery URL, and their host names. Guessing is safe, because a candidate must prove that it knows the
-    /// secret.
+    /// Returns candidate URLs for the registered boards: the URLs that they registered (which may
+    /// be stale), the hosts of the discovery URL, and their host names. Guessing is safe, because a
+    /// candidate must prove that it knows the secret.
     fn candidates(&self, others: &[RegisteredBoard]) -> Vec<Candidate> {
         let urls = others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
         let hosts = self.options.url.member_hosts();
@@ -161,8 +176,9 @@ impl JoinState<'_> {
         urls.cloned().map(Candidate::given).chain(guessed).collect()
     }
 
-    /// Tries to join after the service failed, using the boards that it listed earlier and the hosts of the discovery
-    /// URL. The service's error is not fatal while any of them may still admit this board.
+    /// Tries to join after the service failed, using the boards that it listed earlier and the
+    /// hosts of the discovery URL. The service's error is not fatal while any of them may still
+    /// admit this board.
     async fn join_without_service(
         &mut self,
         error: DiscoveryError,
@@ -187,19 +203,28 @@ impl JoinState<'_> {
                 format!(". No member at the URL's hosts admitted this board either: {details}")
             }
             (false, _) => {
-                format!(". None of the previously registered boards ({names}) admitted this board either")
+                format!(
+                    ". None of the previously registered boards ({names}) admitted this board either"
+                )
             }
         };
         let message = message + &details;
         if is_fatal { Err(message) } else { Ok(AttemptResult::Retry(WaitReason::Service, message)) }
     }
 
-    /// Explains why no member has admitted this board yet. Until a second board has joined, only the founder can admit
-    /// it.
-    async fn explain_wait(&self, founder: Option<&RegisteredBoard>, message: String) -> AttemptResult {
-        let Some(founder) = founder else { return AttemptResult::Retry(WaitReason::Members, message) };
+    /// Explains why no member has admitted this board yet. Until a second board has joined, only
+    /// the founder can admit it.
+    async fn explain_wait(
+        &self,
+        founder: Option<&RegisteredBoard>,
+        message: String,
+    ) -> AttemptResult {
+        let Some(founder) = founder else {
+            return AttemptResult::Retry(WaitReason::Members, message);
+        };
         let name = &founder.name;
-        let has_our_address = self.urls_for_service().await.is_some_and(|urls| founder.has_any_url(&urls));
+        let has_our_address =
+            self.urls_for_service().await.is_some_and(|urls| founder.has_any_url(&urls));
         let text = if has_our_address {
             format!(
                 "cannot reach any member: {message}. {name} registered first, so it must create the cluster, \
@@ -217,8 +242,8 @@ impl JoinState<'_> {
         AttemptResult::Retry(WaitReason::Founder, text)
     }
 
-    /// Returns this board's URLs as the service's host would see them. If the service runs on this machine, the outward
-    /// address replaces loopback.
+    /// Returns this board's URLs as the service's host would see them. If the service runs on this
+    /// machine, the outward address replaces loopback.
     async fn urls_for_service(&self) -> Option<Vec<String>> {
         let network = self.options.network;
         for host in self.service().hosts {
@@ -245,7 +270,8 @@ impl JoinState<'_> {
             key: identity.key_hash(),
             hardware_id: options.hardware.fingerprint(options.network.port()),
         };
-        FounderState { formation: formation.clone(), secret: options.url.secret }.save(options.key_dir)?;
+        FounderState { formation: formation.clone(), secret: options.url.secret }
+            .save(options.key_dir)?;
         identity.found_cluster()?;
         let peer_urls = me.urls.iter().map(ToString::to_string).collect();
         log::info!("this board is creating the cluster, which waits for {size} boards");
@@ -254,7 +280,8 @@ impl JoinState<'_> {
     }
 }
 
-/// Returns a note about foreign registrations to append to an error, or an empty string if there are none.
+/// Returns a note about foreign registrations to append to an error, or an empty string if there
+/// are none.
 fn foreign_note(foreign: &[RegisteredBoard]) -> String {
     match foreign.len() {
         0 => String::new(),
@@ -265,7 +292,8 @@ fn foreign_note(foreign: &[RegisteredBoard]) -> String {
     }
 }
 
-/// Explains why this board does not found the cluster yet, although it was the first to register with its secret.
+/// Explains why this board does not found the cluster yet, although it was the first to register
+/// with its secret.
 fn explain_foreign(registrations: &Registrations) -> String {
     let Registrations { size, boards, foreign } = registrations;
     let advice = match registrations.required_to_found() {

@@ -1,4 +1,5 @@
-//! The client for a discovery service. It implements the subset of etcd's v2 protocol that a joining board needs.
+//! The client for a discovery service. It implements the subset of etcd's v2 protocol that a
+//! joining board needs.
 //!
 //! ```text
 //!   GET /TOKEN/_config/size   how many boards form the cluster
@@ -6,10 +7,10 @@
 //!   PUT /TOKEN/ID             name=https://10.0.0.1:2380: registers this board, once; see `registration_id`
 //! ```
 
-use std::{cell::Cell, time::Duration};
+use std::cell::Cell;
+use std::time::Duration;
 
 use serde::Deserialize;
-use solder_base::collections::CompactSort as _;
 use solder_base::input::percent_encode;
 use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, ask_plain};
 
@@ -108,15 +109,25 @@ impl<'a> DiscoveryClient<'a> {
         }
     }
 
-    /// Sends the request to each host in turn. A host that does not know the token may be a different service, so the
-    /// next host is tried too.
+    /// Sends the request to each host in turn. A host that does not know the token may be a
+    /// different service, so the next host is tried too.
     ///
-    /// Returns the first response that is neither a 5xx nor "unknown token". If there is none, returns an "unknown
-    /// token" response only if every host gave one, and `Unreachable` otherwise. `path` is relative to the token.
-    async fn request(&self, method: &str, path: &str, body: &str) -> Result<PlainAnswer, DiscoveryError> {
+    /// Returns the first response that is neither a 5xx nor "unknown token". If there is none,
+    /// returns an "unknown token" response only if every host gave one, and `Unreachable`
+    /// otherwise. `path` is relative to the token.
+    async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<PlainAnswer, DiscoveryError> {
         let path = format!("/{}{path}", self.url.token);
-        let http_request =
-            PlainRequest { method, path: &path, content_type: "application/x-www-form-urlencoded", body };
+        let http_request = PlainRequest {
+            method,
+            path: &path,
+            content_type: "application/x-www-form-urlencoded",
+            body,
+        };
         let (mut errors, mut unknown_token) = (Vec::new(), None);
         let (first, count) = (self.last_host.get(), self.hosts.len());
         for index in (first..first + count).map(|index| index % count) {
@@ -126,8 +137,8 @@ impl<'a> DiscoveryClient<'a> {
                     errors.push(format!("{host} returned status {}", response.status));
                 }
                 Ok(response) if is_token_unknown(&response) => {
-                    // Prefer "unknown token" to the response of a host that is not a discovery service: it is more
-                    // informative.
+                    // Prefer "unknown token" to the response of a host that is not a discovery
+                    // service: it is more informative.
                     let is_preferred = parse_error(&response).code == KEY_NOT_FOUND;
                     unknown_token = unknown_token.filter(|_| !is_preferred).or(Some(response));
                 }
@@ -166,7 +177,9 @@ impl<'a> DiscoveryClient<'a> {
                 )
             }
             code => {
-                format!("the discovery service at {hosts} rejected the request: {message} ({code}) {cause}")
+                format!(
+                    "the discovery service at {hosts} rejected the request: {message} ({code}) {cause}"
+                )
             }
         }))
     }
@@ -185,11 +198,11 @@ fn parse_error(response: &PlainAnswer) -> ErrorResponse {
     serde_json::from_slice(&response.body).unwrap_or_default()
 }
 
-/// Returns the boards in registration order, whatever order the service lists them in. All boards must agree on the
-/// first.
+/// Returns the boards in registration order, whatever order the service lists them in. All boards
+/// must agree on the first.
 fn sorted_registrations(token: EtcdNode) -> Vec<RegisteredBoard> {
     let mut nodes = token.nodes;
-    nodes.compact_sort_by_key(|node| node.created_index);
+    nodes.sort_by_key(|node| node.created_index);
     nodes.iter().filter_map(parse_registration).collect()
 }
 
@@ -202,19 +215,24 @@ fn parse_registration(node: &EtcdNode) -> Option<RegisteredBoard> {
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
-    use std::{net::TcpListener, thread};
+    use std::net::TcpListener;
+    use std::thread;
 
     use super::DiscoveryError::Permanent;
     use super::*;
 
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-    /// Starts a server that sends this response to every request. With `None`, it closes the connection instead.
+    /// Starts a server that sends this response to every request. With `None`, it closes the
+    /// connection instead.
     fn host(response: Option<(&'static str, &'static str)>) -> Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it listens");
         let head = |(status, body): (&str, &str)| {
-            format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+            format!(
+                "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+                body.len()
+            )
         };
         let text = response.map(head).unwrap_or_default();
         thread::spawn(move || {
@@ -230,11 +248,13 @@ mod tests {
         address.to_string().parse().expect("an endpoint")
     }
 
-    /// The order of the hosts does not matter. "Unknown token" is reported only if no other host may know the token.
+    /// The order of the hosts does not matter. "Unknown token" is reported only if no other host
+    /// may know the token.
     #[test]
     fn the_host_that_knows_the_token_is_used() {
         let knows = host(Some(("200 OK", r#"{"action":"get","node":{"key":"/T","value":"3"}}"#)));
-        let unknown = host(Some(("404 Not Found", r#"{"errorCode":100,"message":"Key not found"}"#)));
+        let unknown =
+            host(Some(("404 Not Found", r#"{"errorCode":100,"message":"Key not found"}"#)));
         let page = host(Some(("200 OK", "hello")));
         let missing = host(Some(("404 Not Found", "hello")));
         let dead = host(None);
@@ -254,10 +274,16 @@ mod tests {
             assert!(matches!(&error, Permanent(why) if why.contains("does not know")), "{error:?}");
         }
         let error = fails(&page, &missing);
-        assert!(matches!(&error, Permanent(why) if why.contains("is not a discovery")), "{error:?}");
+        assert!(
+            matches!(&error, Permanent(why) if why.contains("is not a discovery")),
+            "{error:?}"
+        );
         for (first, second) in [(&unknown, &dead), (&dead, &page)] {
             let error = fails(first, second);
-            assert!(matches!(error, DiscoveryError::Unreachable(_)), "one host is unreachable: {error:?}");
+            assert!(
+                matches!(error, DiscoveryError::Unreachable(_)),
+                "one host is unreachable: {error:?}"
+            );
         }
     }
 
@@ -290,7 +316,8 @@ mod tests {
             let response = PlainAnswer { status, body: body.into() };
             service.parse_node(&response).map(|_| ()).expect_err("no answer")
         };
-        let Permanent(unknown) = error_of(404, r#"{"errorCode":100,"message":"Key not found"}"#) else {
+        let Permanent(unknown) = error_of(404, r#"{"errorCode":100,"message":"Key not found"}"#)
+        else {
             panic!()
         };
         assert!(unknown.contains(&format!("does not know the token {TOKEN}")), "{unknown}");

@@ -1,19 +1,23 @@
-//! Persists the discovery token and secret on the board that founds a cluster, so that other boards can join after it
-//! restarts. The file is next to the board's keys. It is written before the cluster exists, and deleted once the token
-//! is in the store.
+//! Persists the discovery token and secret on the board that founds a cluster, so that other boards
+//! can join after it restarts. The file is next to the board's keys. It is written before the
+//! cluster exists, and deleted once the token is in the store.
 
-use std::{fs, path::Path};
+use std::fs;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::system::if_exists;
 use solder_base::types::{from_hex, hex};
 
-use crate::member::board::{file, hardware::Hardware, options::Formation};
+use crate::member::board::file;
+use crate::member::board::hardware::Hardware;
+use crate::member::board::options::Formation;
 use crate::peer::TlsIdentity;
 
 const FILE: &str = "formation.toml";
 
-/// The parameters of a cluster that is being founded, and the secret that joining boards must prove they know.
+/// The parameters of a cluster that is being founded, and the secret that joining boards must prove
+/// they know.
 #[derive(Clone, PartialEq, Eq)]
 pub struct FounderState {
     pub formation: Formation,
@@ -28,8 +32,8 @@ struct FormationFile {
 }
 
 impl FounderState {
-    /// Returns `None` if this board is not founding a cluster. Every error of `FounderState` is one line that names
-    /// the file.
+    /// Returns `None` if this board is not founding a cluster. Every error of `FounderState` is one
+    /// line that names the file.
     pub fn read(
         dir: &Path,
         identity: &TlsIdentity,
@@ -46,14 +50,22 @@ impl FounderState {
         };
         let FormationFile { token, secret, size } = toml::from_str(&text).map_err(|_| damaged())?;
         let secret = from_hex(&secret).ok_or_else(damaged)?;
-        let formation =
-            Formation { token, size, key: identity.key_hash(), hardware_id: hardware.fingerprint(port) };
+        let formation = Formation {
+            token,
+            size,
+            key: identity.key_hash(),
+            hardware_id: hardware.fingerprint(port),
+        };
         Ok(Some(FounderState { formation, secret }))
     }
 
     pub(super) fn save(&self, dir: &Path) -> Result<(), String> {
         let Formation { token, size, .. } = &self.formation;
-        file::write(dir, FILE, &FormationFile { token: token.clone(), secret: hex(self.secret), size: *size })
+        file::write(
+            dir,
+            FILE,
+            &FormationFile { token: token.clone(), secret: hex(self.secret), size: *size },
+        )
     }
 
     /// Deletes the file once the token is in the store. If that fails, the next start tries again.

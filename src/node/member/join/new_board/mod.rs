@@ -23,10 +23,10 @@
 //! | `origin` | the state that a board persists before it is a member |
 //! | `founder` | the state that the founder persists until it is in the store |
 //!
-//! - Joining can be interrupted at any point and restarted. The key is created first and identifies the board, so a
-//!   board never joins as two members.
-//! - Transient errors are retried, with an occasional warning. A permanent error ends the join with one line that says
-//!   what to do.
+//! - Joining can be interrupted at any point and restarted. The key is created first and identifies
+//!   the board, so a board never joins as two members.
+//! - Transient errors are retried, with an occasional warning. A permanent error ends the join with
+//!   one line that says what to do.
 
 pub(super) mod callers;
 pub(super) mod decision;

@@ -7,20 +7,23 @@
 //!     others = ["hall=https://10.0.0.2:2380"]     the other boards that have registered
 //! ```
 //!
-//! - An SD card may be cloned before its board is a member. The clone has the same key, so a board that detects
-//!   different hardware creates a new key. Otherwise a discovery service would see both boards as one, and both would
-//!   found the cluster.
+//! - An SD card may be cloned before its board is a member. The clone has the same key, so a board
+//!   that detects different hardware creates a new key. Otherwise a discovery service would see
+//!   both boards as one, and both would found the cluster.
 //! - The list of other boards lets this board find them when the discovery service is unreachable.
 //!
-//! A member's data is never deleted here, because it may have been moved to another board on purpose.
+//! A member's data is never deleted here, because it may have been moved to another board on
+//! purpose.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use solder_base::system::if_exists;
-use solder_base::{system::sync_directory, types::hex};
+use solder_base::system::{if_exists, sync_directory};
+use solder_base::types::hex;
 
-use crate::member::board::{file, hardware::Hardware};
+use crate::member::board::file;
+use crate::member::board::hardware::Hardware;
 use crate::member::join::RegisteredBoard;
 use crate::peer::PeerUrl;
 
@@ -29,7 +32,8 @@ const FILE: &str = "origin.toml";
 /// The key that identifies a board: see `peer::tls::identity`.
 const KEY_FILE: &str = "member.key";
 
-/// The contents of `origin.toml`: the hardware that created the key, and the board's discovery registration.
+/// The contents of `origin.toml`: the hardware that created the key, and the board's discovery
+/// registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyOrigin {
@@ -41,8 +45,8 @@ pub struct KeyOrigin {
 }
 
 impl KeyOrigin {
-    /// Deletes the key directory if it was copied from another board. Only for a board without data. Every error of
-    /// `KeyOrigin` is one line that names the file.
+    /// Deletes the key directory if it was copied from another board. Only for a board without
+    /// data. Every error of `KeyOrigin` is one line that names the file.
     pub fn discard_if_cloned(dir: &Path, hardware: &Hardware) -> Result<(), String> {
         let (stored, current_id) = (KeyOrigin::read(dir)?, hardware_id(hardware));
         if stored.is_from_other_hardware(&current_id) {
@@ -50,17 +54,20 @@ impl KeyOrigin {
                 "{} was copied from another board, and this board has no data. Generating a new key",
                 dir.display()
             );
-            remove_key_dir(dir).map_err(|error| format!("cannot remove {}: {error}", dir.display()))?;
+            remove_key_dir(dir)
+                .map_err(|error| format!("cannot remove {}: {error}", dir.display()))?;
         }
         Ok(())
     }
 
-    /// Warns if a member's data came from another board, and returns the URLs of the other boards that registered.
-    /// Errors with this file never stop a member.
-    /// It also records the current hardware in the file, so that the warning is not repeated at the next start.
+    /// Warns if a member's data came from another board, and returns the URLs of the other boards
+    /// that registered. Errors with this file never stop a member. It also records the current
+    /// hardware in the file, so that the warning is not repeated at the next start.
     pub fn check_member_data(dir: &Path, hardware: &Hardware) -> Vec<PeerUrl> {
         let stored = KeyOrigin::read(dir).unwrap_or_else(|error| {
-            log::warn!("cannot tell whether this board's data was copied from another board: {error}");
+            log::warn!(
+                "cannot tell whether this board's data was copied from another board: {error}"
+            );
             KeyOrigin::default()
         });
         let current_id = hardware_id(hardware);
@@ -82,7 +89,8 @@ impl KeyOrigin {
         urls
     }
 
-    /// Reads the file, and records this board's hardware if it names none yet. The key must be new or this board's own.
+    /// Reads the file, and records this board's hardware if it names none yet. The key must be new
+    /// or this board's own.
     pub(super) fn open(dir: &Path, hardware: &Hardware) -> Result<KeyOrigin, String> {
         let stored = KeyOrigin::read(dir)?;
         if !stored.board.is_empty() {
@@ -93,7 +101,8 @@ impl KeyOrigin {
         Ok(origin)
     }
 
-    /// Returns the discovery token that the board registered with, or an empty string if none is known.
+    /// Returns the discovery token that the board registered with, or an empty string if none is
+    /// known.
     pub fn token(dir: &Path) -> String {
         KeyOrigin::read(dir).unwrap_or_default().token
     }
@@ -109,7 +118,8 @@ impl KeyOrigin {
         })
     }
 
-    /// Whether the file was written on other hardware. Returns false if either hardware ID is unknown.
+    /// Whether the file was written on other hardware. Returns false if either hardware ID is
+    /// unknown.
     fn is_from_other_hardware(&self, current_id: &str) -> bool {
         !self.board.is_empty() && !current_id.is_empty() && self.board != current_id
     }
@@ -132,8 +142,10 @@ impl KeyOrigin {
         let line = |board: &&RegisteredBoard| {
             board.urls.iter().map(|url| format!("{}={url}", board.name)).collect::<Vec<_>>()
         };
-        let others = others.iter().map(|board| line(board).join(",")).filter(|line| !line.is_empty());
-        let updated = KeyOrigin { board: self.board.clone(), token: token.into(), others: others.collect() };
+        let others =
+            others.iter().map(|board| line(board).join(",")).filter(|line| !line.is_empty());
+        let updated =
+            KeyOrigin { board: self.board.clone(), token: token.into(), others: others.collect() };
         if updated != *self {
             updated.save(dir)?;
             *self = updated;
@@ -154,9 +166,9 @@ impl KeyOrigin {
     }
 }
 
-/// Deletes the files that another board created. This may be interrupted at any point, so the order matters. The key is
-/// deleted first, because this board must not use it. `origin.toml` is deleted last, because it marks the directory as
-/// a copy.
+/// Deletes the files that another board created. This may be interrupted at any point, so the order
+/// matters. The key is deleted first, because this board must not use it. `origin.toml` is deleted
+/// last, because it marks the directory as a copy.
 fn remove_key_dir(dir: &Path) -> io::Result<()> {
     if_exists(fs::remove_file(dir.join(KEY_FILE)))?;
     sync_directory(dir)?;
@@ -198,7 +210,8 @@ mod tests {
         fs::write(folder.join("member.key"), "").expect("room");
         KeyOrigin::open(&folder, &here).expect("room");
         for (hardware, stays) in [("here", true), ("", true), ("elsewhere", false)] {
-            KeyOrigin::discard_if_cloned(&folder, &Hardware::with_id(hardware)).expect("it can be removed");
+            KeyOrigin::discard_if_cloned(&folder, &Hardware::with_id(hardware))
+                .expect("it can be removed");
             assert_eq!(has_key(&folder), stays, "{hardware:?}");
         }
     }
@@ -228,7 +241,8 @@ mod tests {
         KeyOrigin::check_member_data(&folder.join("missing"), &Hardware::with_id("here"));
     }
 
-    /// After a power cut at any point, the remaining files are still marked as a copy. The key is deleted first.
+    /// After a power cut at any point, the remaining files are still marked as a copy. The key is
+    /// deleted first.
     #[test]
     fn an_interrupted_clear_is_finished_later() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
@@ -250,8 +264,10 @@ mod tests {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path();
         let mut origin = KeyOrigin::open(folder, &Hardware::with_id("here")).expect("room");
-        let other =
-            RegisteredBoard::parse("1".into(), "hall=https://10.0.0.2:2380,hall=https://[fd00::2]:2380");
+        let other = RegisteredBoard::parse(
+            "1".into(),
+            "hall=https://10.0.0.2:2380,hall=https://[fd00::2]:2380",
+        );
         origin.save_registration(folder, TOKEN, &[&other]).expect("room");
         let again = KeyOrigin::open(folder, &Hardware::with_id("here")).expect("it is good");
         assert!(again == origin && again.has_registered(TOKEN) && !again.has_registered("4567"));
@@ -259,7 +275,8 @@ mod tests {
         assert!(again.others("4567").is_empty());
         assert_eq!(KeyOrigin::check_member_data(folder, &Hardware::with_id("here")), other.urls);
         fs::write(folder.join(FILE), "board = 1").expect("room");
-        let error = KeyOrigin::discard_if_cloned(folder, &Hardware::with_id("here")).expect_err("damaged");
+        let error =
+            KeyOrigin::discard_if_cloned(folder, &Hardware::with_id("here")).expect_err("damaged");
         assert!(error.contains(FILE));
     }
 }

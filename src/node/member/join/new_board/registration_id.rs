@@ -1,5 +1,6 @@
-//! The ID under which a board registers with a discovery service. Creating a valid ID requires the URL's secret. A
-//! client that knows only the token can register too, but its registration is *foreign* (see `decision`).
+//! The ID under which a board registers with a discovery service. Creating a valid ID requires the
+//! URL's secret. A client that knows only the token can register too, but its registration is
+//! *foreign* (see `decision`).
 //!
 //! ```text
 //!   id  = key mac, in hexadecimal       24 bytes
@@ -29,7 +30,8 @@ pub fn registration_id(secret: &[u8; SECRET_BYTES], token: &str, key_hash: &[u8]
 /// Tells whether the id was made with this secret.
 pub(super) fn verify_id(secret: &[u8; SECRET_BYTES], token: &str, id: &str) -> bool {
     let Some(bytes) = from_hex::<{ KEY_BYTES + MAC_BYTES }>(id) else { return false };
-    let (key, claimed) = bytes.split_first_chunk::<KEY_BYTES>().expect("an ID is longer than its key part");
+    let (key, claimed) =
+        bytes.split_first_chunk::<KEY_BYTES>().expect("an ID is longer than its key part");
     // Reject upper case, or one key would have several valid IDs.
     mac(secret, token, key) == *claimed && !id.bytes().any(|byte| byte.is_ascii_uppercase())
 }

@@ -1,10 +1,11 @@
-//! The retry loop that gets a member ID for a board without data. Joining through a discovery service is in
-//! `discovery`.
+//! The retry loop that gets a member ID for a board without data. Joining through a discovery
+//! service is in `discovery`.
 //!
-//! The join URL selects how each attempt finds members: through a discovery service, at the hosts that the URL lists,
-//! or by mDNS. In the second case the board also tries the *callers*: hosts that connect to its peer port, as members
-//! do if this board was a member and has lost its data. If none of these hosts is a member, DHCP may
-//! have moved the members, so the board falls back to mDNS.
+//! The join URL selects how each attempt finds members: through a discovery service, at the hosts
+//! that the URL lists, or by mDNS. In the second case the board also tries the *callers*: hosts
+//! that connect to its peer port, as members do if this board was a member and has lost its data.
+//! If none of these hosts is a member, DHCP may have moved the members, so the board falls back to
+//! mDNS.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,16 +15,18 @@ use solder_base::logging::Reminder;
 use solder_base::types::scaled_timeout;
 use solder_core::autopilot::span;
 
+use super::callers::CallerListener;
+use super::discovery_client::DiscoveryClient;
 use super::search::{Candidate, SearchErrors};
-use super::{callers::CallerListener, discovery_client::DiscoveryClient};
 use crate::mdns;
+use crate::member::board::addresses::mdns_source_addresses;
+use crate::member::board::hardware::Hardware;
 use crate::member::board::options::{Bootstrap, PeerNetwork};
-use crate::member::board::{addresses::mdns_source_addresses, hardware::Hardware};
 use crate::member::join::{Discovery, JoinUrl, KeyOrigin};
 use crate::peer::{JoinClient, PeerUrl, TlsIdentity};
 
-/// The initial and the later retry delay. The first is short, so that boards that are powered on together form a
-/// cluster quickly.
+/// The initial and the later retry delay. The first is short, so that boards that are powered on
+/// together form a cluster quickly.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -55,8 +58,8 @@ pub struct JoinOutcome {
     pub hints: Vec<PeerUrl>,
 }
 
-/// Retries until this board has a member ID or hits a permanent error. The error is one line that says what happened
-/// and what to do.
+/// Retries until this board has a member ID or hits a permanent error. The error is one line that
+/// says what happened and what to do.
 pub async fn join_cluster(
     options: JoinOptions<'_>,
     identity: &mut TlsIdentity,
@@ -71,8 +74,14 @@ pub async fn join_cluster(
         _ => CallerListener::default(),
     };
     let started_at = Instant::now();
-    let mut state =
-        JoinState { service, client: JoinClient::new()?, options: &options, origin, callers, started_at };
+    let mut state = JoinState {
+        service,
+        client: JoinClient::new()?,
+        options: &options,
+        origin,
+        callers,
+        started_at,
+    };
     let mut reminder = Reminder::after(RETRY_DELAY);
     loop {
         let (reason, message) = match state.attempt(identity).await? {
@@ -108,7 +117,8 @@ pub(super) struct JoinState<'a> {
 /// The result of one attempt.
 pub(super) enum AttemptResult {
     Done(JoinOutcome),
-    /// The attempt must be retried. Holds what the board is waiting for, and an explanation for the user.
+    /// The attempt must be retried. Holds what the board is waiting for, and an explanation for the
+    /// user.
     Retry(WaitReason, String),
 }
 
@@ -122,7 +132,8 @@ pub(super) enum WaitReason {
     Members,
 }
 
-/// Advice for the first board of a cluster, if it has lost its data and was given its own invitation.
+/// Advice for the first board of a cluster, if it has lost its data and was given its own
+/// invitation.
 const ONLY_SELF_ADVICE: &str = "The URL lists only this board, which has no data. If the cluster has other \
     members, one usually connects within minutes. Otherwise, run `solder invite` on a member and use that \
     URL on this board";
@@ -155,7 +166,9 @@ impl JoinState<'_> {
                 })
             }
             Discovery::Mdns { .. } => self.join_by_mdns(identity).await,
-            Discovery::AnnounceOnly => Err("--discovery=mdns does not specify a cluster to join".into()),
+            Discovery::AnnounceOnly => {
+                Err("--discovery=mdns does not specify a cluster to join".into())
+            }
         }
     }
 
@@ -182,7 +195,9 @@ impl JoinState<'_> {
             Err(nearby) if nearby.has_reached_cluster() => nearby.transient.join("; "),
             // The errors of other clusters on this network would only confuse the user.
             Err(_) => match errors.into_attempt() {
-                Err(message) if self.started_at.elapsed() < scaled_timeout(MOVED_SEARCH_TIME) => message,
+                Err(message) if self.started_at.elapsed() < scaled_timeout(MOVED_SEARCH_TIME) => {
+                    message
+                }
                 result => return result,
             },
         };
@@ -197,11 +212,17 @@ impl JoinState<'_> {
         let (reason, message) = match mdns::browse(&sources).await {
             Ok(found) if !found.is_empty() => {
                 // Any host can claim by mDNS to be a member.
-                let candidates = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed);
+                let candidates =
+                    found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed);
                 return self.join_candidates(candidates.collect(), identity).await;
             }
-            Ok(_) => (WaitReason::Members, "no member on this network responds to mDNS queries".to_owned()),
-            Err(error) => (WaitReason::Network, format!("cannot search the local network by mDNS: {error}")),
+            Ok(_) => (
+                WaitReason::Members,
+                "no member on this network responds to mDNS queries".to_owned(),
+            ),
+            Err(error) => {
+                (WaitReason::Network, format!("cannot search the local network by mDNS: {error}"))
+            }
         };
         Ok(AttemptResult::Retry(reason, message))
     }
@@ -229,8 +250,11 @@ impl SearchErrors {
             SearchErrors { trust_error: Some(message), .. } if no_other_errors => Err(message),
             errors => {
                 let message = errors.summary();
-                let message =
-                    if message.is_empty() { "no member's address is known yet".to_owned() } else { message };
+                let message = if message.is_empty() {
+                    "no member's address is known yet".to_owned()
+                } else {
+                    message
+                };
                 Ok(AttemptResult::Retry(WaitReason::Members, message))
             }
         }

@@ -1,4 +1,5 @@
-//! Sends join requests to candidate members, one at a time. Members may redirect to others, which are tried too.
+//! Sends join requests to candidate members, one at a time. Members may redirect to others, which
+//! are tried too.
 //!
 //! ```text
 //!   candidates --connect; start the next after STAGGER--> the first to connect gets the join request
@@ -7,10 +8,12 @@
 //! ```
 //!
 //! - A dead member delays the search by `STAGGER`, not by a whole connect timeout.
-//! - Only one join request is in flight, because two members that admit the same board concurrently would conflict.
+//! - Only one join request is in flight, because two members that admit the same board concurrently
+//!   would conflict.
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
 use solder_base::signal::{first_finished, within};
 use solder_base::types::{Command, MemberRow, NodeId};
@@ -20,20 +23,23 @@ use crate::member::board::addresses::{is_advertisable, primary_address};
 use crate::member::board::options::Bootstrap;
 use crate::member::join::{JoinOptions, JoinOutcome};
 use crate::peer::{
-    JoinClient, JoinConnection, JoinCredentials, JoinError, JoinRequest, JoinResponse, LocalBoxFuture,
-    MemberList, PeerUrl, TlsIdentity,
+    JoinClient, JoinConnection, JoinCredentials, JoinError, JoinRequest, JoinResponse,
+    LocalBoxFuture, MemberList, PeerUrl, TlsIdentity,
 };
 
-/// Timeout for a member's response. The member waits for a Raft commit, and possibly for boards that asked earlier.
+/// Timeout for a member's response. The member waits for a Raft commit, and possibly for boards
+/// that asked earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Delay before the next candidate is tried in parallel. It is longer than a successful connect takes.
+/// Delay before the next candidate is tried in parallel. It is longer than a successful connect
+/// takes.
 const STAGGER: Duration = Duration::from_millis(250);
 
 /// The most candidates in one search. It bounds chains of redirects, and is enough for a cluster.
 const CANDIDATES_MAX: usize = 64;
 
-/// The most member URLs to keep as hints. A few are enough, because the first member that responds lists the others.
+/// The most member URLs to keep as hints. A few are enough, because the first member that responds
+/// lists the others.
 const HINTS_MAX: usize = 16;
 
 /// The error if members redirect to each other and none of them can sign a certificate.
@@ -64,7 +70,8 @@ pub(super) struct SearchErrors {
     pub(super) transient: Vec<String>,
     /// Errors of guessed peers that do not trust this board: they may belong to other clusters.
     pub(super) untrusted_guesses: Vec<String>,
-    /// The first trust error of a peer whose URL was given. The peer may be an impostor, or a member that lags behind.
+    /// The first trust error of a peer whose URL was given. The peer may be an impostor, or a
+    /// member that lags behind.
     pub(super) trust_error: Option<String>,
     /// The first rejection by a peer that has the URL's CA, if the URL names a CA.
     pub(super) rejection: Option<String>,
@@ -90,10 +97,10 @@ struct Search<'a> {
 }
 
 impl JoinState<'_> {
-    /// Tries the candidates in turn until a member admits this board. The outer error means that an authenticated
-    /// member rejected the board permanently.
-    /// The inner error means that no candidate admitted the board in this pass. On success, the board's new
-    /// certificates are stored in `identity`.
+    /// Tries the candidates in turn until a member admits this board. The outer error means that an
+    /// authenticated member rejected the board permanently. The inner error means that no candidate
+    /// admitted the board in this pass. On success, the board's new certificates are stored in
+    /// `identity`.
     pub(super) async fn search(
         &self,
         candidates: Vec<Candidate>,
@@ -139,7 +146,9 @@ impl JoinState<'_> {
 impl Search<'_> {
     /// Starts connecting to the next untried candidate. Returns false if none is left.
     fn connect_next(&mut self) -> bool {
-        while let Some(candidate) = self.queue.pop_front().filter(|_| self.tried.len() < CANDIDATES_MAX) {
+        while let Some(candidate) =
+            self.queue.pop_front().filter(|_| self.tried.len() < CANDIDATES_MAX)
+        {
             if !self.tried.contains(&candidate.url) {
                 self.tried.push(candidate.url.clone());
                 let client = self.client;
@@ -190,9 +199,9 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Builds the join request, with this board's address as the connected member sees it.
-    /// If that address cannot be advertised, uses the primary address. Returns `None` if the board has neither an
-    /// address nor configured URLs.
+    /// Builds the join request, with this board's address as the connected member sees it. If that
+    /// address cannot be advertised, uses the primary address. Returns `None` if the board has
+    /// neither an address nor configured URLs.
     fn build_request(&self, connection: &JoinConnection) -> Option<JoinRequest> {
         let options = self.options;
         let local_ip = connection.local_ip().filter(|ip| !ip.is_loopback() && is_advertisable(ip));
@@ -213,14 +222,16 @@ impl Search<'_> {
 }
 
 impl SearchErrors {
-    /// Files an error by its kind and by whether the URL was guessed. Any error other than `Unreachable` counts as a
-    /// trust error.
+    /// Files an error by its kind and by whether the URL was guessed. Any error other than
+    /// `Unreachable` counts as a trust error.
     fn record(&mut self, candidate: &Candidate, error: &JoinError) {
         if matches!(error, JoinError::Refused(_) | JoinError::BadProof(_)) {
             self.rejection.get_or_insert_with(|| error.to_string());
         }
         match error {
-            JoinError::Unreachable(_) if candidate.is_guess => log::debug!("join request failed: {error}"),
+            JoinError::Unreachable(_) if candidate.is_guess => {
+                log::debug!("join request failed: {error}")
+            }
             JoinError::Unreachable(_) => self.transient.push(error.to_string()),
             // A guessed peer may belong to another cluster.
             _ if candidate.is_guess => self.untrusted_guesses.push(error.to_string()),
@@ -238,8 +249,12 @@ impl SearchErrors {
     pub(super) fn summary(self) -> String {
         let is_redirect_loop = self.was_redirected && !self.can_retry;
         let no_ca_key = is_redirect_loop.then(|| NO_CA_KEY.to_owned());
-        let all =
-            self.transient.into_iter().chain(self.untrusted_guesses).chain(self.trust_error).chain(no_ca_key);
+        let all = self
+            .transient
+            .into_iter()
+            .chain(self.untrusted_guesses)
+            .chain(self.trust_error)
+            .chain(no_ca_key);
         all.collect::<Vec<_>>().join("; ")
     }
 }
@@ -249,7 +264,8 @@ fn member_hints(admitted_by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<Pee
     let others = list.members.iter().filter(|entry| entry.id != me);
     let rows = others.filter_map(|entry| MemberRow::decode(&entry.row).ok());
     let urls = rows.flat_map(|row| row.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
-    let mut hints: Vec<PeerUrl> = [admitted_by.clone()].into_iter().chain(urls.take(HINTS_MAX)).collect();
+    let mut hints: Vec<PeerUrl> =
+        [admitted_by.clone()].into_iter().chain(urls.take(HINTS_MAX)).collect();
     hints.dedup();
     hints
 }

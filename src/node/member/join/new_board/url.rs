@@ -35,7 +35,8 @@ pub struct JoinUrl {
     pub token: String,
     #[debug(skip)]
     pub secret: [u8; 16],
-    /// The URL has no secret, so the token is used as the secret. Every service that handled the token has seen it.
+    /// The URL has no secret, so the token is used as the secret. Every service that handled the
+    /// token has seen it.
     #[debug(skip)]
     pub token_is_secret: bool,
 }
@@ -57,7 +58,8 @@ impl JoinUrl {
     /// Whether the text looks like a join URL, even an invalid one.
     pub fn looks_like_url(text: &str) -> bool {
         let plain = input::clean_url(text).to_ascii_lowercase();
-        plain == "mdns" || ["http://", "https://", "mdns://"].iter().any(|scheme| plain.starts_with(scheme))
+        plain == "mdns"
+            || ["http://", "https://", "mdns://"].iter().any(|scheme| plain.starts_with(scheme))
     }
 
     /// The error says what is wrong and how to get a valid URL.
@@ -71,7 +73,8 @@ impl JoinUrl {
             return Err(invalid_url("expected one URL, but found more"));
         }
         let (url, fragment) = text.split_once('#').unwrap_or((&text, ""));
-        let (scheme, rest) = url.split_once("://").ok_or_else(|| invalid_url("the URL has no scheme"))?;
+        let (scheme, rest) =
+            url.split_once("://").ok_or_else(|| invalid_url("the URL has no scheme"))?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         match scheme.to_ascii_lowercase().as_str() {
             "http" => parse_service(hosts, path, fragment),
@@ -99,8 +102,11 @@ impl JoinUrl {
         match &self.discovery {
             Discovery::Members { hosts, .. } => hosts.clone(),
             Discovery::Service { hosts } => {
-                let peer =
-                    |host: &Endpoint| PeerUrl { is_tls: true, host: host.name().into(), port: PEER_PORT };
+                let peer = |host: &Endpoint| PeerUrl {
+                    is_tls: true,
+                    host: host.name().into(),
+                    port: PEER_PORT,
+                };
                 hosts.iter().map(peer).collect()
             }
             Discovery::Mdns { .. } | Discovery::AnnounceOnly => Vec::new(),
@@ -116,8 +122,8 @@ fn parse_service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, Str
         .ok_or_else(|| invalid_url("the URL's token is not 32 hexadecimal digits"))?;
     let token_is_secret = fragment.is_empty();
     let secret = if token_is_secret { Some(token_bytes) } else { from_hex(fragment) };
-    let secret =
-        secret.ok_or_else(|| invalid_url("the URL's secret (after #) is not 32 hexadecimal digits"))?;
+    let secret = secret
+        .ok_or_else(|| invalid_url("the URL's secret (after #) is not 32 hexadecimal digits"))?;
     let token = token.to_ascii_lowercase();
     Ok(JoinUrl { discovery: Discovery::Service { hosts }, token, secret, token_is_secret })
 }
@@ -150,16 +156,18 @@ fn parse_invitation(
     fragment: &str,
     discovery: impl FnOnce(Bytes) -> Discovery,
 ) -> Result<JoinUrl, String> {
-    let is_token = |token: &&str| token.len() == 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_token =
+        |token: &&str| token.len() == 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
     let path = path.trim_end_matches('/').to_ascii_lowercase();
     let token = path.strip_prefix("join/").filter(is_token);
-    let token =
-        token.ok_or_else(|| invalid_url("the URL's path is not /join/ followed by 16 hexadecimal digits"))?;
+    let token = token.ok_or_else(|| {
+        invalid_url("the URL's path is not /join/ followed by 16 hexadecimal digits")
+    })?;
     let (secret, pin) = fragment.split_once('.').ok_or_else(|| {
         invalid_url("the invite URL is incomplete (expected a secret and a fingerprint after #)")
     })?;
-    let secret =
-        from_hex(secret).ok_or_else(|| invalid_url("the URL's secret is not 32 hexadecimal digits"))?;
+    let secret = from_hex(secret)
+        .ok_or_else(|| invalid_url("the URL's secret is not 32 hexadecimal digits"))?;
     let pin = from_hex::<PIN_BYTES>(pin).ok_or_else(|| {
         invalid_url("the invite URL is incomplete (its fingerprint must be 64 hexadecimal digits)")
     })?;
@@ -173,7 +181,9 @@ fn split_hosts(hosts: &str) -> Result<impl Iterator<Item = &str>, String> {
         return Err(invalid_url("a host is missing from the URL"));
     }
     if count > HOSTS_MAX {
-        return Err(invalid_url(&format!("the URL has {count} hosts, but the limit is {HOSTS_MAX}")));
+        return Err(invalid_url(&format!(
+            "the URL has {count} hosts, but the limit is {HOSTS_MAX}"
+        )));
     }
     Ok(hosts.split(','))
 }
@@ -204,7 +214,10 @@ mod tests {
     fn a_discovery_service() {
         let url = JoinUrl::parse(&format!("http://10.0.0.9,b:99/{TOKEN}#{SECRET}")).expect("a URL");
         let Discovery::Service { hosts } = &url.discovery else { panic!("{url:?}") };
-        assert_eq!(hosts.iter().map(ToString::to_string).collect::<Vec<_>>(), ["10.0.0.9:2379", "b:99"]);
+        assert_eq!(
+            hosts.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            ["10.0.0.9:2379", "b:99"]
+        );
         assert_eq!((url.token.as_str(), url.secret[0], url.token_is_secret), (TOKEN, 0xff, false));
         assert_eq!(url.member_hosts()[1].to_string(), "https://b:2380");
         let plain = JoinUrl::parse(&format!("http://10.0.0.9/{TOKEN}")).expect("etcd's form");
@@ -213,7 +226,8 @@ mod tests {
 
     #[test]
     fn members_of_a_cluster() {
-        let text = format!("https://10.0.0.1,[fe80::1]:99/join/89ab0123cdef4567#{SECRET}.{}", pin());
+        let text =
+            format!("https://10.0.0.1,[fe80::1]:99/join/89ab0123cdef4567#{SECRET}.{}", pin());
         let url = JoinUrl::parse(&text).expect("a URL");
         let Discovery::Members { hosts, pin } = &url.discovery else { panic!("{url:?}") };
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
@@ -231,7 +245,10 @@ mod tests {
 
     #[test]
     fn a_discovery_service_has_no_tls() {
-        for url in [format!("https://h:2379/{TOKEN}#{SECRET}"), "https://discovery.etcd.io/3e86b599".into()] {
+        for url in [
+            format!("https://h:2379/{TOKEN}#{SECRET}"),
+            "https://discovery.etcd.io/3e86b599".into(),
+        ] {
             let error = JoinUrl::parse(&url).expect_err(&url);
             assert!(error.contains("needs http:// for a discovery service"), "{error}");
             assert!(!error.contains(SECRET), "{error}");
@@ -240,7 +257,8 @@ mod tests {
 
     #[test]
     fn urls_with_changes_by_mail_and_chat() {
-        let url = format!("https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#{SECRET}.{}", pin());
+        let url =
+            format!("https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#{SECRET}.{}", pin());
         let parsed = JoinUrl::parse(&url).expect("a URL");
         let (front, back) = url.split_at(60);
         for text in [
@@ -261,7 +279,9 @@ mod tests {
         let two = JoinUrl::parse(&format!("{url}\n{url}")).expect_err("two");
         assert!(two.starts_with("expected one URL"), "{two}");
         assert_eq!(JoinUrl::parse("“MDNS”").map(|url| url.discovery), Ok(Discovery::AnnounceOnly));
-        assert!(!JoinUrl::looks_like_url("kitchen") && !JoinUrl::looks_like_url("/boot/solder.url"));
+        assert!(
+            !JoinUrl::looks_like_url("kitchen") && !JoinUrl::looks_like_url("/boot/solder.url")
+        );
     }
 
     #[test]

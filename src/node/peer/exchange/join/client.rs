@@ -1,21 +1,26 @@
 //! The client side of the join protocol, run by the board that wants to join.
 
+use std::io;
 use std::net::{IpAddr, TcpStream};
-use std::{io, sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_io::Async;
-use futures_lite::{future, io::AsyncWriteExt};
+use futures_lite::future;
+use futures_lite::io::AsyncWriteExt;
 use smol::lock::Semaphore;
-use solder_base::{input::Url, tls::sha256};
+use solder_base::input::Url;
+use solder_base::tls::sha256;
 
 use super::{JoinCredentials, JoinError};
 use crate::peer::link::{dial, greet_anonymously, read_frame, write_frame};
 use crate::peer::protocol::join_proof::{self, JoinVerifier, Role};
 use crate::peer::protocol::{
-    Frame, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX,
-    ProofRejection, Purpose, compat, with_timeout,
+    Frame, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, LOOKUPS_MAX,
+    MEMBER_LIST_BYTES_MAX, ProofRejection, Purpose, compat, with_timeout,
 };
-use crate::peer::tls::{PeerStream, handshake::HandshakeThread, verifier};
+use crate::peer::tls::handshake::HandshakeThread;
+use crate::peer::tls::{PeerStream, verifier};
 
 /// The connect timeout, excluding name resolution.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +68,8 @@ impl JoinClient {
         Ok(JoinConnection { url: url.clone(), socket })
     }
 
-    /// Sends one join request. The member may take up to `Limits::join_timeout`, so `timeout` should be at least that.
+    /// Sends one join request. The member may take up to `Limits::join_timeout`, so `timeout`
+    /// should be at least that.
     pub async fn join(
         &self,
         connection: JoinConnection,
@@ -72,16 +78,24 @@ impl JoinClient {
         timeout: Duration,
     ) -> Result<JoinResponse, JoinError> {
         let JoinConnection { url, socket } = connection;
-        let response =
-            with_timeout(timeout, JoinAttempt { url: &url, credentials }.run(self, socket, request)).await;
-        response
-            .unwrap_or_else(|| Err(JoinError::Unreachable(format!("{url}: no response within {timeout:?}"))))
+        let response = with_timeout(
+            timeout,
+            JoinAttempt { url: &url, credentials }.run(self, socket, request),
+        )
+        .await;
+        response.unwrap_or_else(|| {
+            Err(JoinError::Unreachable(format!("{url}: no response within {timeout:?}")))
+        })
     }
 }
 
-async fn connect_within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timed_out =
-        || io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"));
+async fn connect_within<T>(
+    timeout: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let timed_out = || {
+        io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"))
+    };
     with_timeout(timeout, work).await.unwrap_or_else(|| Err(timed_out()))
 }
 
@@ -98,13 +112,20 @@ impl JoinAttempt<'_> {
         socket: Async<TcpStream>,
         request: &JoinRequest,
     ) -> Result<JoinResponse, JoinError> {
-        let config = Arc::new(verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone()));
-        let handshake = connect_within(HANDSHAKE_TIMEOUT, client.thread.connect(socket, config)).await;
+        let config =
+            Arc::new(verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone()));
+        let handshake =
+            connect_within(HANDSHAKE_TIMEOUT, client.thread.connect(socket, config)).await;
         let mut stream = handshake.map_err(|error| {
-            if verifier::is_certificate_error(&error) { self.wrong_ca() } else { self.io_error(&error) }
+            if verifier::is_certificate_error(&error) {
+                self.wrong_ca()
+            } else {
+                self.io_error(&error)
+            }
         })?;
-        let greeted =
-            greet_anonymously(&mut stream, Purpose::Join).await.map_err(|error| self.io_error(&error))?;
+        let greeted = greet_anonymously(&mut stream, Purpose::Join)
+            .await
+            .map_err(|error| self.io_error(&error))?;
         greeted.map_err(|why| self.error(JoinError::Refused, &why))?;
         if let Some(response) = self.exchange_proofs(&mut stream).await? {
             return Ok(response);
@@ -114,8 +135,10 @@ impl JoinAttempt<'_> {
             JoinFrame::Answer(response) => response,
             other => return Err(self.unexpected_frame(&other)),
         };
-        // The CA must match the URL's fingerprint, even though the member has proven that it knows the secret.
-        if let (JoinResponse::Welcome { ca, .. }, Some(pin)) = (&response, &self.credentials.ca_fingerprint)
+        // The CA must match the URL's fingerprint, even though the member has proven that it knows
+        // the secret.
+        if let (JoinResponse::Welcome { ca, .. }, Some(pin)) =
+            (&response, &self.credentials.ca_fingerprint)
             && **pin != sha256(ca)
         {
             return Err(self.wrong_ca());
@@ -126,11 +149,18 @@ impl JoinAttempt<'_> {
     }
 
     /// Exchanges proofs of the secret. Returns `Some` if the member cannot admit boards right now.
-    async fn exchange_proofs(&self, stream: &mut PeerStream) -> Result<Option<JoinResponse>, JoinError> {
+    async fn exchange_proofs(
+        &self,
+        stream: &mut PeerStream,
+    ) -> Result<Option<JoinResponse>, JoinError> {
         let JoinCredentials { token, secret, .. } = self.credentials;
-        let exporter = stream.exporter(join_proof::EXPORTER_LABEL).map_err(|error| self.io_error(&error))?;
+        let exporter =
+            stream.exporter(join_proof::EXPORTER_LABEL).map_err(|error| self.io_error(&error))?;
         let (mac, key) = if stream.joins_by_signature() {
-            (join_proof::sign(secret, token, &exporter), JoinVerifier::Secret(*secret).public_key().to_vec())
+            (
+                join_proof::sign(secret, token, &exporter),
+                JoinVerifier::Secret(*secret).public_key().to_vec(),
+            )
         } else {
             compat::hmac_join_proof(secret, token, &exporter)
         };
@@ -160,7 +190,11 @@ impl JoinAttempt<'_> {
         written.map_err(|error| self.io_error(&error))
     }
 
-    async fn receive(&self, stream: &mut PeerStream, bytes_max: u32) -> Result<JoinFrame, JoinError> {
+    async fn receive(
+        &self,
+        stream: &mut PeerStream,
+        bytes_max: u32,
+    ) -> Result<JoinFrame, JoinError> {
         match read_frame(stream, bytes_max).await.map_err(|error| self.io_error(&error))? {
             Frame::Join(frame) => Ok(*frame),
             _ => Err(self.error(JoinError::Unreachable, "the response is not a join message")),

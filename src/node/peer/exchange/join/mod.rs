@@ -12,12 +12,13 @@
 //!                         <-----------------   JoinResponse                            both close
 //! ```
 //!
-//! - The URL's secret is never sent, and a proof is valid only on its own connection (`join_proof`). So a man in the
-//!   middle, which needs two separate connections, gains nothing.
-//! - The joining board reveals nothing about itself until the member has proven that it knows the secret. The member
-//!   does nothing for the board until the board has proven the same.
-//! - The connection counts as pending (see `accept`) until the board's proof is verified. It then takes one of a few
-//!   slots reserved for joins, so that it does not evict other pending connections.
+//! - The URL's secret is never sent, and a proof is valid only on its own connection
+//!   (`join_proof`). So a man in the middle, which needs two separate connections, gains nothing.
+//! - The joining board reveals nothing about itself until the member has proven that it knows the
+//!   secret. The member does nothing for the board until the board has proven the same.
+//! - The connection counts as pending (see `accept`) until the board's proof is verified. It then
+//!   takes one of a few slots reserved for joins, so that it does not evict other pending
+//!   connections.
 //! - Every step has a size limit and a timeout (`limits`).
 //!
 //! Tokens, IDs and the member table are handled behind the `JoinHandler` trait.
@@ -41,7 +42,8 @@ pub struct JoinCredentials {
     pub ca_fingerprint: Option<Bytes>,
 }
 
-/// Why a join attempt got no authenticated response. Each text is one line that gives the problem and the fix.
+/// Why a join attempt got no authenticated response. Each text is one line that gives the problem
+/// and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub enum JoinError {

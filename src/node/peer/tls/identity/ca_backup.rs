@@ -12,17 +12,21 @@
 //!   -----BEGIN PRIVATE KEY-----    https-ca.key
 //! ```
 //!
-//! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose snapshots the file
-//! belongs to. The CA is not in the snapshot itself, because a snapshot holds only the store, which every member has,
-//! including learners.
+//! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose
+//! snapshots the file belongs to. The CA is not in the snapshot itself, because a snapshot holds
+//! only the store, which every member has, including learners.
 
-use std::{collections::BTreeSet, fs, io, path::Path};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::{fs, io};
 
 use rcgen::KeyPair;
 use ring::hmac;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use solder_base::system::write_atomic;
+use solder_base::tls::pem;
 use solder_base::types::{Bytes, ClusterId};
-use solder_base::{system::write_atomic, tls::pem};
 
 use super::files::{FILE_BYTES_MAX, parse_key};
 use super::{CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, check_ca_key, fingerprint};
@@ -43,11 +47,13 @@ pub struct CaBackup {
 }
 
 impl CaBackup {
-    /// Copies the CA of `cluster` from a member's key directory. Also returns the hash of the member's own key. All
-    /// errors of this type are one line that names the file.
+    /// Copies the CA of `cluster` from a member's key directory. Also returns the hash of the
+    /// member's own key. All errors of this type are one line that names the file.
     pub fn from_key_dir(dir: &Path, cluster: ClusterId) -> Result<(CaBackup, Bytes), String> {
         let identity = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
-        match identity.map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https)) {
+        match identity
+            .map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https))
+        {
             Some((hash, Some(ca), Some(key), https)) => {
                 Ok((CaBackup { cluster, cluster_identity: BTreeSet::new(), ca, key, https }, hash))
             }
@@ -68,7 +74,8 @@ impl CaBackup {
             }
         });
         let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        CaBackup::parse(&bytes).map_err(|error| format!("{} is not a CA backup: {error}", path.display()))
+        CaBackup::parse(&bytes)
+            .map_err(|error| format!("{} is not a CA backup: {error}", path.display()))
     }
 
     fn parse(bytes: &[u8]) -> Result<CaBackup, String> {
@@ -77,19 +84,21 @@ impl CaBackup {
         let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
         let cluster = ClusterId(id.ok_or("the cluster ID is missing")?);
 
-        let numbers = text.lines().find_map(|line| line.strip_prefix(IDENTITY_PREFIX)).unwrap_or_default();
+        let numbers =
+            text.lines().find_map(|line| line.strip_prefix(IDENTITY_PREFIX)).unwrap_or_default();
         let cluster_identity = numbers
             .split_whitespace()
             .map(|number| u64::from_str_radix(number, 16))
             .collect::<Result<_, _>>()
             .map_err(|error| format!("invalid cluster identity: {error}"))?;
 
-        let ca =
-            CertificateDer::from_pem_slice(bytes).map_err(|error| format!("invalid certificate: {error}"))?;
+        let ca = CertificateDer::from_pem_slice(bytes)
+            .map_err(|error| format!("invalid certificate: {error}"))?;
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes));
         let key = key.map_err(|error| format!("invalid key: {error}"))?;
         check_ca_key(&ca, &key)?;
-        let mut pairs = CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
+        let mut pairs =
+            CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
         let https = pairs.nth(1).map(|(ca, key)| {
             let ca = ca.map_err(|error| format!("invalid HTTPS CA certificate: {error}"))?;
             let key = parse_key(key).map_err(|error| format!("invalid HTTPS CA key: {error}"))?;
@@ -100,9 +109,11 @@ impl CaBackup {
 
     /// Writes the file atomically and durably, readable for this user alone.
     pub fn write(&self, path: &Path) -> Result<(), String> {
-        let encode =
-            |ca: &[u8], key: &KeyPair| pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der());
-        let numbers: Vec<String> = self.cluster_identity.iter().map(|number| format!("{number:x}")).collect();
+        let encode = |ca: &[u8], key: &KeyPair| {
+            pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der())
+        };
+        let numbers: Vec<String> =
+            self.cluster_identity.iter().map(|number| format!("{number:x}")).collect();
 
         let mut text = format!("{HEADER}\n{CLUSTER_PREFIX}{}\n", self.cluster);
         text += &format!("{IDENTITY_PREFIX}{}\n", numbers.join(" "));
@@ -110,11 +121,13 @@ impl CaBackup {
         if let Some(HttpsAuthority { ca, key: Some(key) }) = &self.https {
             text += &encode(ca, key);
         }
-        write_atomic(path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))
+        write_atomic(path, &text)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
-    /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway, so a member may
-    /// include invitations in its snapshot. The proof reveals nothing about the key and has no other use.
+    /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway,
+    /// so a member may include invitations in its snapshot. The proof reveals nothing about the key
+    /// and has no other use.
     pub fn proof(&self) -> Bytes {
         Bytes::from(hmac::sign(&proof_key(&self.key), &proof_message(self.cluster)).as_ref())
     }
@@ -151,7 +164,8 @@ impl CaBackup {
 }
 
 impl TlsIdentity {
-    /// Tells whether `CaBackup::proof` made this proof. `None`: this board does not have the CA key.
+    /// Tells whether `CaBackup::proof` made this proof. `None`: this board does not have the CA
+    /// key.
     pub fn verify_ca_proof(&self, cluster: ClusterId, proof: &[u8]) -> Option<bool> {
         let key = self.ca_key.as_ref()?;
         Some(hmac::verify(&proof_key(key), &proof_message(cluster), proof).is_ok())

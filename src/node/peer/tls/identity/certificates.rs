@@ -1,15 +1,18 @@
-//! Creates and verifies member certificates. Each has a name that all boards share and a name with the member's ID, and
-//! never expires.
+//! Creates and verifies member certificates. Each has a name that all boards share and a name with
+//! the member's ID, and never expires.
 
 use rcgen::{
-    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PublicKeyData,
-    SerialNumber, SignatureAlgorithm, date_time_ymd,
+    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PublicKeyData, SerialNumber, SignatureAlgorithm,
+    date_time_ymd,
 };
 use ring::rand::{SecureRandom, SystemRandom};
+use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
-use rustls::{client::verify_server_name, server::ParsedCertificate};
-use solder_base::{tls::subject_key_id, types::NodeId};
+use rustls::server::ParsedCertificate;
+use solder_base::tls::subject_key_id;
+use solder_base::types::NodeId;
 
 use super::{KeyHash, key_hash};
 use crate::peer::tls::verifier;
@@ -58,11 +61,16 @@ pub(super) struct CaSigner<'a> {
 
 impl CaSigner<'_> {
     /// Signs a certificate for this public key, and checks it as other boards will.
-    pub(super) fn issue_for_member(&self, public_key: &[u8], id: Option<NodeId>) -> Result<Vec<u8>, String> {
+    pub(super) fn issue_for_member(
+        &self,
+        public_key: &[u8],
+        id: Option<NodeId>,
+    ) -> Result<Vec<u8>, String> {
         let mut params = params(MEMBER_NAME)?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it holds the CA key.
+        // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it
+        // holds the CA key.
         let name = id.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
         let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), name], public_key)?;
         verify(self.ca, certificate.der(), public_key)
@@ -70,8 +78,8 @@ impl CaSigner<'_> {
         Ok(certificate.der().to_vec())
     }
 
-    /// Signs a certificate with these names for this public key. Its authority key identifier matches the CA
-    /// certificate's subject key identifier, because Python rejects it otherwise.
+    /// Signs a certificate with these names for this public key. Its authority key identifier
+    /// matches the CA certificate's subject key identifier, because Python rejects it otherwise.
     pub(super) fn issue(
         &self,
         mut params: CertificateParams,
@@ -84,7 +92,8 @@ impl CaSigner<'_> {
         if let Some(id) = subject_key_id(self.ca) {
             ca.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
         }
-        params.subject_alt_names = CertificateParams::new(names).map_err(error_text)?.subject_alt_names;
+        params.subject_alt_names =
+            CertificateParams::new(names).map_err(error_text)?.subject_alt_names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
@@ -116,8 +125,8 @@ pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
     Ok(params)
 }
 
-/// Checks that `ca` signed the certificate for `public_key`. The error completes a sentence that begins with "the
-/// certificate".
+/// Checks that `ca` signed the certificate for `public_key`. The error completes a sentence that
+/// begins with "the certificate".
 pub(super) fn verify(
     ca: &CertificateDer<'static>,
     certificate: &CertificateDer<'_>,
@@ -127,7 +136,8 @@ pub(super) fn verify(
     if key != key_hash(public_key) {
         return Err("is for another key".into());
     }
-    verifier::check_member(ca, certificate).map_err(|error| format!("was not signed by the CA: {error}"))
+    verifier::check_member(ca, certificate)
+        .map_err(|error| format!("was not signed by the CA: {error}"))
 }
 
 /// The hash of the key that a certificate is for.
@@ -156,7 +166,8 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
 }
 
 pub(super) fn generate_key() -> Result<KeyPair, String> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| format!("cannot generate a key: {error}"))
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+        .map_err(|error| format!("cannot generate a key: {error}"))
 }
 
 /// Reads a key in PKCS #8, DER.

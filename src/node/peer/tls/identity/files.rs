@@ -1,5 +1,5 @@
-//! Reads and writes the PEM files in a board's key directory. Writes are atomic, so a power cut leaves either the old
-//! file or the new one.
+//! Reads and writes the PEM files in a board's key directory. Writes are atomic, so a power cut
+//! leaves either the old file or the new one.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -53,7 +53,10 @@ impl KeyDir {
             .map_err(|error| format!("cannot create {}: {error}", self.0.display()))
     }
 
-    pub(super) fn read_certificate(&self, name: &str) -> Result<Option<CertificateDer<'static>>, String> {
+    pub(super) fn read_certificate(
+        &self,
+        name: &str,
+    ) -> Result<Option<CertificateDer<'static>>, String> {
         Ok(self.read_certificates(name)?.and_then(|all| all.into_iter().next()))
     }
 
@@ -72,14 +75,17 @@ impl KeyDir {
     pub(super) fn read_key(&self, name: &str) -> Result<Option<KeyPair>, String> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem));
-        key.map(Some).map_err(|error| self.with_advice(format!("cannot read a key from {name}: {error}")))
+        key.map(Some)
+            .map_err(|error| self.with_advice(format!("cannot read a key from {name}: {error}")))
     }
 
     /// `None`: there is no such file.
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
         let path = self.path(name);
         let unreadable = |error| format!("cannot read {}: {error}", path.display());
-        let Some(metadata) = if_exists(fs::metadata(&path)).map_err(unreadable)? else { return Ok(None) };
+        let Some(metadata) = if_exists(fs::metadata(&path)).map_err(unreadable)? else {
+            return Ok(None);
+        };
         if metadata.len() > FILE_BYTES_MAX {
             return Err(self.with_advice(format!(
                 "{name} is too large for a key or certificate ({} bytes)",
@@ -111,14 +117,16 @@ impl KeyDir {
 
     fn write(&self, name: &str, pem: &str) -> Result<(), String> {
         let path = self.path(name);
-        write_atomic(&path, pem).map_err(|error| format!("cannot write {}: {error}", path.display()))
+        write_atomic(&path, pem)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
     /// Replaces the file `to`.
     pub(super) fn rename(&self, name: &str, to: &str) -> Result<(), String> {
         let (path, new) = (self.path(to), self.path(name));
-        rename_durably(&new, &path)
-            .map_err(|error| format!("cannot rename {} to {}: {error}", new.display(), path.display()))
+        rename_durably(&new, &path).map_err(|error| {
+            format!("cannot rename {} to {}: {error}", new.display(), path.display())
+        })
     }
 
     pub(super) fn remove(&self, name: &str) -> Result<(), String> {
@@ -129,6 +137,8 @@ impl KeyDir {
 }
 
 /// Converts the result of decoding a PEM section to a key pair.
-pub(super) fn parse_key(decoded: Result<PrivatePkcs8KeyDer<'_>, pem::Error>) -> Result<KeyPair, String> {
+pub(super) fn parse_key(
+    decoded: Result<PrivatePkcs8KeyDer<'_>, pem::Error>,
+) -> Result<KeyPair, String> {
     certificates::read_key(decoded.map_err(|error| error.to_string())?.secret_pkcs8_der())
 }

@@ -1,18 +1,21 @@
-//! Key handovers, which let a member with a renewed key authenticate to peers that know only an older key.
+//! Key handovers, which let a member with a renewed key authenticate to peers that know only an
+//! older key.
 //!
 //! ```text
 //!   member.crt   | CA: key 3 is member 7's | key 2: my successor is 3 | key 1: my successor is 2 | ..
 //! ```
 //!
-//! A handover is a certificate that is self-signed by the older key. Its only name is the hash of the newer key in
-//! hexadecimal: `<32 digits>.<32 digits>.next.solder.internal`. In each handshake, the handovers follow the member's
-//! certificate, newest first.
+//! A handover is a certificate that is self-signed by the older key. Its only name is the hash of
+//! the newer key in hexadecimal: `<32 digits>.<32 digits>.next.solder.internal`. In each handshake,
+//! the handovers follow the member's certificate, newest first.
 //!
-//! - A peer whose table lists an older key accepts the newer key. Once its table lists the newer key, it rejects the
-//!   older one. So a member can connect to all peers after a renewal, whether or not they have learned of it.
-//! - Only the older key can sign a handover. If the CA signed handovers, a removed member that held the CA key could
-//!   impersonate any member.
-//! - A stolen older key can impersonate the member only to peers that have not learned of the renewal.
+//! - A peer whose table lists an older key accepts the newer key. Once its table lists the newer
+//!   key, it rejects the older one. So a member can connect to all peers after a renewal, whether
+//!   or not they have learned of it.
+//! - Only the older key can sign a handover. If the CA signed handovers, a removed member that held
+//!   the CA key could impersonate any member.
+//! - A stolen older key can impersonate the member only to peers that have not learned of the
+//!   renewal.
 
 use std::sync::Arc;
 
@@ -24,22 +27,26 @@ use super::KeyHash;
 use super::certificates::{error_text, params, subject_key_hash};
 use crate::peer::tls::verifier;
 
-/// The most handovers in a chain. A peer that has missed more renewals cannot verify the member until it learns the
-/// newest key from a third member. Each handover adds about 400 bytes to a handshake.
+/// The most handovers in a chain. A peer that has missed more renewals cannot verify the member
+/// until it learns the newest key from a third member. Each handover adds about 400 bytes to a
+/// handshake.
 pub(super) const HANDOVERS_MAX: usize = 16;
 
 /// The subject of a handover, in place of a name.
 const SUBJECT: &str = "solder handover";
 
-/// The key that the other side of a connection has proven to hold, then its predecessors, the newest first.
+/// The key that the other side of a connection has proven to hold, then its predecessors, the
+/// newest first.
 #[derive(Clone, Debug)]
 pub(crate) struct PresentedKeys(Arc<[KeyHash]>);
 
 impl PresentedKeys {
-    /// Reads the certificates as received. The first is known to be signed by the CA; the rest are not checked yet.
-    /// Each valid handover that names the oldest key so far adds its signer to the list. Other certificates are
-    /// skipped. Returns `None` for an empty chain.
-    pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Option<PresentedKeys>, rustls::Error> {
+    /// Reads the certificates as received. The first is known to be signed by the CA; the rest are
+    /// not checked yet. Each valid handover that names the oldest key so far adds its signer to the
+    /// list. Other certificates are skipped. Returns `None` for an empty chain.
+    pub(crate) fn from_chain(
+        chain: &[CertificateDer<'_>],
+    ) -> Result<Option<PresentedKeys>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
         let mut keys = vec![subject_key_hash(first)?];
         // Allow one extra certificate: the CA's. Files from an administrator may add several.
@@ -49,14 +56,18 @@ impl PresentedKeys {
         Ok(Some(PresentedKeys(keys.into())))
     }
 
-    /// Whether `listed`, a key hash from the member table, is the presented key or one of its predecessors.
+    /// Whether `listed`, a key hash from the member table, is the presented key or one of its
+    /// predecessors.
     pub(crate) fn contains(&self, listed: &[u8]) -> bool {
         self.0.iter().any(|key| key[..] == *listed)
     }
 }
 
 /// A certificate by which the key `old` names `next` as its successor.
-pub(super) fn sign_handover(old: &KeyPair, next: &KeyHash) -> Result<CertificateDer<'static>, String> {
+pub(super) fn sign_handover(
+    old: &KeyPair,
+    next: &KeyHash,
+) -> Result<CertificateDer<'static>, String> {
     let mut params = params(SUBJECT)?;
     params.subject_alt_names =
         CertificateParams::new(vec![successor_name(next)]).map_err(error_text)?.subject_alt_names;
@@ -80,7 +91,8 @@ fn successor_name(next: &KeyHash) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::tls::identity::{certificates::public_key, key_hash};
+    use crate::peer::tls::identity::certificates::public_key;
+    use crate::peer::tls::identity::key_hash;
 
     fn key() -> (KeyPair, KeyHash) {
         let key = crate::peer::tls::identity::certificates::generate_key().expect("chance");
@@ -108,14 +120,20 @@ mod tests {
 
     #[test]
     fn the_chain_has_no_gaps() {
-        let [(one, first), (two, second), (three, third), (four, fourth)] = [key(), key(), key(), key()];
+        let [(one, first), (two, second), (three, third), (four, fourth)] =
+            [key(), key(), key(), key()];
         let leaf = sign_handover(&four, &first).expect("any certificate");
         let sign = |key: &KeyPair, next: &KeyHash| sign_handover(key, next).expect("a certificate");
         let shown = |rest: &[CertificateDer<'static>]| {
             let chain = [std::slice::from_ref(&leaf), rest].concat();
-            PresentedKeys::from_chain(&chain).expect("it can be read").expect("not empty").0.to_vec()
+            PresentedKeys::from_chain(&chain)
+                .expect("it can be read")
+                .expect("not empty")
+                .0
+                .to_vec()
         };
-        let (to_four, to_three, to_two) = (sign(&three, &fourth), sign(&two, &third), sign(&one, &second));
+        let (to_four, to_three, to_two) =
+            (sign(&three, &fourth), sign(&two, &third), sign(&one, &second));
         assert_eq!(shown(&[]), [fourth]);
         let all = [to_four.clone(), to_three.clone(), to_two.clone()];
         assert_eq!(shown(&all), [fourth, third, second, first]);

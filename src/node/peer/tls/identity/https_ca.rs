@@ -1,12 +1,13 @@
-//! A separate CA for HTTPS. It is created after a voter's SD card was stolen, because the card holds the original CA
-//! key.
+//! A separate CA for HTTPS. It is created after a voter's SD card was stolen, because the card
+//! holds the original CA key.
 //!
 //! ```text
 //! data-dir/tls    https-ca.crt, https-ca.key      like ca.crt and ca.key, but only for HTTPS certificates
 //! ```
 //!
-//! Peer connections keep the original CA, because they identify a board by its key and reject removed boards. Joining
-//! boards need no new CA either, because members prove to them that they know an invitation created after the theft.
+//! Peer connections keep the original CA, because they identify a board by its key and reject
+//! removed boards. Joining boards need no new CA either, because members prove to them that they
+//! know an invitation created after the theft.
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
@@ -24,7 +25,8 @@ pub(super) struct HttpsAuthority {
 }
 
 impl HttpsAuthority {
-    /// Returns `None` if there is no separate CA, so that the members' CA signs HTTPS certificates too.
+    /// Returns `None` if there is no separate CA, so that the members' CA signs HTTPS certificates
+    /// too.
     pub(super) fn read(dir: &KeyDir) -> Result<Option<HttpsAuthority>, String> {
         let Some(ca) = dir.read_certificate(CERTIFICATE_FILE)? else { return Ok(None) };
         // The key file may be left over from an earlier CA.
@@ -74,7 +76,8 @@ impl TlsIdentity {
         Ok(ca)
     }
 
-    /// Installs an HTTPS CA certificate that another member created. The key is fetched separately from a voter.
+    /// Installs an HTTPS CA certificate that another member created. The key is fetched separately
+    /// from a voter.
     pub fn install_https_ca(&mut self, ca: &[u8]) -> Result<(), String> {
         let https = HttpsAuthority { ca: CertificateDer::from(ca.to_vec()), key: None };
         certificates::subject_key_hash(&https.ca)
@@ -89,8 +92,8 @@ impl TlsIdentity {
         Some(Bytes::from(self.https.as_ref()?.key.as_ref()?.serialized_der()))
     }
 
-    /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this board does not know
-    /// yet, the key is not stored, and the board learns of that CA soon.
+    /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this
+    /// board does not know yet, the key is not stored, and the board learns of that CA soon.
     pub fn install_https_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
         let Some(https) = &mut self.https else { return Ok(()) };
         https.key = Some(store_ca_key(&self.dir, KEY_FILE, &https.ca, key)?);
@@ -100,9 +103,10 @@ impl TlsIdentity {
 
 #[cfg(test)]
 mod tests {
+    use solder_base::types::{ClusterId, NodeId};
+
     use super::*;
     use crate::peer::tls::identity::{CaBackup, HttpsIdentity};
-    use solder_base::types::{ClusterId, NodeId};
 
     #[test]
     fn a_new_ca_signs_listeners_and_no_members() {
@@ -111,8 +115,11 @@ mod tests {
         let mut founder = TlsIdentity::open_or_create(&folder("1")).expect("room");
         founder.found_cluster().expect("room");
         let mut voter = TlsIdentity::open_or_create(&folder("2")).expect("room");
-        let certificate = founder.issue_certificate(&voter.public_key(), NodeId(2)).expect("it founded");
-        voter.install_certificates(&founder.ca().expect("it founded"), &certificate).expect("it fits");
+        let certificate =
+            founder.issue_certificate(&voter.public_key(), NodeId(2)).expect("it founded");
+        voter
+            .install_certificates(&founder.ca().expect("it founded"), &certificate)
+            .expect("it fits");
         voter.install_ca_key(&founder.ca_key().expect("it founded")).expect("it fits");
         let old = voter.https_ca_fingerprint();
         assert_eq!(old, voter.ca_fingerprint());
@@ -129,13 +136,16 @@ mod tests {
         let request = listener.request(vec!["hall".into()], 1_800_000_000);
         assert!(voter.issue_https_certificate(&request).is_err());
         listener
-            .install_certificate(&founder.issue_https_certificate(&request).expect("it has the key"))
+            .install_certificate(
+                &founder.issue_https_certificate(&request).expect("it has the key"),
+            )
             .expect("it fits");
         voter.install_https_ca_key(&founder.https_ca_key().expect("it made it")).expect("it fits");
         let voter = TlsIdentity::open(&folder("2")).expect("readable").expect("it has a key");
         assert!(voter.has_ca_key() && voter.issue_https_certificate(&request).is_ok());
         // A backup includes both CAs.
-        let (copy, _) = CaBackup::from_key_dir(&folder("2"), ClusterId(7)).expect("it has all keys");
+        let (copy, _) =
+            CaBackup::from_key_dir(&folder("2"), ClusterId(7)).expect("it has all keys");
         copy.write(&dir.path().join("copy")).expect("room");
         CaBackup::read(&dir.path().join("copy"))
             .expect("readable")

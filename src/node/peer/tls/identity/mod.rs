@@ -1,4 +1,5 @@
-//! A board's identity when no certificate files are configured: its own key, and a certificate of its cluster's CA.
+//! A board's identity when no certificate files are configured: its own key, and a certificate of
+//! its cluster's CA.
 //!
 //! ```text
 //! data-dir/tls  0700
@@ -15,14 +16,15 @@
 //!                              '-- install_certificates --> ca.crt and member.crt from a join      (all others)
 //! ```
 //!
-//! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync it, rename it, and
-//!   sync the directory. An interrupted step is simply repeated.
-//! - Certificates never expire. Each has two names: `member.solder.internal`, and that name prefixed with the member's
-//!   ID. A member is identified by the hash of its public key in the member table, not by a host or a date. So removing
-//!   a member from that table revokes it.
-//! - The certificate proves that a key was admitted, and under which ID. Members with a stale table rely on it to
-//!   authenticate members that they do not know yet. Otherwise a removed board could return under an unused ID. A
-//!   removed voter still can, because the CA key lets it impersonate any member that is missing from a table.
+//! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync
+//!   it, rename it, and sync the directory. An interrupted step is simply repeated.
+//! - Certificates never expire. Each has two names: `member.solder.internal`, and that name
+//!   prefixed with the member's ID. A member is identified by the hash of its public key in the
+//!   member table, not by a host or a date. So removing a member from that table revokes it.
+//! - The certificate proves that a key was admitted, and under which ID. Members with a stale table
+//!   rely on it to authenticate members that they do not know yet. Otherwise a removed board could
+//!   return under an unused ID. A removed voter still can, because the CA key lets it impersonate
+//!   any member that is missing from a table.
 //!
 //! This module does not use clocks, and does not decide which member may hold which file.
 
@@ -39,21 +41,23 @@ use std::path::Path;
 use rcgen::KeyPair;
 use ring::hmac;
 use rustls::pki_types::CertificateDer;
-
 pub(crate) use solder_base::tls::sha256 as key_hash;
 use solder_base::types::{Bytes, NodeId};
 
-use self::{certificates::CaSigner, files::KeyDir, https_ca::HttpsAuthority};
-
+pub use self::ca_backup::CaBackup;
+use self::certificates::CaSigner;
 pub(crate) use self::certificates::{MEMBER_NAME, is_for_member};
+use self::files::KeyDir;
 pub(crate) use self::handover::PresentedKeys;
-
-pub use self::{ca_backup::CaBackup, https::HttpsIdentity, renewal::StagedKey};
+pub use self::https::HttpsIdentity;
+use self::https_ca::HttpsAuthority;
+pub use self::renewal::StagedKey;
 
 /// SHA-256 of a public key (SubjectPublicKeyInfo, DER).
 pub(super) type KeyHash = [u8; 32];
 
-/// A board's key directory, loaded into memory: its key, its certificate, and the CA certificates and keys that it has.
+/// A board's key directory, loaded into memory: its key, its certificate, and the CA certificates
+/// and keys that it has.
 pub struct TlsIdentity {
     dir: KeyDir,
     key: KeyPair,
@@ -72,10 +76,11 @@ const CA_KEY: &str = "ca.key";
 const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
 
 impl TlsIdentity {
-    /// Loads the keys in `dir`. Returns `None` if it has no key yet. All errors of this type are one line that names
-    /// the file and says what to do.
+    /// Loads the keys in `dir`. Returns `None` if it has no key yet. All errors of this type are
+    /// one line that names the file and says what to do.
     pub fn open(dir: &Path) -> Result<Option<TlsIdentity>, String> {
-        // Another thread may be renewing the key, between two steps. So a failed read is tried again.
+        // Another thread may be renewing the key, between two steps. So a failed read is tried
+        // again.
         TlsIdentity::read(dir).or_else(|_| TlsIdentity::read(dir))
     }
 
@@ -85,7 +90,9 @@ impl TlsIdentity {
             let others = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
             return match others.iter().find(|name| dir.exists(name)) {
                 None => Ok(None),
-                Some(name) => Err(dir.with_advice(format!("{name} exists, but {MEMBER_KEY} is missing"))),
+                Some(name) => {
+                    Err(dir.with_advice(format!("{name} exists, but {MEMBER_KEY} is missing")))
+                }
             };
         };
         let mut chain = match renewal::committed_chain(&dir)? {
@@ -129,13 +136,17 @@ impl TlsIdentity {
         match (&self.ca, &self.ca_key) {
             (Some(ca), Some(ca_key)) => check_ca_key(ca, ca_key)?,
             (None, _) if self.certificate.is_some() => {
-                return Err(format!("{MEMBER_CERTIFICATE} exists, but {CA_CERTIFICATE} is missing"));
+                return Err(format!(
+                    "{MEMBER_CERTIFICATE} exists, but {CA_CERTIFICATE} is missing"
+                ));
             }
             _ => {}
         }
         match (&self.ca, &self.certificate) {
-            (Some(ca), Some(certificate)) => certificates::verify(ca, certificate, &self.public_key())
-                .map_err(|problem| format!("{MEMBER_CERTIFICATE} {problem}")),
+            (Some(ca), Some(certificate)) => {
+                certificates::verify(ca, certificate, &self.public_key())
+                    .map_err(|problem| format!("{MEMBER_CERTIFICATE} {problem}"))
+            }
             _ => Ok(()),
         }
     }
@@ -160,7 +171,8 @@ impl TlsIdentity {
         self.ca.is_some() && self.ca_key.is_some() && self.https_signer().is_some()
     }
 
-    /// Derives a secret from this board's private key. The result is stable until the key is renewed.
+    /// Derives a secret from this board's private key. The result is stable until the key is
+    /// renewed.
     pub fn derive_secret(&self, purpose: &[u8]) -> [u8; 16] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.serialized_der());
         *hmac::sign(&key, purpose).as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
@@ -181,7 +193,8 @@ impl TlsIdentity {
         self.ca.as_ref().map(|ca| Bytes::from(ca.as_ref()))
     }
 
-    /// Creates the CA of a new cluster, and signs this board's certificate with it. Resumes an interrupted attempt.
+    /// Creates the CA of a new cluster, and signs this board's certificate with it. Resumes an
+    /// interrupted attempt.
     pub fn found_cluster(&mut self) -> Result<(), String> {
         if self.ca.is_some() && self.ca_key.is_none() {
             return Err(format!(
@@ -206,12 +219,14 @@ impl TlsIdentity {
         Ok(())
     }
 
-    /// Like `found_cluster`, but for a board whose cluster was founded by another board and has no member left that can
-    /// admit boards. If this board lacks the CA key, it creates a new CA, which invalidates the old certificates. Call
-    /// it again to resume after an interruption.
+    /// Like `found_cluster`, but for a board whose cluster was founded by another board and has no
+    /// member left that can admit boards. If this board lacks the CA key, it creates a new CA,
+    /// which invalidates the old certificates. Call it again to resume after an interruption.
     pub fn refound_cluster(&mut self) -> Result<(), String> {
         if self.ca.is_none() || self.ca_key.is_none() {
-            self.ca.iter().try_for_each(|ca| self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca))?;
+            self.ca
+                .iter()
+                .try_for_each(|ca| self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca))?;
             self.remove_ca_files()?;
         } else if !self.has_ca_key() {
             // No remaining member has the HTTPS CA key.
@@ -236,8 +251,8 @@ impl TlsIdentity {
         CaSigner { ca, key }.issue_for_member(public_key, member)
     }
 
-    /// Verifies and stores the certificates (DER) that a joining board received. Deletes any files of a different CA,
-    /// because the data of that cluster is already deleted.
+    /// Verifies and stores the certificates (DER) that a joining board received. Deletes any files
+    /// of a different CA, because the data of that cluster is already deleted.
     pub fn install_certificates(&mut self, ca: &[u8], certificate: &[u8]) -> Result<(), String> {
         let (ca, certificate) =
             (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
@@ -253,7 +268,8 @@ impl TlsIdentity {
         Ok(())
     }
 
-    /// Deletes all files that came from a CA. The order keeps the remaining files consistent after an interruption.
+    /// Deletes all files that came from a CA. The order keeps the remaining files consistent after
+    /// an interruption.
     fn remove_ca_files(&mut self) -> Result<(), String> {
         for name in [MEMBER_CERTIFICATE, CA_KEY, CA_CERTIFICATE] {
             self.dir.remove(name)?;
@@ -266,19 +282,28 @@ impl TlsIdentity {
 
     /// The CA key for another voter (PKCS #8, DER). `None`: this board does not have all keys.
     pub fn ca_key(&self) -> Option<Bytes> {
-        self.ca_key.as_ref().filter(|_| self.has_ca_key()).map(|key| Bytes::from(key.serialized_der()))
+        self.ca_key
+            .as_ref()
+            .filter(|_| self.has_ca_key())
+            .map(|key| Bytes::from(key.serialized_der()))
     }
 
     /// Verifies a CA key from another voter against `ca.crt`, and stores it.
     pub fn install_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
-        let ca = self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
+        let ca =
+            self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
         self.ca_key = Some(store_ca_key(&self.dir, CA_KEY, ca, key)?);
         Ok(())
     }
 }
 
 /// Parses a CA key from another voter, verifies it against `ca`, and stores it in the file `name`.
-fn store_ca_key(dir: &KeyDir, name: &str, ca: &CertificateDer<'_>, der: &[u8]) -> Result<KeyPair, String> {
+fn store_ca_key(
+    dir: &KeyDir,
+    name: &str,
+    ca: &CertificateDer<'_>,
+    der: &[u8],
+) -> Result<KeyPair, String> {
     let key = certificates::read_key(der)
         .map_err(|error| format!("cannot read the CA key from another voter: {error}"))?;
     check_ca_key(ca, &key)?;
@@ -305,8 +330,8 @@ mod tests {
 
     use super::*;
 
-    /// After an interruption at any step, `refound_cluster` ends with a CA and a matching certificate. It creates a new
-    /// CA only if the CA key is missing.
+    /// After an interruption at any step, `refound_cluster` ends with a CA and a matching
+    /// certificate. It creates a new CA only if the CA key is missing.
     #[test]
     fn a_new_ca_replaces_the_old_one() {
         let dir = tempfile::TempDir::new().expect("room");
@@ -314,19 +339,27 @@ mod tests {
         let mut founder = TlsIdentity::open_or_create(&one).expect("room");
         founder.found_cluster().expect("room");
         let mut identity = TlsIdentity::open_or_create(&two).expect("room");
-        let certificate = founder.issue_certificate(&identity.public_key(), NodeId(2)).expect("it founded");
-        identity.install_certificates(&founder.ca().expect("it founded"), &certificate).expect("it fits");
+        let certificate =
+            founder.issue_certificate(&identity.public_key(), NodeId(2)).expect("it founded");
+        identity
+            .install_certificates(&founder.ca().expect("it founded"), &certificate)
+            .expect("it fits");
         let key = identity.key_hash();
         let after = |removed: &[&str]| {
             let files = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
             let before = files.map(|name| fs::read(two.join(name)).ok());
             removed.iter().for_each(|name| fs::remove_file(two.join(name)).expect("it is there"));
-            let mut identity = TlsIdentity::open(&two).expect("each step fits").expect("it has a key");
+            let mut identity =
+                TlsIdentity::open(&two).expect("each step fits").expect("it has a key");
             identity.refound_cluster().expect("room");
             let identity = TlsIdentity::open(&two).expect("it fits").expect("it has a key");
-            assert!(identity.has_certificate() && identity.has_ca_key() && identity.key_hash() == key);
+            assert!(
+                identity.has_certificate() && identity.has_ca_key() && identity.key_hash() == key
+            );
             for (name, before) in files.iter().zip(before) {
-                before.into_iter().for_each(|bytes| fs::write(two.join(name), bytes).expect("room"));
+                before
+                    .into_iter()
+                    .for_each(|bytes| fs::write(two.join(name), bytes).expect("room"));
             }
             identity.ca_fingerprint()
         };

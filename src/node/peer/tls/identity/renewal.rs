@@ -1,7 +1,8 @@
 //! Replaces a board's private key and member certificate on disk (key rotation).
 //!
-//! Two files cannot be replaced atomically, so the new ones are staged as `next.*` and then renamed. After a power cut
-//! at any point, the directory still has a key with a matching certificate.
+//! Two files cannot be replaced atomically, so the new ones are staged as `next.*` and then
+//! renamed. After a power cut at any point, the directory still has a key with a matching
+//! certificate.
 //!
 //! ```text
 //!   step                                   if the power fails after it, `recover_renewal` ...
@@ -11,9 +12,10 @@
 //!   4. rename next.crt to member.crt       has nothing to do
 //! ```
 //!
-//! `begin_renewal` performs step 1. The caller then gets a certificate for the new key from a voter, and passes it to
-//! `finish_renewal` for the other steps. The chain is that certificate, followed by the *handovers*: statements in
-//! which each earlier key vouches for its successor, for peers that do not know the new key yet (see `handover`).
+//! `begin_renewal` performs step 1. The caller then gets a certificate for the new key from a
+//! voter, and passes it to `finish_renewal` for the other steps. The chain is that certificate,
+//! followed by the *handovers*: statements in which each earlier key vouches for its successor, for
+//! peers that do not know the new key yet (see `handover`).
 //!
 //! The calls with a "renewal: ..." label are crash points, at which tests abort the process.
 
@@ -40,7 +42,8 @@ impl StagedKey {
 }
 
 impl TlsIdentity {
-    /// Loads the identity in `dir`, and generates and stages a new key. The current key stays in use.
+    /// Loads the identity in `dir`, and generates and stages a new key. The current key stays in
+    /// use.
     pub fn begin_renewal(dir: &Path) -> Result<(TlsIdentity, StagedKey), String> {
         // The previous renewal may be incomplete after a disk error.
         TlsIdentity::recover_renewal(dir)?;
@@ -50,17 +53,20 @@ impl TlsIdentity {
         Ok((identity, StagedKey(key)))
     }
 
-    /// Makes `new_key` this board's key. `certificate` (DER) must be a member certificate for it. An error changes
-    /// nothing, unless the disk failed after the key was renamed. In that case the next start completes the renewal.
+    /// Makes `new_key` this board's key. `certificate` (DER) must be a member certificate for it.
+    /// An error changes nothing, unless the disk failed after the key was renamed. In that case the
+    /// next start completes the renewal.
     pub fn finish_renewal(&mut self, new_key: StagedKey, certificate: &[u8]) -> Result<(), String> {
         let ca = self.ca.as_ref().ok_or("this board has no CA certificate")?;
-        let (certificate, public_key) = (CertificateDer::from(certificate.to_vec()), new_key.public_key());
+        let (certificate, public_key) =
+            (CertificateDer::from(certificate.to_vec()), new_key.public_key());
         certificates::verify(ca, &certificate, &public_key)
             .map_err(|problem| format!("the certificate for this board's new key {problem}"))?;
         let mut handovers = vec![sign_handover(&self.key, &key_hash(&public_key))?];
         handovers.extend(self.handovers.iter().cloned());
         handovers.truncate(HANDOVERS_MAX);
-        let chain: Vec<&[u8]> = std::iter::once(&certificate).chain(&handovers).map(|der| &**der).collect();
+        let chain: Vec<&[u8]> =
+            std::iter::once(&certificate).chain(&handovers).map(|der| &**der).collect();
         self.dir.write_certificates(STAGED_CHAIN_FILE, &chain)?;
         crash_point("renewal: certified");
         self.dir.rename(STAGED_KEY_FILE, MEMBER_KEY)?;
@@ -71,8 +77,8 @@ impl TlsIdentity {
         Ok(())
     }
 
-    /// Completes or rolls back a renewal that a power cut interrupted. Only one thread of the process that owns the
-    /// directory may call this, and never while a renewal is in progress.
+    /// Completes or rolls back a renewal that a power cut interrupted. Only one thread of the
+    /// process that owns the directory may call this, and never while a renewal is in progress.
     pub fn recover_renewal(dir: &Path) -> Result<(), String> {
         let dir = KeyDir::new(dir);
         if !dir.exists(STAGED_KEY_FILE) && !dir.exists(STAGED_CHAIN_FILE) {
@@ -86,11 +92,15 @@ impl TlsIdentity {
     }
 }
 
-/// Returns the chain in `next.crt` if it belongs to `member.key`, which means that a renewal stopped after step 3.
-pub(super) fn committed_chain(dir: &KeyDir) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+/// Returns the chain in `next.crt` if it belongs to `member.key`, which means that a renewal
+/// stopped after step 3.
+pub(super) fn committed_chain(
+    dir: &KeyDir,
+) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
     let Some(key) = dir.read_key(MEMBER_KEY)? else { return Ok(None) };
     // An unreadable file is from an interrupted write, and was never used.
     let Ok(Some(chain)) = dir.read_certificates(STAGED_CHAIN_FILE) else { return Ok(None) };
-    let matches_key = chain.first().is_some_and(|certificate| certificates::matches_key(certificate, &key));
+    let matches_key =
+        chain.first().is_some_and(|certificate| certificates::matches_key(certificate, &key));
     Ok(matches_key.then_some(chain))
 }

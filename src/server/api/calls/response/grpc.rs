@@ -1,16 +1,20 @@
 //! Encodes gRPC responses that contain rows, without holding a large response in memory.
 //!
-//! In protobuf, every message and nested message is preceded by its length, so encoding takes two passes. The first
-//! pass builds a `MessagePlan`: it encodes small results completely, and only measures large ones. The second pass
-//! sends the plan, and reads the rows of large results again as it reaches them.
+//! In protobuf, every message and nested message is preceded by its length, so encoding takes two
+//! passes. The first pass builds a `MessagePlan`: it encodes small results completely, and only
+//! measures large ones. The second pass sends the plan, and reads the rows of large results again
+//! as it reaches them.
 
 use solder_base::budget::BudgetPermit;
-use solder_client::rpc::{self, Message, proto::Writer};
+use solder_client::rpc::proto::Writer;
+use solder_client::rpc::{self, Message};
 
 use super::{Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeReader, RangeTotals, Value};
-use crate::api::{calls::convert, codec::GrpcCall};
+use crate::api::calls::convert;
+use crate::api::codec::GrpcCall;
 
-/// Rows up to this size are encoded in the first pass, and encoded parts up to this size are merged.
+/// Rows up to this size are encoded in the first pass, and encoded parts up to this size are
+/// merged.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// The fields of a message, in the order in which they are sent.
@@ -26,7 +30,8 @@ pub(super) struct MessagePlan {
 
 enum Segment {
     Bytes(Vec<u8>),
-    /// Rows to read again and encode with this field number. Until then, the reader protects them from compaction.
+    /// Rows to read again and encode with this field number. Until then, the reader protects them
+    /// from compaction.
     Rows(u32, Box<RangeReader>),
     Row(u32, KeyRev),
 }
@@ -35,13 +40,15 @@ impl MessagePlan {
     /// Starts the plan of a response with its header.
     pub(super) fn response(header: rpc::ResponseHeader) -> MessagePlan {
         let segments = vec![Segment::Bytes(GrpcCall::new_message())];
-        MessagePlan { segments, bytes: 0, inline_bytes_max: usize::MAX, share: None }.with_header(header)
+        MessagePlan { segments, bytes: 0, inline_bytes_max: usize::MAX, share: None }
+            .with_header(header)
     }
 
-    /// Starts the plan of a nested message. Its rows have no share of the memory budget, so they are encoded in the
-    /// first pass only while their total size is small.
+    /// Starts the plan of a nested message. Its rows have no share of the memory budget, so they
+    /// are encoded in the first pass only while their total size is small.
     fn child(&self) -> MessagePlan {
-        let inline_bytes_max = self.inline_bytes_max.min(INLINE_BYTES_MAX).saturating_sub(self.bytes);
+        let inline_bytes_max =
+            self.inline_bytes_max.min(INLINE_BYTES_MAX).saturating_sub(self.bytes);
         MessagePlan { segments: Vec::new(), bytes: 0, inline_bytes_max, share: None }
     }
 
@@ -70,7 +77,9 @@ impl MessagePlan {
         self.write(|out| out.begin(field, message.bytes));
         for segment in message.segments {
             match (segment, self.segments.last_mut()) {
-                (Segment::Bytes(small), Some(Segment::Bytes(out))) if small.len() <= INLINE_BYTES_MAX => {
+                (Segment::Bytes(small), Some(Segment::Bytes(out)))
+                    if small.len() <= INLINE_BYTES_MAX =>
+                {
                     out.extend_from_slice(&small);
                 }
                 (segment, _) => self.segments.push(segment),
@@ -79,7 +88,8 @@ impl MessagePlan {
         self.bytes += message.bytes;
     }
 
-    /// Sends the response. While it waits, it must not hold a resource that other requests are waiting for.
+    /// Sends the response. While it waits, it must not hold a resource that other requests are
+    /// waiting for.
     pub(super) async fn send(mut self, api: &Api, grpc: &mut GrpcCall<'_>) -> HandlerResult {
         if let Some(Segment::Bytes(first)) = self.segments.first_mut() {
             GrpcCall::set_length(first, self.bytes);
@@ -93,7 +103,9 @@ impl MessagePlan {
                 Segment::Row(field, at) => {
                     let (record, share) = api.member.record(at).await?;
                     grpc.hold_share(share);
-                    out.nested(field, &|out| convert::key_value_ref(record.as_record()).put_fields(out));
+                    out.nested(field, &|out| {
+                        convert::key_value_ref(record.as_record()).put_fields(out)
+                    });
                     drop(record);
                     grpc.send(std::mem::take(&mut out.out)).await?;
                     grpc.hold_share(None);
@@ -139,7 +151,9 @@ impl Encoder for MessagePlan {
             bytes += rows().map(|row| row_bytes(field, row)).sum::<usize>();
             match slice.end {
                 Some(done) if is_first && bytes <= self.inline_bytes_max => {
-                    self.write(|out| rows().for_each(|row| out.nested(field, &|out| row.put_fields(out))));
+                    self.write(|out| {
+                        rows().for_each(|row| out.nested(field, &|out| row.put_fields(out)))
+                    });
                     self.share = reader.take_share();
                     return Ok(done);
                 }

@@ -3,8 +3,8 @@
 use solder_client::rpc;
 
 use super::{
-    Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeReader, RangeTotals, Responder, ResponseHeader,
-    Value,
+    Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeReader, RangeTotals, Responder,
+    ResponseHeader, Value,
 };
 use crate::api::calls::convert;
 
@@ -21,7 +21,11 @@ impl Encoder for Responder<'_, '_> {
         rpc::member(&mut self.out, key, &value);
     }
 
-    async fn rows(&mut self, field: Field, mut reader: Box<RangeReader>) -> HandlerResult<RangeTotals> {
+    async fn rows(
+        &mut self,
+        field: Field,
+        mut reader: Box<RangeReader>,
+    ) -> HandlerResult<RangeTotals> {
         write_rows(field.1, &mut reader, self).await
     }
 
@@ -33,7 +37,12 @@ impl Encoder for Responder<'_, '_> {
         self.write_row(convert::key_value_ref(record.as_record())).await
     }
 
-    async fn prev_rows(&mut self, api: &Api, Field(_, key): Field, range: &RangeAt) -> HandlerResult {
+    async fn prev_rows(
+        &mut self,
+        api: &Api,
+        Field(_, key): Field,
+        range: &RangeAt,
+    ) -> HandlerResult {
         self.hold_share(None);
         write_rows(key, &mut api.member.range_at(range.clone()).await?, self).await.map(drop)
     }
@@ -58,7 +67,8 @@ impl Encoder for Responder<'_, '_> {
     }
 }
 
-/// Writes a field with KeyValues; it is absent if there are none. `opening` is its key and the opening bracket.
+/// Writes a field with KeyValues; it is absent if there are none. `opening` is its key and the
+/// opening bracket.
 async fn write_rows(
     opening: &str,
     reader: &mut RangeReader,

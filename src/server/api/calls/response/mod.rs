@@ -1,7 +1,7 @@
 //! Writes the KV responses that can contain rows: range, put, delete range and transaction.
 //!
-//! `encode` walks a response once, and passes its fields to an `Encoder`. The JSON encoder sends them as it goes. The
-//! protobuf encoder has to measure them first.
+//! `encode` walks a response once, and passes its fields to an `Encoder`. The JSON encoder sends
+//! them as it goes. The protobuf encoder has to measure them first.
 
 #[cfg(feature = "grpc")]
 mod grpc;
@@ -28,14 +28,19 @@ pub(super) enum ResponseBody<'a> {
 
 impl<'a> ResponseBody<'a> {
     /// The response to one operation of a transaction. Its header has only a revision.
-    async fn from_txn_part(api: &Api, part: &'a OpOutcome) -> Result<(ResponseHeader, Self), Error> {
+    async fn from_txn_part(
+        api: &Api,
+        part: &'a OpOutcome,
+    ) -> Result<(ResponseHeader, Self), Error> {
         let (revision, body) = match part {
             OpOutcome::Range { revision, range } => {
                 (*revision, Self::Range(api.member.range_at(range.clone()).await?.into()))
             }
             OpOutcome::Put(put) => (put.revision, Self::Put(put.prev)),
             OpOutcome::Delete(delete) => (delete.revision, Self::Delete(delete)),
-            OpOutcome::Txn { succeeded, parts } => (Revision(0), Self::Txn { succeeded: *succeeded, parts }),
+            OpOutcome::Txn { succeeded, parts } => {
+                (Revision(0), Self::Txn { succeeded: *succeeded, parts })
+            }
         };
         Ok((ResponseHeader { revision: revision.0, ..Default::default() }, body))
     }
@@ -57,7 +62,8 @@ pub(super) struct Field(pub(super) u32, pub(super) &'static str);
 
 /// Encodes the fields of one response. A field with a zero value, or without rows, is omitted.
 trait Encoder {
-    /// What the encoder needs to continue with a transaction after the response to one of its operations.
+    /// What the encoder needs to continue with a transaction after the response to one of its
+    /// operations.
     type Parent;
 
     fn scalar(&mut self, field: Field, value: impl Value + Into<u64>);
@@ -74,7 +80,8 @@ trait Encoder {
     /// Releases the memory share of the rows that were written last, before more rows are read.
     fn release_rows(&mut self) {}
 
-    /// Starts the response to an operation of a transaction. Later fields belong to it, until `end_op`.
+    /// Starts the response to an operation of a transaction. Later fields belong to it, until
+    /// `end_op`.
     fn begin_op(&mut self, is_first: bool, field: Field, header: ResponseHeader) -> Self::Parent;
 
     async fn end_op(&mut self, parent: Self::Parent, field: Field) -> HandlerResult;
@@ -114,7 +121,9 @@ async fn encode(api: &Api, body: ResponseBody<'_>, encoder: &mut impl Encoder) -
             encoder.scalar(Field(4, "\"count\":"), count);
         }
         ResponseBody::Put(None) => {}
-        ResponseBody::Put(Some(prev)) => encoder.prev_row(api, Field(2, "\"prev_kv\":"), prev).await?,
+        ResponseBody::Put(Some(prev)) => {
+            encoder.prev_row(api, Field(2, "\"prev_kv\":"), prev).await?
+        }
         ResponseBody::Delete(delete) => {
             encoder.scalar(Field(2, "\"deleted\":"), delete.deleted);
             if let Some(prev) = &delete.prev {

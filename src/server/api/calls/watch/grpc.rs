@@ -1,15 +1,17 @@
 //! Encodes watch events for gRPC.
 //!
-//! A gRPC message starts with its length, and one revision must stay in one message unless the client asked for
-//! fragments. So when a revision arrives in parts, the server first measures the rest of it in the store. It then sends
-//! the parts as they arrive.
+//! A gRPC message starts with its length, and one revision must stay in one message unless the
+//! client asked for fragments. So when a revision arrives in parts, the server first measures the
+//! rest of it in the store. It then sends the parts as they arrive.
 
-use solder_client::rpc::{self, Message, proto::Writer};
+use solder_client::rpc::proto::Writer;
+use solder_client::rpc::{self, Message};
 use solder_core::store::RevRecord;
 use solder_node::member::SharedEvent;
 
 use super::sender::{Envelope, fields, row};
-use crate::api::{calls::response::Field, codec::GrpcCall};
+use crate::api::calls::response::Field;
+use crate::api::codec::GrpcCall;
 use crate::http::Closed;
 
 /// The field numbers of a WatchResponse's events, and of a KeyValue's value and lease.
@@ -17,10 +19,12 @@ const EVENTS: u32 = 11;
 const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
-/// The number of bytes to buffer before sending. Larger values are sent directly from the event that watchers share.
+/// The number of bytes to buffer before sending. Larger values are sent directly from the event
+/// that watchers share.
 const CHUNK_BYTES: usize = 8 << 10;
 
-/// Sends the start of a WatchResponse. Later calls to `send_events` must send another `rest_bytes` bytes of events.
+/// Sends the start of a WatchResponse. Later calls to `send_events` must send another `rest_bytes`
+/// bytes of events.
 ///
 /// `fragment`: the next message has more events of the same revision.
 pub(super) async fn begin_message(
@@ -31,8 +35,9 @@ pub(super) async fn begin_message(
 ) -> Result<(), Closed> {
     let (header, watch_id) = (Some(envelope.header.clone()), envelope.watch_id);
     let head = rpc::WatchResponse { header, watch_id, fragment, ..Default::default() };
-    let bytes =
-        Writer::count(|out| head.put_fields(out)) as u64 + events_bytes(envelope, events) + rest_bytes;
+    let bytes = Writer::count(|out| head.put_fields(out)) as u64
+        + events_bytes(envelope, events)
+        + rest_bytes;
     // The length of a gRPC message must fit in 32 bits.
     let mut out = Writer::after(GrpcCall::new_message());
     GrpcCall::set_length(&mut out.out, u32::try_from(bytes).map_err(|_| Closed)? as usize);
@@ -77,7 +82,8 @@ pub(super) async fn send_events(
 
 pub(super) fn events_bytes(envelope: &Envelope, events: &[SharedEvent]) -> u64 {
     let prev_kv = envelope.flags.prev_kv;
-    let size = |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| prev_kv));
+    let size =
+        |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| prev_kv));
     events.iter().map(|event| size(event) as u64).sum()
 }
 

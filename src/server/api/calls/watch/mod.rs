@@ -1,19 +1,22 @@
-//! The handler of the `Watch` RPC. One stream carries any number of watches, each with its own events.
+//! The handler of the `Watch` RPC. One stream carries any number of watches, each with its own
+//! events.
 //!
-//! Over HTTP, all requests arrive before the first response. Over a WebSocket, they can arrive at any time. A stream
-//! without watches stays open.
+//! Over HTTP, all requests arrive before the first response. Over a WebSocket, they can arrive at
+//! any time. A stream without watches stays open.
 //!
-//! An event is encoded as JSON once, for all its watchers. A waiting stream holds only the IDs and flags of its
-//! watches, and at most one request that arrived while a message was being sent.
+//! An event is encoded as JSON once, for all its watchers. A waiting stream holds only the IDs and
+//! flags of its watches, and at most one request that arrived while a message was being sent.
 //!
-//! The store delivers a very large revision in several parts, which `sender` writes as one message. Nothing else can be
-//! sent in the middle of that message, so an error at that point closes the connection.
+//! The store delivers a very large revision in several parts, which `sender` writes as one message.
+//! Nothing else can be sent in the middle of that message, so an error at that point closes the
+//! connection.
 
 #[cfg(feature = "grpc")]
 mod grpc;
 mod sender;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_lite::future;
 use solder_base::signal::{finished, returning};
@@ -23,7 +26,8 @@ use solder_node::member::{self, WatchId, WatchMessage, WatchStream, WatchUpdate}
 
 use self::sender::{Envelope, EventSender, WatchFlags};
 use super::{
-    Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler, StreamingCall,
+    Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler,
+    StreamingCall,
 };
 use crate::http::{Backpressure, Exchange};
 
@@ -35,7 +39,8 @@ const NO_WATCH: i64 = -1;
 
 struct WatchSession {
     stream: WatchStream,
-    /// The active watches, by ID. The request is kept so that `sender` can measure a message in the store.
+    /// The active watches, by ID. The request is kept so that `sender` can measure a message in the
+    /// store.
     watches: BTreeMap<i64, (WatchFlags, Box<member::WatchRequest>)>,
     next_id: i64,
     progress_interval: Duration,
@@ -57,7 +62,9 @@ impl StreamHandler for WatchRequest {
             WatchRequest::Create(create) => {
                 Need::Read(watch_range(create.key.clone(), create.range_end.clone()))
             }
-            WatchRequest::None | WatchRequest::Cancel(_) | WatchRequest::Progress(_) => Need::Authenticated,
+            WatchRequest::None | WatchRequest::Cancel(_) | WatchRequest::Progress(_) => {
+                Need::Authenticated
+            }
         })
     }
 
@@ -65,7 +72,8 @@ impl StreamHandler for WatchRequest {
         if api.member.health().is_corrupt() {
             return Err(Error::Corrupt.into());
         }
-        // Wait for WAL replay. Otherwise a new watch could receive events from before this member started.
+        // Wait for WAL replay. Otherwise a new watch could receive events from before this member
+        // started.
         api.member.wait_replayed().await;
         let backpressure = call.backpressure();
         let mut session = WatchSession {
@@ -78,17 +86,24 @@ impl StreamHandler for WatchRequest {
         // Created once for the whole stream, so that its timer does not restart with each message.
         let mut deadline = call.deadline.expiry(api);
         loop {
-            // A request that arrives in the middle of a message waits for its end. No other request is read until then.
+            // A request that arrives in the middle of a message waits for its end. No other request
+            // is read until then.
             let message_open = session.sender.is_mid_message();
-            // Short-lived futures are boxed, so that an idle watch does not reserve memory for them.
+            // Short-lived futures are boxed, so that an idle watch does not reserve memory for
+            // them.
             if !message_open && call.has_request() {
                 Box::pin(session.handle_requests(api, caller, call)).await?;
             }
             let can_receive = !call.has_request();
             let request = async {
-                if can_receive { Wakeup::Request(call.receive().await) } else { future::pending().await }
+                if can_receive {
+                    Wakeup::Request(call.receive().await)
+                } else {
+                    future::pending().await
+                }
             };
-            let message = async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
+            let message =
+                async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
             let expired = async { Wakeup::Expired(finished(&mut deadline).await) };
             let wakeup = future::or(request, future::or(message, expired)).await;
             match wakeup {
@@ -103,17 +118,20 @@ impl StreamHandler for WatchRequest {
                 }
                 Wakeup::Expired(error) => return Err(api.explain(error).into()),
                 Wakeup::Message(Err(error)) => return Err(error.into()),
-                Wakeup::Message(Ok(message)) => Box::pin(session.send_message(api, message, call)).await?,
+                Wakeup::Message(Ok(message)) => {
+                    Box::pin(session.send_message(api, message, call)).await?
+                }
             }
         }
     }
 }
 
-/// Waits for the next watch message, and takes it only when there is memory to send it. Cancel-safe.
-/// Returns an error if this member has stopped sending events.
+/// Waits for the next watch message, and takes it only when there is memory to send it.
+/// Cancel-safe. Returns an error if this member has stopped sending events.
 ///
-/// A large message first waits until slow clients have read their backlog (`backpressure`). It then waits for `share`,
-/// its reservation in the memory budget for events. The next message may change during the wait, hence the loop.
+/// A large message first waits until slow clients have read their backlog (`backpressure`). It then
+/// waits for `share`, its reservation in the memory budget for events. The next message may change
+/// during the wait, hence the loop.
 pub(crate) async fn next_message(
     stream: &mut WatchStream,
     backpressure: &Backpressure,
@@ -143,8 +161,8 @@ pub(crate) async fn next_while_connected(
 }
 
 impl WatchSession {
-    /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd, an invalid request
-    /// after a valid one is ignored, along with everything after it.
+    /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd,
+    /// an invalid request after a valid one is ignored, along with everything after it.
     async fn handle_requests(
         &mut self,
         api: &Api,
@@ -157,8 +175,8 @@ impl WatchSession {
                 Ok(request) => {
                     if let Err(error) = api.authorize_with(caller, &|| request.needs()).await {
                         let rejected = rejection(api, rejection_reason(caller, &error));
-                        // The real revision would show an unauthenticated client when something changes.
-                        // Report the revision of an empty store instead.
+                        // The real revision would show an unauthenticated client when something
+                        // changes. Report the revision of an empty store instead.
                         let header = match caller {
                             Caller::Unauthenticated(_) => Some(api.header_at(Revision(1))),
                             _ => rejected.header,
@@ -182,7 +200,9 @@ impl WatchSession {
         match request {
             WatchRequest::None => None,
             WatchRequest::Create(create) => Some(match self.create(create) {
-                Ok(watch_id) => WatchResponse { header, watch_id, created: true, ..Default::default() },
+                Ok(watch_id) => {
+                    WatchResponse { header, watch_id, created: true, ..Default::default() }
+                }
                 Err(cancel_reason) => rejection(api, cancel_reason),
             }),
             WatchRequest::Cancel(cancel) => {
@@ -209,7 +229,9 @@ impl WatchSession {
             return Err(Error::KeyTooLong { bytes }.to_string());
         }
         if self.watches.len() >= STREAM_WATCHES_MAX {
-            return Err(format!("etcdserver: too many watches on one stream (limit {STREAM_WATCHES_MAX})"));
+            return Err(format!(
+                "etcdserver: too many watches on one stream (limit {STREAM_WATCHES_MAX})"
+            ));
         }
         if create.start_revision < 0 {
             return Err(Error::Compacted(Revision(0)).to_string());
@@ -233,7 +255,11 @@ impl WatchSession {
     fn pick_id(&mut self, requested: i64) -> Result<i64, String> {
         if requested != 0 {
             let duplicate = || "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
-            return if self.watches.contains_key(&requested) { Err(duplicate()) } else { Ok(requested) };
+            return if self.watches.contains_key(&requested) {
+                Err(duplicate())
+            } else {
+                Ok(requested)
+            };
         }
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -252,10 +278,13 @@ impl WatchSession {
         let header = api.header_at(revision);
         match payload {
             WatchUpdate::Progress => {
-                call.respond(WatchResponse { header: Some(header), watch_id, ..Default::default() }).await
+                call.respond(WatchResponse { header: Some(header), watch_id, ..Default::default() })
+                    .await
             }
             WatchUpdate::Compacted(_) if self.sender.is_mid_message() => {
-                log::warn!("aborted a watch in mid-message: the rest of revision {revision} was compacted");
+                log::warn!(
+                    "aborted a watch in mid-message: the rest of revision {revision} was compacted"
+                );
                 Err(Closed)
             }
             WatchUpdate::Compacted(compacted) => {
@@ -283,7 +312,8 @@ impl WatchSession {
     }
 }
 
-/// Returns the `cancel_reason` for a rejected watch. Users and unauthenticated clients get etcd's exact text.
+/// Returns the `cancel_reason` for a rejected watch. Users and unauthenticated clients get etcd's
+/// exact text.
 fn rejection_reason(caller: &Caller, error: &ApiError) -> String {
     match caller {
         Caller::User(_) | Caller::Unauthenticated(_) => {

@@ -1,5 +1,6 @@
-//! Sends watch events to the client. A message is sent whole, in fragments if the client asked for them, or in parts as
-//! the events are read from history. In JSON, the parts of one message look like this:
+//! Sends watch events to the client. A message is sent whole, in fragments if the client asked for
+//! them, or in parts as the events are read from history. In JSON, the parts of one message look
+//! like this:
 //!
 //! ```text
 //!   {"result":{"header":{..},"watch_id":"1","events":[{..},{..}      the first part
@@ -9,11 +10,13 @@
 //!
 //! Only one part of a message is in memory at a time, however many events its revision has.
 //!
-//! Parts and fragments differ. The parts of a message form a single response, and the client does not notice them. A
-//! fragment is a complete response, and all fragments but the last have etcd's `fragment` flag. A gRPC message starts
-//! with its length, so the remaining parts are measured in the store before the first part is sent.
+//! Parts and fragments differ. The parts of a message form a single response, and the client does
+//! not notice them. A fragment is a complete response, and all fragments but the last have etcd's
+//! `fragment` flag. A gRPC message starts with its length, so the remaining parts are measured in
+//! the store before the first part is sent.
 
-use std::{cell::OnceCell, iter::once};
+use std::cell::OnceCell;
+use std::iter::once;
 
 use solder_client::rpc::{self, member};
 use solder_core::store::RevRecord;
@@ -22,7 +25,8 @@ use solder_node::member::{SharedEvent, WatchEvent, WatchRequest, WatchStream};
 #[cfg(feature = "grpc")]
 use super::grpc::{begin_message, event_bytes, events_bytes, send_events};
 use crate::api::LARGE_VALUE_BYTES;
-use crate::api::calls::{convert, response::Field};
+use crate::api::calls::convert;
+use crate::api::calls::response::Field;
 use crate::api::codec::{PartPosition, StreamingCall};
 use crate::http::Closed;
 
@@ -64,7 +68,8 @@ impl EventSender {
         self.partial.is_some()
     }
 
-    /// Sends some events of a message; more may follow. `source` is the stream and the watch that they come from.
+    /// Sends some events of a message; more may follow. `source` is the stream and the watch that
+    /// they come from.
     pub(super) async fn send_partial(
         &mut self,
         envelope: &Envelope,
@@ -73,7 +78,8 @@ impl EventSender {
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
         if envelope.flags.fragment {
-            // Hold these events back, and send the events that were held back before: they were not the last.
+            // Hold these events back, and send the events that were held back before: they were not
+            // the last.
             let previous = self.partial.replace(PartialMessage::Fragment(events));
             if let Some(PartialMessage::Fragment(before)) = previous {
                 let more = true;
@@ -84,17 +90,21 @@ impl EventSender {
         #[cfg(feature = "grpc")]
         if let Some(grpc) = call.as_grpc() {
             if let Some(PartialMessage::Message(remaining)) = &mut self.partial {
-                *remaining = remaining.checked_sub(events_bytes(envelope, &events)).ok_or(Closed)?;
+                *remaining =
+                    remaining.checked_sub(events_bytes(envelope, &events)).ok_or(Closed)?;
                 return send_events(envelope, &events, Default::default(), grpc).await;
             }
-            // This is the first part. Measure the later events of its revision, which the message length includes.
+            // This is the first part. Measure the later events of its revision, which the message
+            // length includes.
             let ((stream, watch), last) = (source, events.last().ok_or(Closed)?.record.rev);
-            let remaining = stream.measure_remaining(watch, last, event_bytes).await.map_err(|_| Closed)?;
+            let remaining =
+                stream.measure_remaining(watch, last, event_bytes).await.map_err(|_| Closed)?;
             self.partial = Some(PartialMessage::Message(remaining));
             let is_fragment = false;
             return begin_message(envelope, &events, (remaining, is_fragment), grpc).await;
         }
-        // JSON: the first part opens the message (without the `fragment` flag), and later parts continue its list.
+        // JSON: the first part opens the message (without the `fragment` flag), and later parts
+        // continue its list.
         let is_first = self.partial.replace(PartialMessage::Line).is_none();
         let before = if is_first { envelope.json_prefix(false) } else { vec![b','] };
         let position = PartPosition { is_first, is_last: false };
@@ -120,8 +130,8 @@ impl EventSender {
             }
             #[cfg(feature = "grpc")]
             Some(PartialMessage::Message(remaining)) => {
-                // The sizes differ if a compaction has removed previous values since they were measured.
-                // The stream is then closed, and the client resumes at this revision.
+                // The sizes differ if a compaction has removed previous values since they were
+                // measured. The stream is then closed, and the client resumes at this revision.
                 let grpc = call.as_grpc().filter(|_| events_bytes(envelope, &events) == remaining);
                 send_events(envelope, &events, Default::default(), grpc.ok_or(Closed)?).await
             }
@@ -157,12 +167,15 @@ async fn send_fragments(
     }
     for (events, follows) in pieces {
         let prefix = envelope.json_prefix(follows || more);
-        JsonPart { prefix, events, prev_kv, suffix: JSON_SUFFIX }.send(PartPosition::WHOLE, call).await?;
+        JsonPart { prefix, events, prev_kv, suffix: JSON_SUFFIX }
+            .send(PartPosition::WHOLE, call)
+            .await?;
     }
     Ok(())
 }
 
-/// Sends `prefix`, the events as JSON, and `suffix`: in one write if they are small, otherwise in chunks.
+/// Sends `prefix`, the events as JSON, and `suffix`: in one write if they are small, otherwise in
+/// chunks.
 async fn send_part(
     prefix: Vec<u8>,
     events: Vec<SharedEvent>,
@@ -219,7 +232,11 @@ impl JsonPart<'_> {
         Some(line)
     }
 
-    async fn send(self, position: PartPosition, call: &mut StreamingCall<'_, '_>) -> Result<(), Closed> {
+    async fn send(
+        self,
+        position: PartPosition,
+        call: &mut StreamingCall<'_, '_>,
+    ) -> Result<(), Closed> {
         let bytes = self.json_bytes();
         let JsonPart { prefix, events, prev_kv, suffix } = self;
         let mut line = call.begin_large_part(bytes, position).await?;
@@ -241,7 +258,8 @@ impl JsonPart<'_> {
     }
 }
 
-/// Splits events into fragments, each paired with whether more follow. Without `flags.fragment` there is one fragment.
+/// Splits events into fragments, each paired with whether more follow. Without `flags.fragment`
+/// there is one fragment.
 fn fragments(events: &[SharedEvent], flags: WatchFlags) -> Vec<(&[SharedEvent], bool)> {
     if !flags.fragment {
         return vec![(events, false)];
@@ -262,11 +280,14 @@ fn fragments(events: &[SharedEvent], flags: WatchFlags) -> Vec<(&[SharedEvent], 
 
 fn estimated_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
     const NUMBERS_BYTES: usize = 40;
-    records(event, prev_kv).map(|(_, record)| NUMBERS_BYTES + record.key.len() + record.value.len()).sum()
+    records(event, prev_kv)
+        .map(|(_, record)| NUMBERS_BYTES + record.key.len() + record.value.len())
+        .sum()
 }
 
-/// Walks the KeyValue fields of an event, for both encoders: the record, and the previous record if there is one.
-/// A `Field` holds the protobuf field number, and the JSON text that precedes the value.
+/// Walks the KeyValue fields of an event, for both encoders: the record, and the previous record if
+/// there is one. A `Field` holds the protobuf field number, and the JSON text that precedes the
+/// value.
 pub(super) fn fields<'a>(
     record: &'a RevRecord,
     prev: Option<&'a RevRecord>,
@@ -297,12 +318,14 @@ impl Envelope {
     }
 }
 
-/// A large event is encoded in chunks for each watcher, because caching its JSON would double its memory use.
+/// A large event is encoded in chunks for each watcher, because caching its JSON would double its
+/// memory use.
 fn is_large(event: &WatchEvent, prev_kv: bool) -> bool {
     estimated_bytes(event, prev_kv) >= LARGE_VALUE_BYTES
 }
 
-/// Returns the length of an event's JSON. For a large event, it adds up the fields and 1 for the closing brace.
+/// Returns the length of an event's JSON. For a large event, it adds up the fields and 1 for the
+/// closing brace.
 fn json_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
     if !is_large(event, prev_kv) {
         return cached_json(event, prev_kv).len();
@@ -340,7 +363,8 @@ fn cached_json(event: &WatchEvent, prev_kv: bool) -> &[u8] {
     let cache: &OnceCell<Box<[u8]>> = &event.encoded[usize::from(prev_kv)];
     cache.get_or_init(|| {
         let prev = event.prev.as_ref().filter(|_| prev_kv);
-        let kind = if event.record.tombstone { rpc::EventType::Delete } else { rpc::EventType::Put };
+        let kind =
+            if event.record.tombstone { rpc::EventType::Delete } else { rpc::EventType::Put };
         let kv = Some(convert::key_value(event.record.clone()));
         let event = rpc::Event { kind, kv, prev_kv: prev.cloned().map(convert::key_value) };
         rpc::encode(&event).into_boxed_slice()
@@ -349,8 +373,9 @@ fn cached_json(event: &WatchEvent, prev_kv: bool) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use solder_base::types::{KeyRev, LeaseId, Revision};
+
+    use super::*;
 
     fn event(value_bytes: usize) -> SharedEvent {
         let record = RevRecord {
@@ -392,7 +417,10 @@ mod tests {
         assert_eq!(cut(&[3000], flags), [(1, false)]);
         assert_eq!(cut(&[], flags), []);
         // Previous values count towards the size if the client asked for them.
-        assert_eq!(cut(&[600, 600], WatchFlags { prev_kv: true, fragment: true }), [(1, true), (1, false)]);
+        assert_eq!(
+            cut(&[600, 600], WatchFlags { prev_kv: true, fragment: true }),
+            [(1, true), (1, false)]
+        );
         assert_eq!(cut(&[3000, 3000], WatchFlags { prev_kv: true, fragment: false }), [(2, false)]);
     }
 
