@@ -2,8 +2,9 @@
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
 release_binary=target/release/solder
-# An alarm for accidents, such as a large new dependency. It is meant to have slack.
+# Alarms for accidents, such as a large new dependency or buffer. They are meant to have slack.
 release_bytes_max=16000000
+idle_anonymous_bytes_max=1500000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf
 
@@ -116,7 +117,7 @@ part_release() {
 part_readme() {
     local command
     command=$(readme_command 1)
-    step unshare --net .ci/start-server "$command"
+    step unshare --net .ci/start-server "$command" "$idle_anonymous_bytes_max"
 }
 
 part_test_build() { step cargo test --locked --no-run; }
@@ -176,7 +177,7 @@ part_package_build() {
 
     # Optimizing the two ARM binaries would take longer than all other parts together.
     # Unlike a changed profile, RUSTFLAGS keeps the build scripts and macros of the release build valid.
-    export RUSTFLAGS='-C opt-level=0 -C debug-assertions=off -C codegen-units=16'
+    export RUSTFLAGS='-C opt-level=0 -C debuginfo=0 -C debug-assertions=off -C codegen-units=16'
     RUSTFLAGS+=' -C lto=off -C linker-plugin-lto=no -C embed-bitcode=no'
     eval "$(tests/tools/arm-toolchain --env)"
     # Without a host binary, packaging/build would rebuild target/debug/solder while the tests are using that file.

@@ -130,6 +130,28 @@ fn a_panic_switches_outputs_off() {
 }
 
 #[test]
+#[cfg(target_env = "gnu")]
+fn a_crash_report_leads_to_the_interrupted_function() {
+    with_board(|server| {
+        server.start();
+        server.signal(Signal::SEGV);
+        assert_eq!(server.wait_for_exit().signal(), Some(Signal::SEGV.as_raw()));
+
+        let log = server.log_text();
+        let frames = log.lines().filter_map(|line| line.split_once("solder(+")?.1.split_once(')'));
+        let functions = Command::new("addr2line")
+            .arg("-Cfie")
+            .arg(binary())
+            .args(frames.map(|(offset, _)| offset))
+            .output()
+            .expect("addr2line comes with the C compiler");
+
+        let functions = String::from_utf8_lossy(&functions.stdout);
+        assert!(functions.contains("solder_server::run"), "{log}\n{functions}");
+    });
+}
+
+#[test]
 fn sighup_does_not_stop_the_server() {
     with_board(|server| {
         start_with_outputs_on(server);
