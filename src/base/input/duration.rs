@@ -25,19 +25,36 @@ const UNITS: [(&[&str], u64); 8] = [
 
 const HINT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
 
-/// Parses a duration. `unit` applies to a number without a unit. The error quotes the value and
-/// gives an example. As in Go, the longest duration is 292 years.
-pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
+/// Why a text is not a valid duration. Each variant holds the text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    #[error("{0:?} is not a duration: {HINT}")]
+    Malformed(String),
+    #[error("{0:?} has an ambiguous comma: {HINT}")]
+    AmbiguousComma(String),
+    #[error("{0:?} is negative: {HINT}")]
+    Negative(String),
+    #[error("{0:?} has a number without a unit: {HINT}")]
+    MissingUnit(String),
+    #[error("{0:?} is more than 292 years: {HINT}")]
+    TooLong(String),
+}
+
+/// Parses a duration. `unit` applies to a number without a unit. As in Go, the longest duration is
+/// 292 years.
+pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, DurationError> {
     let text = unquote(input);
-    let invalid = |problem: &str| format!("{text:?} {problem}: {HINT}");
     if text.contains(',') {
-        return Err(invalid("has an ambiguous comma"));
+        return Err(DurationError::AmbiguousComma(text.into()));
     }
     if text.starts_with(['-', '\u{2212}']) {
-        return Err(invalid("is negative"));
+        return Err(DurationError::Negative(text.into()));
     }
+
+    let malformed = || DurationError::Malformed(text.into());
     let lower = text.to_lowercase();
     let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
+
     // Each round of the loop adds one number with its unit. A number may lack a unit only if it
     // stands alone.
     let mut nanos = 0_u128;
@@ -46,22 +63,25 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
         let (name, after) = split_at_first(after.trim_start(), |char| !char.is_alphabetic());
         let is_plain_number =
             name.is_empty() && after.is_empty() && rest == lower.trim_start_matches('+');
+
         let scale = match UNITS.iter().find(|(names, _)| names.contains(&name)) {
             Some((_, scale)) => u128::from(*scale),
             None if is_plain_number => unit.as_nanos(),
             None if name.is_empty() && !number.is_empty() => {
-                return Err(invalid("has a number without a unit"));
+                return Err(DurationError::MissingUnit(text.into()));
             }
-            None => return Err(invalid("is not a duration")),
+            None => return Err(malformed()),
         };
-        let part = scale_decimal(number, scale).ok_or_else(|| invalid("is not a duration"))?;
+        let part = scale_decimal(number, scale).ok_or_else(malformed)?;
         nanos = nanos.saturating_add(part);
+
         rest = after.trim_start();
         if rest.is_empty() {
             break;
         }
     }
-    let nanos = i64::try_from(nanos).map_err(|_| invalid("is more than 292 years"))?;
+
+    let nanos = i64::try_from(nanos).map_err(|_| DurationError::TooLong(text.into()))?;
     Ok(Duration::from_nanos(nanos as u64))
 }
 
@@ -215,7 +235,8 @@ mod tests {
             ("2562048h", "is more than 292 years"),
             (&long, "is more than 292 years"),
         ] {
-            assert_eq!(parse_duration(text, SECOND), Err(format!("{text:?} {problem}: {HINT}")));
+            let error = parse_duration(text, SECOND).expect_err(text);
+            assert_eq!(error.to_string(), format!("{text:?} {problem}: {HINT}"));
         }
     }
 

@@ -3,6 +3,19 @@
 
 use std::io::{self, BufRead, Read as _};
 
+/// Why input could not be read as text. The first line has number 1.
+#[derive(Debug, thiserror::Error)]
+pub enum TextError {
+    #[error("cannot read the input: {0}")]
+    Io(#[from] io::Error),
+    #[error("line {line}: the text ends in the middle of a character")]
+    Truncated { line: usize },
+    #[error("line {line}: invalid UTF-8 after {valid_prefix:?}. Save the file as UTF-8")]
+    InvalidUtf8 { line: usize, valid_prefix: String },
+    #[error("line {line}: invalid UTF-16. Save the file as UTF-8")]
+    InvalidUtf16 { line: usize },
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Utf8,
@@ -34,25 +47,22 @@ impl<R: BufRead> LineReader<R> {
         LineReader { input, encoding: None, after_cr: false, line_number: 0 }
     }
 
-    /// Returns the next line, or `None` at the end of the input. An error message includes the line
-    /// number.
+    /// Returns the next line, or `None` at the end of the input.
     #[expect(clippy::should_implement_trait, reason = "after an error there is no next line")]
-    pub fn next(&mut self) -> Result<Option<Line>, String> {
+    pub fn next(&mut self) -> Result<Option<Line>, TextError> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
-            None => {
-                self.detect_encoding().map_err(|error| format!("cannot read the input: {error}"))?
-            }
+            None => self.detect_encoding()?,
         };
         self.line_number += 1;
+
         let mut units = Vec::new();
         let is_unterminated = loop {
             let unit = self.read_code_unit(encoding).map_err(|error| match error.kind() {
-                io::ErrorKind::UnexpectedEof => {
-                    format!("line {}: the text ends in the middle of a character", self.line_number)
-                }
-                _ => format!("cannot read the input: {error}"),
+                io::ErrorKind::UnexpectedEof => TextError::Truncated { line: self.line_number },
+                _ => TextError::Io(error),
             })?;
+
             // A line ends at LF (0x0a) or CR (0x0d). An LF directly after a CR is skipped, since
             // that line has already ended.
             let after_cr = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
@@ -66,6 +76,7 @@ impl<R: BufRead> LineReader<R> {
         if is_unterminated && units.is_empty() {
             return Ok(None);
         }
+
         let content = decode_units(&units, encoding, self.line_number)?;
         Ok(Some(Line { content, is_unterminated }))
     }
@@ -105,19 +116,20 @@ impl<R: BufRead> LineReader<R> {
 }
 
 /// Decodes the code units of the line with this number.
-fn decode_units(units: &[u16], encoding: Encoding, number: usize) -> Result<String, String> {
+fn decode_units(units: &[u16], encoding: Encoding, line: usize) -> Result<String, TextError> {
     if encoding != Encoding::Utf8 {
-        return String::from_utf16(units)
-            .map_err(|_| format!("line {number}: invalid UTF-16. Save the file as UTF-8"));
+        return String::from_utf16(units).map_err(|_| TextError::InvalidUtf16 { line });
     }
-    String::from_utf8(units.iter().map(|unit| *unit as u8).collect()).map_err(|error| {
-        let valid = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
-        format!("line {number}: invalid UTF-8 after {valid:?}. Save the file as UTF-8")
+
+    let bytes = units.iter().map(|unit| *unit as u8).collect();
+    String::from_utf8(bytes).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        TextError::InvalidUtf8 { line, valid_prefix: String::from_utf8_lossy(valid).into_owned() }
     })
 }
 
 /// Decodes a whole file, and normalizes its line endings to `\n`.
-pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
+pub fn decode_text(bytes: &[u8]) -> Result<String, TextError> {
     let mut lines = LineReader::new(bytes);
     let mut decoded = String::with_capacity(bytes.len());
     while let Some(line) = lines.next()? {
@@ -151,26 +163,22 @@ mod tests {
             utf16(TEXT, u16::to_le_bytes),
             utf16(&windows, u16::to_be_bytes),
         ] {
-            assert_eq!(decode_text(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
+            assert_eq!(decode_text(&bytes).expect("valid text"), TEXT, "{bytes:?}");
         }
         for kept in ["", "a", "a\nb", "\n", "\n\n\na"] {
-            assert_eq!(decode_text(kept.as_bytes()).as_deref(), Ok(kept));
+            assert_eq!(decode_text(kept.as_bytes()).expect("valid text"), kept);
         }
     }
 
     #[test]
     fn other_encodings_are_named_with_their_line() {
-        let error = decode_text(b"a\nname = 'K\xfcche'\n").expect_err("cp1252");
-        assert_eq!(error, "line 2: invalid UTF-8 after \"name = 'K\". Save the file as UTF-8");
-        assert!(
-            decode_text(b"\xff\xfea\0\n")
-                .expect_err("half a character")
-                .contains("middle of a character")
+        let error = |bytes: &[u8]| decode_text(bytes).expect_err("invalid text").to_string();
+
+        assert_eq!(
+            error(b"a\nname = 'K\xfcche'\n"),
+            "line 2: invalid UTF-8 after \"name = 'K\". Save the file as UTF-8"
         );
-        assert!(
-            decode_text(b"\xff\xfe\0\xd8\n\0")
-                .expect_err("half a pair")
-                .contains("line 1: invalid UTF-16")
-        );
+        assert!(error(b"\xff\xfea\0\n").contains("middle of a character"));
+        assert!(error(b"\xff\xfe\0\xd8\n\0").contains("line 1: invalid UTF-16"));
     }
 }

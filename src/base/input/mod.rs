@@ -8,7 +8,7 @@
 //!
 //! - Letter case, surrounding whitespace and surrounding quotation marks are ignored.
 //! - An ambiguous value is rejected, with an example of a valid one. Nothing is guessed.
-//! - An error is a sentence that quotes the value. The caller adds where the value came from.
+//! - An error's message quotes the value. The caller adds where the value came from.
 //!
 //! `chunked` and `percent` are strict decoders for HTTP, shared by the server and the client.
 
@@ -19,6 +19,7 @@ mod lines;
 mod number;
 mod path;
 pub mod percent;
+mod size;
 mod url;
 
 pub use cleanup::{
@@ -26,11 +27,12 @@ pub use cleanup::{
     unquote,
 };
 pub use duration::{
-    HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration, parse_duration,
-    write_duration,
+    DurationError, HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration,
+    parse_duration, write_duration,
 };
-pub use lines::{Line, LineReader, decode_text};
-pub use number::{parse_bool, parse_integer, parse_size, strip_hex_prefix};
-pub use path::{expand_home, home};
+pub use lines::{Line, LineReader, TextError, decode_text};
+pub use number::{IntegerError, parse_bool, parse_integer, strip_hex_prefix};
+pub use path::{PathError, expand_home, home};
 pub use percent::percent_encode;
-pub use url::Url;
+pub use size::{SizeError, SizeStyle, format_size, parse_size};
+pub use url::{Url, UrlError};

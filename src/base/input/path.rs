@@ -5,6 +5,17 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+/// Why the start of a path cannot be expanded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PathError {
+    #[error("{0}: this user has no home directory. Use the full path")]
+    NoHome(PathBuf),
+    #[error(
+        "{0}: only ~/ and $HOME/ are expanded. Use the full path, or ./{0} for a file of that name"
+    )]
+    UnsupportedPrefix(PathBuf),
+}
+
 /// The home directory of the user that this process runs as.
 pub fn home() -> Option<PathBuf> {
     env::home_dir().filter(|home| home.is_absolute())
@@ -12,15 +23,13 @@ pub fn home() -> Option<PathBuf> {
 
 /// Replaces a leading `~` or `$HOME` with `home`. To name a directory that is called `~`, write
 /// `./~`.
-pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, String> {
+pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, PathError> {
     let input = input.as_ref();
     let bytes = input.as_bytes();
     let prefixes: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
     let rest = prefixes.iter().find_map(|home| bytes.strip_prefix(*home));
-    let shown = input.display();
-    let home = || {
-        home.ok_or_else(|| format!("{shown}: this user has no home directory. Use the full path"))
-    };
+
+    let home = || home.ok_or_else(|| PathError::NoHome(input.into()));
     match rest {
         None if !bytes.starts_with(b"$") => Ok(input.into()),
         Some(b"") => home().map(Path::to_path_buf),
@@ -28,10 +37,7 @@ pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<Path
             let start = rest.iter().position(|byte| *byte != b'/').unwrap_or(rest.len());
             Ok(home()?.join(OsStr::from_bytes(&rest[start..])))
         }
-        _ => Err(format!(
-            "{shown}: only ~/ and $HOME/ are expanded. Use the full path, or ./{shown} for a file of that \
-             name"
-        )),
+        _ => Err(PathError::UnsupportedPrefix(input.into())),
     }
 }
 
@@ -58,8 +64,8 @@ mod tests {
             assert_eq!(read(text), Ok(expected.into()), "{text}");
         }
         for other in ["~bob/x", "$HOMES/x", "$XDG_DATA_HOME/x", "$"] {
-            assert!(read(other).expect_err(other).contains("Use the full path"));
+            assert_eq!(read(other), Err(PathError::UnsupportedPrefix(other.into())));
         }
-        assert!(expand_home("~/x", None).expect_err("no home").contains("has no home directory"));
+        assert_eq!(expand_home("~/x", None), Err(PathError::NoHome("~/x".into())));
     }
 }

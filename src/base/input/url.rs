@@ -26,32 +26,52 @@ impl fmt::Display for Url {
 
 const HINT: &str = "write for example http://192.168.1.20:2379";
 
+/// Why a URL cannot be used. Each variant holds the URL.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UrlError {
+    #[error("URL scheme must be http or https: {0}: {HINT}")]
+    UnknownScheme(String),
+    #[error("Solder does not support unix sockets: {0}")]
+    UnixSocket(String),
+    #[error("URL must not contain a path: {0}")]
+    HasPath(String),
+    #[error("URL address does not have the form \"host:port\": {0}: {HINT}")]
+    MalformedAddress(String),
+    #[error("URL has no host: {0}: {HINT}")]
+    MissingHost(String),
+    #[error(
+        "expected IP in URL for binding ({0}): use one of this board's addresses, or 0.0.0.0 for \
+         all"
+    )]
+    NotBindable(Url),
+}
+
 impl Url {
     /// A URL that can be connected to.
-    pub fn parse(text: &str) -> Result<Url, String> {
-        match Url::parse_listen(text)? {
-            url if url.host.is_empty() => Err(format!("URL has no host: {text}: {HINT}")),
-            url => Ok(url),
+    pub fn parse(text: &str) -> Result<Url, UrlError> {
+        let url = Url::parse_listen(text)?;
+        if url.host.is_empty() {
+            return Err(UrlError::MissingHost(text.into()));
         }
+        Ok(url)
     }
 
     /// Parses a URL to listen on. An empty host means all addresses.
-    pub fn parse_listen(text: &str) -> Result<Url, String> {
+    pub fn parse_listen(text: &str) -> Result<Url, UrlError> {
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
             "http" => false,
             "https" => true,
-            "unix" | "unixs" => {
-                return Err(format!("Solder does not support unix sockets: {text}"));
-            }
-            _ => return Err(format!("URL scheme must be http or https: {text}: {HINT}")),
+            "unix" | "unixs" => return Err(UrlError::UnixSocket(text.into())),
+            _ => return Err(UrlError::UnknownScheme(text.into())),
         };
+
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         if authority.contains(['/', '?', '#']) {
-            return Err(format!("URL must not contain a path: {text}"));
+            return Err(UrlError::HasPath(text.into()));
         }
-        let malformed =
-            || format!("URL address does not have the form \"host:port\": {text}: {HINT}");
+
+        let malformed = || UrlError::MalformedAddress(text.into());
         let (host, port) = authority.rsplit_once(':').ok_or_else(malformed)?;
         let host = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
             Some(Some(host)) if is_ipv6(host) => host,
@@ -70,18 +90,12 @@ impl Url {
 
     /// The address to listen on. As in etcd, names are not resolved, except `localhost`, which
     /// always means the same.
-    pub fn bind_address(&self) -> Result<SocketAddr, String> {
+    pub fn bind_address(&self) -> Result<SocketAddr, UrlError> {
         let ip = match self.host.to_ascii_lowercase().as_str() {
-            "localhost" => Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)),
-            "" => Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
-            host => host.parse(),
+            "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            host => host.parse().map_err(|_| UrlError::NotBindable(self.clone()))?,
         };
-        let ip = ip.map_err(|_| {
-            format!(
-                "expected IP in URL for binding ({self}): use one of this board's addresses, or 0.0.0.0 for \
-                 all"
-            )
-        })?;
         Ok(SocketAddr::new(ip, self.port))
     }
 
@@ -120,8 +134,11 @@ fn is_host_name(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn parsed(url: Result<Url, String>) -> String {
-        url.map_or_else(|error| error.replace(&format!(": {HINT}"), ""), |url| url.to_string())
+    fn parsed(result: Result<impl ToString, UrlError>) -> String {
+        match result {
+            Ok(value) => value.to_string(),
+            Err(error) => error.to_string().replace(&format!(": {HINT}"), ""),
+        }
     }
 
     #[test]
@@ -175,7 +192,7 @@ mod tests {
             ),
         ] {
             let address = Url::parse_listen(text).expect("a URL").bind_address();
-            assert_eq!(address.map_or_else(|error| error, |address| address.to_string()), expected);
+            assert_eq!(parsed(address), expected);
         }
     }
 

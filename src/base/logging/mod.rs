@@ -13,15 +13,13 @@
 //! - Each line is a single write from a thread-local buffer, so logging allocates once per thread.
 //! - Member IDs get their names: `member shed (8e9e05c52164694d)`. See `names`.
 //! - Other crates log only warnings and errors.
-//! - `RateLimit` limits messages that could come by the thousand. `Reminder` limits messages about
-//!   long waits.
+//! - `RateLimit` limits messages that could come by the thousand, or repeat during a long wait.
 //!
 //! Log files and rotation are left to the service manager.
 
 mod line;
 mod names;
 mod rate_limit;
-mod reminder;
 mod secrets;
 mod time;
 
@@ -34,7 +32,6 @@ use log::{LevelFilter, Log, Metadata, Record};
 
 pub use self::names::{set_member_names, with_member_names};
 pub use self::rate_limit::{RateLimit, Suppressed};
-pub use self::reminder::Reminder;
 pub use self::secrets::hide_secrets;
 pub use self::time::{format_utc, now_s, now_utc};
 
@@ -135,7 +132,7 @@ mod tests {
                 && is_solder_target("solder")
                 && is_solder_target("solder_node::member::engine")
         );
-        assert!(!is_solder_target("solders::a") && !is_solder_target("mdns_sd::service_daemon"));
+        assert!(!is_solder_target("solders::a") && !is_solder_target("rustls::client"));
     }
 
     #[test]

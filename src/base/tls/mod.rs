@@ -10,26 +10,24 @@
 //! This module opens no sockets, and does not map certificates to members or clients.
 
 mod clock;
-mod der;
 mod files;
 mod pem;
+mod reload;
 mod server;
 mod system;
 mod trust;
-mod validity;
+mod x509;
 
 pub use self::clock::{Clock, FIXED_CLOCK};
-pub use self::der::{Subject, authority_key_id, public_key, subject_key_id};
-pub use self::files::{
-    Expiry, Reloadable, expiries, read_certificates, read_private_key, read_signing_key,
-};
+pub use self::files::{TlsFileError, read_certificates, read_private_key, read_signing_key};
 pub use self::pem::pem;
+pub use self::reload::{Expiry, Reloadable, expiries};
 pub use self::server::{ClientPolicy, ClientVerifier, ServerTlsSettings, server_config};
 pub use self::system::system_authorities;
 pub use self::trust::{
-    BOARD_NAME, ClientCertificate, ServerVerifier, Trust, UNKNOWN_BOARD_ERROR, roots, sha256,
+    BOARD_NAME, ClientCertificate, ServerVerifier, Trust, UnknownBoard, roots, sha256,
 };
-pub use self::validity::Validity;
+pub use self::x509::{Subject, Validity, authority_key_id, public_key, subject_key_id};
 
 /// Members use only TLS 1.3 among each other.
 pub const ONLY_TLS13: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];

@@ -35,20 +35,22 @@ pub struct ClientPolicy {
 impl ServerTlsSettings {
     /// Builds the rustls configuration. Fails if a certificate or the key is unusable, or if they
     /// do not match.
-    pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, String> {
+    pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, Error> {
         let ClientPolicy { requires_certificate, requires_tls13 } = self.policy;
-        let has_authorities = !self.client_authorities.is_empty();
-        let verifier =
-            || ClientVerifier::new(roots(self.client_authorities)?, !requires_certificate);
-        let verifier = has_authorities.then(verifier).transpose();
+        let verifier = if self.client_authorities.is_empty() {
+            None
+        } else {
+            Some(ClientVerifier::new(roots(self.client_authorities)?, !requires_certificate)?)
+        };
+
         let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
         // ALPN picks the first protocol that the client supports. Browsers and curl support both,
         // gRPC clients only h2.
         let protocols: &[&[u8]] =
             if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
-        let config = verifier
-            .and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
-        config.map(Arc::new).map_err(|error| error.to_string())
+
+        let config = server_config(self.chain, self.key, verifier, protocols, versions, clock)?;
+        Ok(Arc::new(config))
     }
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
 
-use super::read_certificates;
+use super::{TlsFileError, read_certificates};
 
 /// The bundles of Debian, Alpine and Arch; Fedora; openSUSE; and other systems.
 const FILES: [&str; 4] = [
@@ -14,10 +14,8 @@ const FILES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Reads the first bundle that exists. The error says why there are no CAs and what to do.
-pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, String> {
+/// Reads the first bundle that exists.
+pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let file = FILES.iter().map(Path::new).find(|file| file.exists());
-    read_certificates(
-        file.ok_or("this system has no CA certificates: install the package ca-certificates")?,
-    )
+    read_certificates(file.ok_or(TlsFileError::NoSystemBundle)?)
 }

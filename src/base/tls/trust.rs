@@ -15,8 +15,8 @@ use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    SupportedProtocolVersion,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore,
+    SignatureScheme, SupportedProtocolVersion,
 };
 
 use super::{ANY_VERSION, Clock, FIXED_CLOCK, Validity};
@@ -139,7 +139,7 @@ impl ServerCertVerifier for ServerVerifier {
                 return if keys.contains(&key_hash) {
                     Ok(ServerCertVerified::assertion())
                 } else {
-                    Err(Error::General(UNKNOWN_BOARD_ERROR.to_owned()))
+                    Err(OtherError(Arc::new(UnknownBoard)).into())
                 };
             }
         };
@@ -262,4 +262,6 @@ pub fn roots(
 }
 
 /// The error for a server whose key is not in `Trust::Known`.
-pub const UNKNOWN_BOARD_ERROR: &str = "the server's key matches no board that this login knows";
+#[derive(Debug, thiserror::Error)]
+#[error("the server's key matches no board that this login knows")]
+pub struct UnknownBoard;

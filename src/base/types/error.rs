@@ -122,13 +122,6 @@ pub enum Error {
     Auth(#[from] AuthError),
 }
 
-/// Returns whether an error message means that the cluster has a leader, but too few reachable
-/// voters for the request.
-pub fn lacks_voters(message: &str) -> bool {
-    let errors = [Error::UnhealthyCluster, Error::NotEnoughStartedMembers, Error::TransferTimeout];
-    errors.iter().any(|error| message.ends_with(&error.to_string()))
-}
-
 /// Appends `reason` to an etcd error message, without repeating text that they share.
 pub fn append_reason(message: &str, reason: &str) -> String {
     let mut starts =

@@ -10,6 +10,7 @@
 mod backoff;
 mod bugs;
 mod bytes;
+mod cluster;
 mod codec;
 mod command;
 mod entry;
@@ -17,6 +18,7 @@ mod error;
 mod hex;
 mod histogram;
 mod id;
+mod kv;
 pub mod limits;
 mod member;
 mod membership;
@@ -24,6 +26,7 @@ pub mod notes;
 mod outcome;
 mod private;
 mod range;
+mod reserve;
 mod start;
 mod test_hooks;
 mod users;
@@ -31,21 +34,23 @@ mod users;
 pub use backoff::Backoff;
 pub use bugs::{Bug, Bugs};
 pub use bytes::Bytes;
-pub use command::{
-    AlarmAction, AlarmKind, AlarmRequest, AutopilotChange, ClusterChange, Command, Compare,
-    CompareResult, CompareValue, DecodeError, DeleteRangeRequest, LeaseRemaining, PutRequest,
-    RangeRequest, SortOrder, SortTarget, TxnOp, TxnRequest,
-};
+pub use cluster::{AutopilotChange, ClusterChange, ClusterRow, Forming, Timeouts};
+pub use command::{AlarmAction, AlarmKind, AlarmRequest, Command, DecodeError, LeaseRemaining};
 pub use entry::{Entry, EntryId, HardState, Payload};
-pub use error::{Error, append_reason, lacks_voters};
+pub use error::{Error, append_reason};
 pub use hex::{from_hex, hex};
 pub use histogram::Histogram;
 pub use id::{ClusterId, Index, KeyRev, LeaseId, NodeId, ProposalId, Revision, Term};
-pub use member::{ClusterRow, MemberRow, RoleChange};
+pub use kv::{
+    Compare, CompareResult, CompareValue, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder,
+    SortTarget, TxnOp, TxnRequest,
+};
+pub use member::{MemberRow, RoleChange};
 pub use membership::{Membership, MembershipChange};
 pub use outcome::{DeleteOutcome, OpOutcome, Outcome, PutOutcome, RangeAt, TxnOutcome};
 pub use private::{PRIVATE_PREFIX, VisibleRange, is_private};
 pub use range::{KeyRange, RangeEnd};
+pub use reserve::ReservePurpose;
 pub use start::{ProcessStart, StartHistory};
 pub use test_hooks::{crash_point, pause_point, scaled_timeout};
 pub use users::{

@@ -157,6 +157,31 @@ pub enum AuthError {
     TooManyUsers,
 }
 
+impl AuthError {
+    /// Every variant, so that a client can recognize their messages.
+    pub const ALL: [AuthError; 19] = [
+        AuthError::RootUserMissing,
+        AuthError::RootRoleMissing,
+        AuthError::UserNameEmpty,
+        AuthError::UserExists,
+        AuthError::UserNotFound,
+        AuthError::RoleNameEmpty,
+        AuthError::RoleExists,
+        AuthError::RoleNotFound,
+        AuthError::RoleNotGranted,
+        AuthError::PermissionNotGiven,
+        AuthError::PermissionNotGranted,
+        AuthError::InvalidChange,
+        AuthError::NotEnabled,
+        AuthError::WrongPassword,
+        AuthError::NoPassword,
+        AuthError::InvalidToken,
+        AuthError::Denied,
+        AuthError::OldRevision,
+        AuthError::TooManyUsers,
+    ];
+}
+
 impl Default for AuthState {
     fn default() -> AuthState {
         AuthState {

@@ -1,7 +1,7 @@
 //! Finds the end of an HTTP response body: by Content-Length, by chunked encoding, or when the
 //! connection closes. It works on byte slices and does no I/O.
 
-use solder_base::input::chunked::ChunkedDecoder;
+use solder_base::input::chunked::{BadChunk, ChunkedDecoder};
 
 /// How the end of a body is marked, and how far decoding has progressed.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) enum Progress {
 
 impl Framing {
     /// Decodes the start of `input`. The caller must not pass consumed bytes again.
-    pub(super) fn next(&mut self, input: &[u8]) -> Result<Progress, &'static str> {
+    pub(super) fn next(&mut self, input: &[u8]) -> Result<Progress, BadChunk> {
         let (bytes, data_bytes) = match self {
             Framing::Done | Framing::Length(0) => return Ok(Progress::End),
             _ if input.is_empty() => return Ok(Progress::NeedMore),
@@ -37,7 +37,7 @@ impl Framing {
             }
             Framing::UntilClosed => (input.len(), input.len()),
             Framing::Chunked(decoder) => {
-                let piece = decoder.decode(input).map_err(|_| "an invalid chunk")?;
+                let piece = decoder.decode(input)?;
                 if piece.ended {
                     *self = Framing::Done;
                 }
@@ -57,16 +57,22 @@ impl Framing {
 mod tests {
     use super::*;
 
+    #[derive(Debug, PartialEq)]
+    enum Failure {
+        Truncated,
+        BadChunk,
+    }
+
     /// Decodes input that arrives `step` bytes at a time. Returns the body and the number of bytes
     /// after it.
     fn decode(
         mut framing: Framing,
         bytes: &[u8],
         step: usize,
-    ) -> Result<(Vec<u8>, usize), &'static str> {
+    ) -> Result<(Vec<u8>, usize), Failure> {
         let (mut body, mut at, mut received) = (Vec::new(), 0, 0);
         loop {
-            match framing.next(&bytes[at..received])? {
+            match framing.next(&bytes[at..received]).map_err(|BadChunk| Failure::BadChunk)? {
                 Progress::Consumed { bytes: used, data_bytes } => {
                     at += used;
                     body.extend_from_slice(&bytes[at - data_bytes..at]);
@@ -75,7 +81,7 @@ mod tests {
                 Progress::NeedMore if received == bytes.len() && framing.allows_eof() => {
                     return Ok((body, 0));
                 }
-                Progress::NeedMore if received == bytes.len() => return Err("cut off"),
+                Progress::NeedMore if received == bytes.len() => return Err(Failure::Truncated),
                 Progress::NeedMore => received = bytes.len().min(received + step),
             }
         }
@@ -106,27 +112,27 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_told() {
-        assert_eq!(decode(Framing::Length(6), b"hello", 9), Err("cut off"));
+        assert_eq!(decode(Framing::Length(6), b"hello", 9), Err(Failure::Truncated));
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabc", 9),
-            Err("cut off")
+            Err(Failure::Truncated)
         );
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabcd\r\n", 99),
-            Err("an invalid chunk")
+            Err(Failure::BadChunk)
         );
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), b"x\r\n", 9),
-            Err("an invalid chunk")
+            Err(Failure::BadChunk)
         );
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), b"fffffffffffffffff\r\n", 99),
-            Err("an invalid chunk")
+            Err(Failure::BadChunk)
         );
         let endless = [b"0\r\n".to_vec(), vec![b'a'; 17 << 10]].concat();
         assert_eq!(
             decode(Framing::Chunked(ChunkedDecoder::default()), &endless, endless.len()),
-            Err("an invalid chunk")
+            Err(Failure::BadChunk)
         );
     }
 }

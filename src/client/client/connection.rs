@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
 use rustix::net::sockopt;
+use solder_base::input::chunked::BadChunk;
 use solder_base::signal::within;
 
 use super::body::{Framing, Progress};
@@ -51,6 +52,27 @@ pub(super) struct ResponseHead {
     trace: Option<String>,
     framing: Framing,
     is_reusable: bool,
+}
+
+/// Why a response is not valid HTTP.
+#[derive(Debug, thiserror::Error)]
+enum ProtocolError {
+    #[error("the server does not speak HTTP/1.1")]
+    NotHttp,
+    #[error("the response has no status")]
+    NoStatus,
+    #[error("the response headers are too long")]
+    HeadTooLong,
+    #[error("the Content-Length is not a number")]
+    BadLength,
+    #[error("an invalid chunk")]
+    BadChunk,
+}
+
+impl From<ProtocolError> for io::Error {
+    fn from(error: ProtocolError) -> io::Error {
+        io::Error::new(ErrorKind::InvalidData, error)
+    }
 }
 
 pub(super) struct Connection {
@@ -157,7 +179,7 @@ impl Connection {
     /// Skips interim responses (`100 Continue`).
     async fn read_head(&mut self) -> io::Result<ResponseHead> {
         loop {
-            match parse_head(&self.input).map_err(malformed)? {
+            match parse_head(&self.input)? {
                 Some((used, head)) => {
                     self.input.drain(..used);
                     if head.status >= 200 {
@@ -165,7 +187,7 @@ impl Connection {
                     }
                 }
                 None if self.input.len() > HEAD_BYTES_MAX => {
-                    return Err(malformed("the response headers are too long"));
+                    return Err(ProtocolError::HeadTooLong.into());
                 }
                 None => self.read_some().await?,
             }
@@ -176,7 +198,7 @@ impl Connection {
     pub(super) async fn read_chunk(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         let mut used = 0;
         let more = loop {
-            match self.framing.next(&self.input[used..]).map_err(malformed) {
+            match self.framing.next(&self.input[used..]) {
                 Ok(Progress::Consumed { bytes, data_bytes }) => {
                     used += bytes;
                     out.extend_from_slice(&self.input[used - data_bytes..used]);
@@ -193,7 +215,7 @@ impl Connection {
                     }
                     read => read?,
                 },
-                Err(error) => break Err(error),
+                Err(BadChunk) => break Err(ProtocolError::BadChunk.into()),
             }
         };
         self.input.drain(..used);
@@ -249,15 +271,15 @@ fn configure_socket(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> 
 }
 
 /// The head at the start of `input`, and its length; `None` while it is incomplete.
-fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, &'static str> {
+fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, ProtocolError> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let used = match response.parse(input) {
         Ok(httparse::Status::Complete(used)) => used,
         Ok(httparse::Status::Partial) => return Ok(None),
-        Err(_) => return Err("the server does not speak HTTP/1.1"),
+        Err(_) => return Err(ProtocolError::NotHttp),
     };
-    let status = response.code.ok_or("the response has no status")?;
+    let status = response.code.ok_or(ProtocolError::NoStatus)?;
     let close = has_token(response.headers, "connection", "close") || response.version == Some(0);
     let framing = match status {
         100..200 | 204 | 304 => Framing::Done,
@@ -265,9 +287,7 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, &'static st
             Framing::Chunked(Default::default())
         }
         _ => match header_value(response.headers, "content-length") {
-            Some(length) => {
-                Framing::Length(length.parse().map_err(|_| "the Content-Length is not a number")?)
-            }
+            Some(length) => Framing::Length(length.parse().map_err(|_| ProtocolError::BadLength)?),
             None => Framing::UntilClosed,
         },
     };
@@ -287,8 +307,4 @@ fn header_value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a 
 fn has_token(headers: &[httparse::Header<'_>], name: &str, token: &str) -> bool {
     let named = |value: &str| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(token));
     header_value(headers, name).is_some_and(named)
-}
-
-fn malformed(problem: &'static str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, problem)
 }

@@ -5,9 +5,8 @@
 //! safe: a read after a transient error, or any call that was rejected for lack of disk space. A
 //! write whose outcome is unknown is not repeated.
 //!
-//! Besides API calls, the client fetches plain HTTP paths (`page`), opens streams, and converts
-//! error responses to `ClientError`. "Led" in a method name means that the method needs an endpoint
-//! that has a leader.
+//! Besides API calls, the client fetches plain HTTP paths (`page`) and opens streams. "Led" in a
+//! method name means that the method needs an endpoint that has a leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -16,13 +15,14 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::FutureExt as _;
 use solder_base::signal;
-use solder_base::types::{AuthError, Error, append_reason};
 
 use super::connection::{Connection, JSON, Request};
 use super::error::Result;
+use super::response::parse_error_response;
+use super::retry::RetryPolicy;
 use super::trace::{self, TRACE_HEADER};
 use super::{ClientError, Endpoint, Keepalive, Stream};
-use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
+use crate::rpc::{self, Call, Kind, Message, Target, Value};
 
 /// The endpoints, timeouts and limits of a `Client`.
 #[derive(Clone, Debug)]
@@ -58,9 +58,6 @@ impl Options {
 /// etcd's request metadata that makes a call fail immediately if there is no leader.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
-/// The gRPC status code for an error response without a code.
-const GRPC_UNKNOWN: u32 = 2;
-
 /// The slowest link on which a bulk transfer does not time out.
 const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
 
@@ -89,6 +86,14 @@ impl State {
         self.failovers += u64::from(index != self.current);
         self.current = index;
     }
+}
+
+/// A successful response, and the connection that it arrived on.
+struct Response {
+    body: Vec<u8>,
+    connection: Connection,
+    /// The value of `State::failovers` when the request was sent.
+    failovers: u64,
 }
 
 impl Client {
@@ -161,34 +166,27 @@ impl Client {
         target: Target,
         message: &impl Value,
     ) -> Result<A> {
-        let mut decoded = A::default();
-        let decode = &mut |body: &[u8]| rpc::decode(body).map(|response| decoded = response);
-        self.call_encoded(target, rpc::encode(message), decode).await?;
-        Ok(decoded)
-    }
-
-    /// The part of a call that does not depend on its types, so that it is compiled once.
-    async fn call_encoded(
-        &self,
-        Target { path, kind, .. }: Target,
-        body: Vec<u8>,
-        decode: &mut dyn FnMut(&[u8]) -> std::result::Result<(), rpc::ParseError>,
-    ) -> Result<()> {
+        let Target { path, kind, .. } = target;
         let timeout = self.options.command_timeout;
-        let traced = self.tracer_for(path).map(|_| trace::server_timeout(timeout));
-        let traced =
-            traced.iter().flat_map(|timeout| [(TRACE_HEADER, "1"), ("Grpc-Timeout", timeout)]);
-        let headers = &Vec::from_iter(traced.chain(self.requires_leader.then_some(REQUIRE_LEADER)));
-        let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
-        let should_retry = |error: &ClientError| match error {
-            // The write was rejected, so it is safe to repeat. The other boards may have space.
-            ClientError::Refused { message, .. } if *message == Error::NoSpace.to_string() => true,
-            error => kind == Kind::Read && error.is_transient(),
-        };
-        let (connection, failovers, response) =
-            self.send_with_failover(&request, kind, timeout, &should_retry).await?;
-        let decoded = decode(&response)
+
+        let server_timeout = self.tracer_for(path).map(|_| trace::server_timeout(timeout));
+        let mut headers = Vec::new();
+        if let Some(server_timeout) = &server_timeout {
+            headers.push((TRACE_HEADER, "1"));
+            headers.push(("Grpc-Timeout", server_timeout));
+        }
+        if self.requires_leader {
+            headers.push(REQUIRE_LEADER);
+        }
+
+        let body = rpc::encode(message);
+        let request =
+            Request { method: "POST", path, headers: &headers, content_type: JSON, body: &body };
+        let Response { body, connection, failovers } =
+            self.send_with_failover(&request, kind, timeout, RetryPolicy::Call(kind)).await?;
+        let decoded = rpc::decode(&body)
             .map_err(|error| connection.broken(format!("invalid response: {error}"), Kind::Read));
+
         // Keep the connection for the next call, unless the client has failed over in the meantime.
         let mut state = self.state.borrow_mut();
         if state.failovers == failovers {
@@ -197,17 +195,17 @@ impl Client {
         decoded
     }
 
-    /// Tries the endpoints in turn, and moves to the next one if `should_retry` returns true for
-    /// the error. `timeout` is the timeout per endpoint. Returns the connection, the value of
-    /// `moves` before the request, and the response body.
+    /// Tries the endpoints in turn, and moves to the next one if `retry` allows it. `timeout` is
+    /// the timeout per endpoint.
     async fn send_with_failover(
         &self,
         request: &Request<'_>,
         kind: Kind,
         timeout: Duration,
-        should_retry: &dyn Fn(&ClientError) -> bool,
-    ) -> Result<(Connection, u64, Vec<u8>)> {
-        let (mut attempted, mut last_error) = (BTreeSet::new(), None);
+        retry: RetryPolicy,
+    ) -> Result<Response> {
+        let mut attempted = BTreeSet::new();
+        let mut last_error = None;
         let tracer = self.tracer_for(request.path);
         let limit = timeout.saturating_add(tracer.map_or(Duration::ZERO, |_| trace::GRACE));
         loop {
@@ -242,9 +240,9 @@ impl Client {
                 });
             }
             match result {
-                Ok(response) => return Ok((connection, failovers, response)),
+                Ok(body) => return Ok(Response { body, connection, failovers }),
                 Err(error)
-                    if should_retry(&error) && attempted.len() < self.options.endpoints.len() =>
+                    if retry.allows(&error) && attempted.len() < self.options.endpoints.len() =>
                 {
                     last_error = Some(error)
                 }
@@ -257,22 +255,16 @@ impl Client {
     /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may
     /// have side effects.
     pub async fn page(&self, method: &str, path: &str) -> Result<String> {
-        self.fetch_text(method, path, self.options.command_timeout, &|_| false).await
+        self.fetch_text(method, path, self.options.command_timeout, RetryPolicy::Never).await
     }
 
     /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per
     /// endpoint. A GET is retried after any transient error. Other methods are retried only if the
     /// server rejected the request as unavailable.
     pub async fn page_of_led(&self, method: &str, path: &str, timeout: Duration) -> Result<String> {
-        let should_retry = |error: &ClientError| match error {
-            _ if method == "GET" => error.is_transient(),
-            // A timeout has the same code, but the request may have taken effect.
-            ClientError::Refused { code: ClientError::UNAVAILABLE, message } => {
-                !message.starts_with(&Error::Timeout.to_string())
-            }
-            _ => false,
-        };
-        self.fetch_text(method, path, timeout, &should_retry).await
+        let retry =
+            if method == "GET" { RetryPolicy::IfTransient } else { RetryPolicy::IfRejected };
+        self.fetch_text(method, path, timeout, retry).await
     }
 
     async fn fetch_text(
@@ -280,12 +272,11 @@ impl Client {
         method: &str,
         path: &str,
         timeout: Duration,
-        should_retry: &dyn Fn(&ClientError) -> bool,
+        retry: RetryPolicy,
     ) -> Result<String> {
         let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
-        let (_, _, text) =
-            self.send_with_failover(&request, Kind::Write, timeout, should_retry).await?;
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        let response = self.send_with_failover(&request, Kind::Write, timeout, retry).await?;
+        Ok(String::from_utf8_lossy(&response.body).into_owned())
     }
 
     /// Returns the certificate chain of the first reachable endpoint, in DER.
@@ -413,64 +404,4 @@ async fn read_body(
 /// Like `signal::within`, but reports a timeout as `DeadlineExceeded`.
 pub async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     signal::within(timeout, work).await.ok_or(ClientError::DeadlineExceeded)?
-}
-
-/// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if
-/// present.
-fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError {
-    let mut failure = match rpc::decode::<rpc::StreamMessage<Failure>>(body) {
-        Ok(rpc::StreamMessage { error: Some(failure), .. }) => failure,
-        _ => rpc::decode(body).unwrap_or_default(),
-    };
-    // Only the server knows how to fix missing permissions or too many wrong passwords, so use its
-    // explanation. Explanations of other errors are requested on demand.
-    let lacks_login = failure.message == AuthError::UserNameEmpty.to_string();
-    let wait = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
-    if failure.message.is_empty() {
-        let text = String::from_utf8_lossy(&body[..body.len().min(1000)]);
-        let wait = wait.map(|wait| format!(" ({wait})")).unwrap_or_default();
-        // Callers match "the server answered 404", so keep this wording.
-        let message = format!("the server answered {status}{wait}: {}", text.trim());
-        return ClientError::Refused { code: GRPC_UNKNOWN, message };
-    }
-    let hint =
-        if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
-    if let Some(why) = hint.or(wait) {
-        failure.message = append_reason(&failure.message, &why);
-    }
-    to_client_error(failure)
-}
-
-fn explanation(body: &[u8]) -> Option<String> {
-    let response: serde_json::Value = serde_json::from_slice(body).ok()?;
-    let why = response["explanation"].as_str().or(response["error"]["explanation"].as_str());
-    why.map(str::to_owned)
-}
-
-pub(super) fn to_client_error(failure: Failure) -> ClientError {
-    ClientError::Refused { code: failure.code.unsigned_abs(), message: failure.message }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_time_to_wait_is_told_once() {
-        let hint = |status, wait, body: &str| {
-            parse_error_response(status, wait, body.as_bytes()).to_string()
-        };
-        let text = "etcdserver: too many requests";
-        let json =
-            |more: &str| format!(r#"{{"error":"{text}","code":8,"message":"{text}"{more}}}"#);
-        let why = "too many wrong passwords from 10.0.0.7: try again in 12 s";
-        let explained = json(&format!(r#","explanation":"{why}""#));
-        assert_eq!(hint(429, Some(12), &explained), format!("{text}: {why}"));
-        assert_eq!(hint(429, Some(12), &json("")), format!("{text}: try again in 12 s"));
-        assert_eq!(hint(429, None, &json("")), text);
-        assert_eq!(
-            hint(503, Some(3), "down for a moment\n"),
-            "the server answered 503 (try again in 3 s): down for a moment"
-        );
-    }
 }

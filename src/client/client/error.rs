@@ -1,5 +1,7 @@
 //! The error type of client calls.
 
+use super::ErrorKind;
+
 /// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
@@ -7,7 +9,6 @@ pub enum ClientError {
     #[error("{message}")]
     Refused { code: u32, message: String },
     /// No endpoint accepted a connection, so nothing was sent. Lists each endpoint with its error.
-    // The CLI matches "cannot connect", also in released versions.
     #[error("cannot connect to {}", list_attempts(.0))]
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
@@ -49,6 +50,29 @@ impl ClientError {
     /// A watch cannot continue, because the cluster was restored from a backup or replaced. Read
     /// the keys again, and start a new watch. The number is gRPC's ABORTED.
     pub const HISTORY_CHANGED: u32 = 10;
+    /// The error has no code of its own, or did not come from the API.
+    pub const UNKNOWN: u32 = 2;
+    /// The server gave up at the client's deadline.
+    pub const DEADLINE_EXCEEDED: u32 = 4;
+    /// The user or access token lacks a permission.
+    pub const PERMISSION_DENIED: u32 = 7;
+    /// The store is full, or a limit was reached.
+    pub const RESOURCE_EXHAUSTED: u32 = 8;
+
+    /// The cause of the error, where its variant and code are not specific enough.
+    #[doc(hidden)]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            ClientError::Refused { message, .. } => ErrorKind::of_message(message),
+            ClientError::Unreachable(attempts) => {
+                let reasons: Vec<&str> =
+                    attempts.iter().map(|(_, reason)| reason.as_str()).collect();
+                ErrorKind::of_connections(&reasons)
+            }
+            ClientError::Broken { what, .. } => ErrorKind::of_connections(&[what]),
+            ClientError::DeadlineExceeded | ClientError::TooLarge { .. } => ErrorKind::Other,
+        }
+    }
 
     /// Returns true if a retry at another member may succeed.
     pub fn is_transient(&self) -> bool {

@@ -26,9 +26,12 @@ mod core;
 mod diagnose;
 mod endpoint;
 mod error;
+mod error_kind;
 mod keepalive;
 mod leaders;
 mod plain;
+mod response;
+mod retry;
 mod stream;
 mod trace;
 mod transport;
@@ -49,6 +52,8 @@ pub use self::watch::Watch;
 #[doc(hidden)]
 pub use self::{
     core::{reason, within},
+    error_kind::ErrorKind,
+    plain::{PlainError, send_plain},
     trace::TRACE_HEADER,
     turn::equal,
     watch::Seen,

@@ -8,7 +8,7 @@ use solder_base::signal::within;
 
 use super::connection::{Connection, Request};
 use super::core::reason;
-use super::{Endpoint, Keepalive};
+use super::{Endpoint, ErrorKind, Keepalive};
 
 /// The largest response.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
@@ -29,6 +29,33 @@ pub struct PlainAnswer {
     pub body: Vec<u8>,
 }
 
+/// Why a `PlainRequest` got no complete response.
+#[derive(Debug, thiserror::Error)]
+#[error("{endpoint}: {cause}")]
+pub struct PlainError {
+    endpoint: String,
+    cause: ExchangeError,
+}
+
+impl PlainError {
+    pub fn kind(&self) -> ErrorKind {
+        match &self.cause {
+            ExchangeError::Io(error) => ErrorKind::of_connections(&[&reason(error)]),
+            ExchangeError::Timeout(_) | ExchangeError::TooLarge => ErrorKind::Other,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    #[error("{}", reason(.0))]
+    Io(#[from] io::Error),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("the response is larger than {RESPONSE_BYTES_MAX} bytes")]
+    TooLarge,
+}
+
 /// Sends the request and reads the response. `timeout` includes connecting. An error is one line
 /// that names the endpoint and the problem.
 pub async fn ask_plain(
@@ -36,42 +63,58 @@ pub async fn ask_plain(
     request: PlainRequest<'_>,
     timeout: Duration,
 ) -> Result<PlainAnswer, String> {
+    send_plain(endpoint, request, timeout).await.map_err(|error| error.to_string())
+}
+
+/// Like `ask_plain`, with a typed error.
+pub async fn send_plain(
+    endpoint: &Endpoint,
+    request: PlainRequest<'_>,
+    timeout: Duration,
+) -> Result<PlainAnswer, PlainError> {
     let PlainRequest { method, path, content_type, body } = request;
     let http_request = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
-    let exchange = within(timeout, async {
+
+    let exchange = async {
         let (status, mut connection) = send(endpoint, &http_request, timeout).await?;
         let mut body = Vec::new();
         while connection.read_chunk(&mut body).await? {
             if body.len() > RESPONSE_BYTES_MAX {
-                return Err(io::Error::other(format!(
-                    "the response is larger than {RESPONSE_BYTES_MAX} bytes"
-                )));
+                return Err(ExchangeError::TooLarge);
             }
         }
         Ok(PlainAnswer { status, body })
-    });
-    describe_error(exchange.await, timeout).map_err(|error| format!("{endpoint}: {error}"))
+    };
+
+    with_timeout(timeout, exchange)
+        .await
+        .map_err(|cause| PlainError { endpoint: endpoint.to_string(), cause })
 }
 
 /// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
     let headers = &[("Connection", "close")];
     let request = Request { method: "GET", path, headers, content_type: "", body: b"" };
-    describe_error(within(timeout, send(endpoint, &request, timeout)).await, timeout)
-        .map(|(status, _)| status)
+
+    match with_timeout(timeout, send(endpoint, &request, timeout)).await {
+        Ok((status, _connection)) => Ok(status),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 async fn send(
     endpoint: &Endpoint,
     request: &Request<'_>,
     timeout: Duration,
-) -> io::Result<(u16, Connection)> {
+) -> Result<(u16, Connection), ExchangeError> {
     let keepalive = Keepalive { time: timeout, timeout };
     let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
     Ok((connection.send(request).await?, connection))
 }
 
-/// Turns an I/O error, or a timeout (`None`), into an error message.
-fn describe_error<T>(result: Option<io::Result<T>>, timeout: Duration) -> Result<T, String> {
-    result.ok_or_else(|| format!("no response within {timeout:?}"))?.map_err(|error| reason(&error))
+async fn with_timeout<T>(
+    timeout: Duration,
+    exchange: impl Future<Output = Result<T, ExchangeError>>,
+) -> Result<T, ExchangeError> {
+    within(timeout, exchange).await.ok_or(ExchangeError::Timeout(timeout))?
 }

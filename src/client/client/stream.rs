@@ -2,7 +2,7 @@
 
 use super::ClientError;
 use super::connection::Connection;
-use super::core::to_client_error;
+use super::response::to_client_error;
 use crate::rpc::{self, Kind, Message, StreamMessage, Value};
 
 /// An open streaming call. Dropping it ends the call.

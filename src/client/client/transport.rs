@@ -12,7 +12,7 @@ use futures_rustls::TlsConnector;
 use futures_rustls::client::TlsStream;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
-use solder_base::tls::{ClientCertificate, Trust, UNKNOWN_BOARD_ERROR};
+use solder_base::tls::{ClientCertificate, Trust, UnknownBoard};
 
 /// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
 #[derive(derive_more::Debug)]
@@ -119,7 +119,7 @@ fn explain_tls_error(error: io::Error) -> io::Error {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         )) => "the server's certificate is for another name. Use a name or address that it lists",
-        Some(rustls::Error::General(why)) if why == UNKNOWN_BOARD_ERROR => {
+        Some(rustls::Error::Other(other)) if other.0.is::<UnknownBoard>() => {
             "the server's key matches no board that this login knows, so no secret was sent. If boards were \
              restored or replaced while this machine was offline, run `solder login --forget-boards`"
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_io::Timer;
 use solder_base::types::Bytes;
 
-use super::{Client, ClientError, Stream};
+use super::{Client, ClientError, ErrorKind, Stream};
 use crate::rpc::{
     self, Event, EventType, KeyValue, RangeRequest, ResponseHeader, StreamCall, WatchCreateRequest,
     WatchProgressRequest, WatchRequest, WatchResponse,
@@ -21,9 +21,6 @@ use crate::rpc::{
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
-
-/// etcd's reason when it ends a watch that requires a leader.
-const NO_LEADER: &str = "no leader";
 
 /// A resumable watch. `Client::watch` creates it.
 pub struct Watch<'a> {
@@ -140,7 +137,9 @@ impl<'a> Watch<'a> {
         self.retry_delay = RETRY_DELAY;
         // The first `created` message establishes the watch. Any later one comes from a reconnect.
         let is_reconnect = response.created && std::mem::replace(&mut self.is_established, true);
-        if response.canceled && response.cancel_reason.ends_with(NO_LEADER) {
+        if response.canceled
+            && ErrorKind::of_cancel_reason(&response.cancel_reason) == ErrorKind::NoLeader
+        {
             let message = response.cancel_reason;
             return Err(ClientError::Refused { code: ClientError::UNAVAILABLE, message });
         }

@@ -1,8 +1,10 @@
 //! Messages for failed calls.
 
+use serde::de::MapAccess;
+
 use super::Value;
-use super::message::{Field, Form, Message, SeenFields};
-use super::slot::{self, Slot};
+use super::message::{Field, Form, Message};
+use super::visitor::{self, JsonMember};
 
 message! {
     /// The body of an error response. etcd's current gateway sends `code` and `message`. Its
@@ -24,8 +26,11 @@ pub struct StreamMessage<M> {
 }
 
 impl<M: Message + Value> Message for StreamMessage<M> {
-    fn member_slot(&mut self, seen: &mut SeenFields<'_>) -> Option<Slot<'_>> {
-        self.result.slot_named("result", seen).or_else(|| self.error.slot_named("error", seen))
+    fn read_member<'de, A: MapAccess<'de>>(
+        &mut self,
+        member: &mut JsonMember<'_, A>,
+    ) -> Result<bool, A::Error> {
+        Ok(self.result.read_named("result", member)? || self.error.read_named("error", member)?)
     }
 
     fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
@@ -36,11 +41,7 @@ impl<M: Message + Value> Message for StreamMessage<M> {
 
 impl<M: Message + Value> Value for StreamMessage<M> {
     fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        slot::read(deserializer)
-    }
-
-    fn slot(&mut self) -> Slot<'_> {
-        Slot::Object(self)
+        visitor::read_message(deserializer)
     }
 
     fn is_absent(&self) -> bool {

@@ -25,7 +25,7 @@
 
 // These two come first, because the other modules use their macros.
 #[macro_use]
-mod message;
+mod macros;
 #[macro_use]
 mod call;
 
@@ -38,19 +38,21 @@ mod enums;
 mod failure;
 mod health;
 mod invite;
+mod item_limit;
 mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod message;
 mod number;
 pub mod proto;
 mod read;
 mod scalar;
 #[doc(hidden)]
 pub mod schema;
-mod slot;
 #[cfg(test)]
 mod tests;
+mod visitor;
 mod watch;
 mod write;
 
@@ -64,12 +66,12 @@ pub use enums::*;
 pub use failure::{Failure, StreamMessage};
 pub use health::{HealthCheckRequest, HealthCheckResponse};
 pub use invite::*;
+#[doc(hidden)]
+pub use item_limit::with_item_limit;
 pub use kv::*;
 pub use lease::*;
 pub use lock::*;
 pub use maintenance::*;
-#[doc(hidden)]
-pub use message::with_item_limit;
 pub use message::{Form, Message, Value};
 pub use read::{Documents, ParseError, decode, decode_into};
 pub use watch::*;

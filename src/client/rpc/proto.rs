@@ -56,27 +56,29 @@ pub enum Malformed {
 
 pub fn decode<M: Message>(bytes: &[u8]) -> Result<M, Malformed> {
     let mut message = M::default();
-    decode_into(&mut message, bytes).map(|()| message)
+    decode_into(&mut message, bytes)?;
+    Ok(message)
 }
 
 /// Like `decode`, but fills an empty message.
 #[doc(hidden)]
 pub fn decode_into(message: &mut impl Message, bytes: &[u8]) -> Result<(), Malformed> {
-    merge(Nested { bytes, depth: 0 }, &mut |number, wire| message.merge_field(number, wire))
+    merge(message, Nested { bytes, depth: 0 })
 }
 
-type MergeField<'a> = &'a mut dyn FnMut(u32, Wire<'_>) -> Result<bool, Malformed>;
-
-/// Passes each field to `merge_field`. It is not generic, so that it is compiled once.
-pub(super) fn merge(from: Nested<'_>, merge_field: MergeField<'_>) -> Result<(), Malformed> {
+/// Reads each encoded field into `message`.
+pub(super) fn merge(message: &mut impl Message, from: Nested<'_>) -> Result<(), Malformed> {
     if from.depth == DEPTH_MAX {
         return Err(Malformed::TooDeep);
     }
+
     let mut rest = from.bytes;
     while !rest.is_empty() {
         let tag = take_varint(&mut rest)?;
-        let (number, kind) = (u32::try_from(tag >> 3).map_err(|_| Malformed::Overflow)?, tag & 7);
-        let wire = match kind {
+        let number = u32::try_from(tag >> 3).map_err(|_| Malformed::Overflow)?;
+        let wire_type = tag & 7;
+
+        let wire = match wire_type {
             0 => Wire::Number(take_varint(&mut rest)?),
             2 => {
                 let bytes = usize::try_from(take_varint(&mut rest)?).map_err(|_| Malformed::Cut)?;
@@ -93,7 +95,7 @@ pub(super) fn merge(from: Nested<'_>, merge_field: MergeField<'_>) -> Result<(),
             }
             _ => return Err(Malformed::WrongType),
         };
-        merge_field(number, wire)?;
+        message.merge_field(number, wire)?;
     }
     Ok(())
 }

@@ -2,11 +2,10 @@
 
 use std::marker::PhantomData;
 
-use serde::de::{Deserializer as _, IgnoredAny};
+use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 use serde_json::error::Category;
 
-use super::slot::Slot;
 use super::{Message, Value};
 
 /// Why a document is not a message. The text is close to protobuf-go's.
@@ -37,14 +36,16 @@ impl ParseError {
 /// Decodes a JSON body. An empty body is an empty message. Anything after the first object is
 /// ignored.
 pub fn decode<M: Message + Value>(body: &[u8]) -> Result<M, ParseError> {
-    let mut message = M::default();
-    decode_into(&mut message, body).map(|()| message)
+    Documents::new(body).next().unwrap_or_else(|| Ok(M::default()))
 }
 
 /// Like `decode`, but fills an empty message.
 #[doc(hidden)]
 pub fn decode_into(message: &mut impl Value, mut body: &[u8]) -> Result<(), ParseError> {
-    read_next(&mut body, message.slot()).unwrap_or(Ok(()))
+    if let Some(decoded) = read_next(&mut body)? {
+        *message = decoded;
+    }
+    Ok(())
 }
 
 /// Iterates over concatenated JSON messages, which whitespace may separate. Stops after the first
@@ -69,22 +70,25 @@ impl<M: Message + Value> Iterator for Documents<'_, M> {
     type Item = Result<M, ParseError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut message = M::default();
-        let result = read_next(&mut self.rest, message.slot())?;
-        Some(result.map(|()| message))
+        read_next(&mut self.rest).transpose()
     }
 }
 
-/// Reads the next object. It is not generic, so that it is compiled once. An error leaves `rest`
-/// empty.
-fn read_next(rest: &mut &[u8], slot: Slot<'_>) -> Option<Result<(), ParseError>> {
+/// Reads the next object. Returns `None` at the end of the input. An error leaves `rest` empty.
+fn read_next<M: Value>(rest: &mut &[u8]) -> Result<Option<M>, ParseError> {
     let text = std::mem::take(rest).trim_ascii_start();
-    if *text.first()? != b'{' {
-        return Some(Err(ParseError::unexpected_token(first_token(text))));
+    match text.first() {
+        None => return Ok(None),
+        Some(b'{') => {}
+        Some(_) => return Err(ParseError::unexpected_token(first_token(text))),
     }
+
     let mut json = Deserializer::from_slice(text);
-    let result = json.deserialize_map(slot).map_err(|error| ParseError::from_json(&error));
-    Some(result.map(|()| *rest = &text[json.into_iter::<IgnoredAny>().byte_offset()..]))
+    let message = M::read(&mut json).map_err(|error| ParseError::from_json(&error))?;
+
+    let consumed = json.into_iter::<IgnoredAny>().byte_offset();
+    *rest = &text[consumed..];
+    Ok(message)
 }
 
 fn first_token(bytes: &[u8]) -> &[u8] {

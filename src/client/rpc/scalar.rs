@@ -1,21 +1,20 @@
 //! The `Scalar` trait for values that are a single JSON token, and its implementations for `bool`
 //! and `String`.
 
-use serde::Deserializer;
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{Deserializer, Error, Visitor};
 
 use super::proto::{Malformed, Wire, Writer};
 use super::schema::Schema;
-use super::slot::{self, Slot};
 use super::{Form, Value};
 
 /// A JSON number as serde_json reports it.
-#[derive(Clone, Copy, derive_more::Debug)]
-pub enum Number {
-    #[debug("{_0}")]
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Number {
     Signed(i64),
-    #[debug("{_0}")]
     Unsigned(u64),
-    #[debug("{_0:?}")]
     Float(f64),
 }
 
@@ -67,11 +66,7 @@ pub(super) fn bytes(wire: Wire<'_>) -> Result<&[u8], Malformed> {
 
 impl<T: Scalar> Value for T {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
-        slot::read(deserializer)
-    }
-
-    fn slot(&mut self) -> Slot<'_> {
-        Slot::Scalar(self)
+        deserializer.deserialize_any(ScalarVisitor(PhantomData))
     }
 
     fn is_absent(&self) -> bool {
@@ -95,6 +90,51 @@ impl<T: Scalar> Value for T {
 
     fn api_schema() -> Schema {
         T::SCHEMA
+    }
+}
+
+struct ScalarVisitor<T>(PhantomData<T>);
+
+impl<T: Scalar> Visitor<'_> for ScalarVisitor<T> {
+    type Value = Option<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(T::KIND)
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<Self::Value, E> {
+        or_invalid(T::from_bool(value), value)
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<Self::Value, E> {
+        or_invalid(T::from_number(Number::Signed(value)), value)
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<Self::Value, E> {
+        or_invalid(T::from_number(Number::Unsigned(value)), value)
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<Self::Value, E> {
+        or_invalid(T::from_number(Number::Float(value)), value)
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<Self::Value, E> {
+        or_invalid(T::from_text(value), format_args!("{value:.60?}"))
+    }
+}
+
+/// Returns the converted value, or an error that quotes the JSON token if the conversion failed.
+fn or_invalid<T: Scalar, E: Error>(
+    value: Option<T>,
+    token: impl fmt::Debug,
+) -> Result<Option<T>, E> {
+    match value {
+        Some(value) => Ok(Some(value)),
+        None => Err(E::custom(format_args!("invalid value for {} field: {token:?}", T::KIND))),
     }
 }
 

@@ -1,0 +1,224 @@
+//! Reads the fields of certificates and keys that rustls does not expose.
+//!
+//! Parsing verifies nothing. Callers must verify the certificate separately.
+
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::oid_registry::OID_X509_COMMON_NAME;
+use x509_parser::prelude::FromDer as _;
+use x509_parser::time::ASN1Time;
+use x509_parser::x509::SubjectPublicKeyInfo;
+
+use super::sha256;
+
+fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (_rest, certificate) = X509Certificate::from_der(der).ok()?;
+    Some(certificate)
+}
+
+/// A certificate's validity period, in seconds since 1970. Earlier times count as 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validity {
+    pub not_before_s: u64,
+    pub not_after_s: u64,
+}
+
+impl Validity {
+    /// Returns `None` if the bytes are not an RFC 5280 certificate.
+    pub fn parse(der: &[u8]) -> Option<Validity> {
+        let certificate = parse_certificate(der)?;
+        let validity = certificate.validity();
+        Some(Validity {
+            not_before_s: unix_seconds(validity.not_before),
+            not_after_s: unix_seconds(validity.not_after),
+        })
+    }
+}
+
+fn unix_seconds(time: ASN1Time) -> u64 {
+    u64::try_from(time.timestamp()).unwrap_or(0)
+}
+
+/// The subject of a certificate. The caller must have verified the certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    pub common_name: String,
+    /// SHA-256 of its public key.
+    pub key_hash: [u8; 32],
+}
+
+impl Subject {
+    /// Returns `None` if there is no common name. If there are several, the last one is used, as in
+    /// Go.
+    pub fn parse(der: &[u8]) -> Option<Subject> {
+        let certificate = parse_certificate(der)?;
+
+        // Only the first attribute of a multi-valued name component, such as `O=a+CN=b`, counts.
+        let attribute = certificate
+            .subject()
+            .iter_rdn()
+            .filter_map(|component| component.iter().next())
+            .filter(|attribute| *attribute.attr_type() == OID_X509_COMMON_NAME)
+            .last()?;
+        let common_name = str::from_utf8(attribute.attr_value().data).ok()?;
+        if common_name.is_empty() {
+            return None;
+        }
+
+        let key_hash = sha256(certificate.public_key().raw);
+        Some(Subject { common_name: common_name.to_owned(), key_hash })
+    }
+}
+
+/// The identifier of the key that a certificate is for.
+pub fn subject_key_id(der: &[u8]) -> Option<&[u8]> {
+    for extension in parse_certificate(der)?.extensions() {
+        if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+            return Some(id.0);
+        }
+    }
+    None
+}
+
+/// The identifier of the key that has signed a certificate.
+pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
+    for extension in parse_certificate(der)?.extensions() {
+        if let ParsedExtension::AuthorityKeyIdentifier(authority) = extension.parsed_extension() {
+            return authority.key_identifier.as_ref().map(|id| id.0);
+        }
+    }
+    None
+}
+
+/// Returns the raw key inside a SubjectPublicKeyInfo, in the form that `ring` uses.
+pub fn public_key(der: &[u8]) -> Option<Vec<u8>> {
+    let (_rest, info) = SubjectPublicKeyInfo::from_der(der).ok()?;
+    let key = info.subject_public_key;
+    (key.unused_bits == 0).then(|| key.data.into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEQUENCE: u8 = 0x30;
+
+    /// Returns a certificate in which the bytes `old` are overwritten with `new`. It is valid from
+    /// 2001 to 2060, and its serial number has 32 bytes of 0x11.
+    fn patched_certificate(old: &[u8], new: &[u8]) -> Vec<u8> {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.not_before = rcgen::date_time_ymd(2001, 1, 1);
+        params.not_after = rcgen::date_time_ymd(2060, 1, 1);
+        params.serial_number = Some(vec![0x11; 32].into());
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let mut der = params.self_signed(&key).expect("a certificate").der().to_vec();
+
+        let start = der.windows(old.len()).position(|bytes| bytes == old).expect("the old bytes");
+        der[start..start + old.len()].copy_from_slice(new);
+        der
+    }
+
+    #[test]
+    fn accepts_long_negative_and_padded_serial_numbers() {
+        for serial in [[0x11; 32], [0x99; 32], [0; 32]] {
+            let der = patched_certificate(&[0x11; 32], &serial);
+            assert!(Validity::parse(&der).is_some(), "{serial:?}");
+            assert!(Subject::parse(&der).is_some(), "{serial:?}");
+        }
+    }
+
+    #[test]
+    fn reads_dates_with_two_digit_years() {
+        for (text, seconds) in [
+            ("700101000000Z", Some(0)),
+            ("500101000000Z", Some(0)),
+            ("000229000000Z", Some(951_782_400)),
+            ("491231235959Z", Some(2_524_607_999)),
+            ("241301000000Z", None),
+            ("240132000000Z", None),
+            ("240101240000Z", None),
+            ("24010100000xZ", None),
+        ] {
+            let der = patched_certificate(b"010101000000Z", text.as_bytes());
+            assert_eq!(
+                Validity::parse(&der).map(|validity| validity.not_before_s),
+                seconds,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn reads_dates_with_four_digit_years() {
+        for (text, seconds) in [
+            ("00010101000000Z", 0),
+            ("20241231235959Z", 1_735_689_599),
+            ("21000301000000Z", 4_107_542_400),
+            ("99991231235959Z", 253_402_300_799),
+        ] {
+            let der = patched_certificate(b"20600101000000Z", text.as_bytes());
+            let validity = Validity::parse(&der).expect(text);
+            assert_eq!(validity.not_after_s, seconds, "{text}");
+        }
+    }
+
+    #[test]
+    fn loads_der_files_with_impossible_dates() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        for date in [b"20600230000000Z", b"99991231235960Z"] {
+            let der = patched_certificate(b"20600101000000Z", date);
+            std::fs::write(&file, &der).expect("free space");
+            let chain = crate::tls::read_certificates(file.path()).expect("a certificate");
+            assert_eq!(chain, [der.into()]);
+        }
+    }
+
+    #[test]
+    fn certificates() {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.not_before = rcgen::date_time_ymd(2024, 2, 29);
+        params.not_after = rcgen::date_time_ymd(2060, 1, 1);
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let der = params.self_signed(&key).expect("a certificate").der().to_vec();
+        let validity = Validity { not_before_s: 1_709_164_800, not_after_s: 2_840_140_800 };
+        assert_eq!(Validity::parse(&der), Some(validity));
+        for length in 0..der.len() {
+            assert_eq!(Validity::parse(&der[..length]), None, "{length} bytes");
+        }
+        assert_eq!(Validity::parse(&[SEQUENCE, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
+        assert_eq!(Validity::parse(&[SEQUENCE, 0x80]), None);
+    }
+
+    #[test]
+    fn subjects_and_keys() {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        params.distinguished_name.push(rcgen::DnType::OrganizationName, "house");
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let nameless = params.self_signed(&key).expect("a certificate");
+        assert_eq!(Subject::parse(nameless.der()), None);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "alice");
+        let named = params.self_signed(&key).expect("a certificate");
+        let info = rcgen::PublicKeyData::subject_public_key_info(&key);
+        let subject = Subject { common_name: "alice".into(), key_hash: sha256(&info) };
+        assert_eq!(Subject::parse(named.der()), Some(subject));
+        assert_eq!(public_key(&info).as_deref(), Some(rcgen::PublicKeyData::der_bytes(&key)));
+        assert_eq!((Subject::parse(b"x"), public_key(b"")), (None, None));
+    }
+
+    #[test]
+    fn identifiers_of_keys() {
+        let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
+        params.is_ca = rcgen::IsCa::ExplicitNoCa;
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let without = params.self_signed(&key).expect("a certificate");
+        assert_eq!(authority_key_id(without.der()), None);
+        params.use_authority_key_identifier_extension = true;
+        let with = params.self_signed(&key).expect("a certificate");
+        let id = subject_key_id(with.der()).expect("it has one");
+        assert_eq!((id.len(), authority_key_id(with.der())), (20, Some(id)));
+        for length in 0..with.der().len() {
+            assert_eq!(authority_key_id(&with.der()[..length]), None, "{length} bytes");
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The small writes that a board may still make when the store is full.
+
+/// The reason for a write beyond the store's quota. Each purpose has its own reserve on each board,
+/// so that frequent writes of one kind cannot use up the space for another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReservePurpose {
+    /// A command to return to a safe state, or the withdrawal of a command.
+    SafeCommand,
+    /// A command for a safe state that is already in effect, such as from a cron job.
+    RepeatedCommand,
+    /// A status report that claims a command or has its result.
+    CommandResult,
+    /// Any other status report.
+    Report,
+}
+
+impl ReservePurpose {
+    /// The size of the reserve. A command takes about 100 bytes, and a report about 700.
+    pub fn limit_bytes(self) -> u64 {
+        match self {
+            ReservePurpose::SafeCommand | ReservePurpose::RepeatedCommand => 64 << 10,
+            // Enough to answer all commands that one board can send.
+            ReservePurpose::CommandResult => 1 << 20,
+            ReservePurpose::Report => 256 << 10,
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! The macros that declare API messages. `message!` takes a struct with numbered fields, and
+//! generates its JSON and protobuf codecs. The macros wrap their impls in `const _`, to keep their
+//! imports local.
+
+/// The text of an attribute that is a line of a doc comment. Empty for any other attribute.
+macro_rules! doc_line {
+    (doc = $text:literal) => {
+        concat!($text, "\n")
+    };
+    ($($other:tt)*) => {
+        ""
+    };
+}
+
+/// Builds an `ObjectSchema`. The attributes of the type and of each field are in brackets.
+macro_rules! object_schema {
+    ($Name:ident $([$($doc:tt)*])*, $is_oneof:literal, $($name:expr => $Type:ty, $([$($about:tt)*])*;)*) => {
+        $crate::rpc::schema::ObjectSchema {
+            name: stringify!($Name),
+            doc: concat!($(doc_line!($($doc)*)),*),
+            is_oneof: $is_oneof,
+            fields: &[$($crate::rpc::schema::FieldSchema {
+                name: $name,
+                doc: concat!($(doc_line!($($about)*)),*),
+                schema: <$Type as $crate::rpc::message::Field>::field_schema,
+            },)*],
+        }
+    };
+}
+
+/// Makes a type that is a `Message` also a `Value`.
+macro_rules! message_value {
+    ($Name:ty, $schema:expr) => {
+        const _: () = {
+            use serde::Deserializer;
+            use $crate::rpc::message::{Form, Message, Value};
+            use $crate::rpc::proto::{self, Malformed, Wire, Writer};
+            use $crate::rpc::visitor;
+
+            impl Value for $Name {
+                fn read<'de, D: Deserializer<'de>>(
+                    deserializer: D,
+                ) -> Result<Option<Self>, D::Error> {
+                    visitor::read_message(deserializer)
+                }
+
+                fn is_absent(&self) -> bool {
+                    false
+                }
+
+                fn put<F: Form>(&self, out: &mut Vec<u8>) {
+                    out.push(b'{');
+                    Message::put_members::<F>(self, out);
+                    out.push(b'}');
+                }
+
+                fn merge(&mut self, wire: Wire<'_>) -> Result<(), Malformed> {
+                    let Wire::Bytes(fields) = wire else { return Err(Malformed::WrongType) };
+                    proto::merge(self, fields)
+                }
+
+                fn put_wire(&self, number: u32, out: &mut Writer) {
+                    out.nested(number, &|out| Message::put_fields(self, out));
+                }
+
+                fn api_schema() -> $crate::rpc::schema::Schema {
+                    $crate::rpc::schema::Schema::Object($schema)
+                }
+            }
+        };
+    };
+}
+
+/// The name in the proto file: the field's, unless another is given.
+macro_rules! proto_name {
+    ($field:ident) => {
+        stringify!($field)
+    };
+    ($field:ident $proto:literal) => {
+        $proto
+    };
+}
+
+/// Declares message structs. Each field has its protobuf number, followed by its proto name if that
+/// differs from the Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered
+/// from 1001. A oneof field has the number 0, because its variants have their own numbers. The
+/// first paragraph of each doc comment appears in `docs/openapi.json`.
+macro_rules! message {
+    ($(
+        $(#[$($doc:tt)*])*
+        pub struct $Name:ident { $($(#[$($about:tt)*])* $field:ident: $Type:ty = $number:literal $($proto:literal)?,)* }
+    )*) => {$(
+        $(#[$($doc)*])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub struct $Name { $($(#[$($about)*])* pub $field: $Type,)* }
+
+        #[allow(unused_imports, reason = "a message may have no fields")]
+        const _: () = {
+            use $crate::rpc::message::{Field, Form, Message};
+            use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::visitor::JsonMember;
+            use serde::de::MapAccess;
+
+            #[allow(unused_variables)]
+            impl Message for $Name {
+                fn read_member<'de, A: MapAccess<'de>>(
+                    &mut self,
+                    member: &mut JsonMember<'_, A>,
+                ) -> Result<bool, A::Error> {
+                    $(if self.$field.read_named(proto_name!($field $($proto)?), member)? {
+                        return Ok(true);
+                    })*
+                    Ok(false)
+                }
+
+                fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
+                    $(self.$field.put_named::<F>(concat!("\"", proto_name!($field $($proto)?), "\":"), out);)*
+                }
+
+                fn merge_field(&mut self, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                    Ok(false $(|| self.$field.merge_numbered($number, number, wire)?)*)
+                }
+
+                fn put_fields(&self, out: &mut Writer) {
+                    $(self.$field.put_numbered($number, out);)*
+                }
+            }
+        };
+
+        message_value!($Name, object_schema!(
+            $Name $([$($doc)*])*, false, $(proto_name!($field $($proto)?) => $Type, $([$($about)*])*;)*
+        ));
+    )*};
+}
+
+/// Declares a protobuf oneof as an enum. Its variants are encoded as fields of the enclosing
+/// message. Use `message` if the oneof is the whole message, and `part` if it is one field among
+/// others.
+macro_rules! oneof {
+    (
+        $(#[$($doc:tt)*])*
+        $kind:ident enum $Name:ident { $($Variant:ident($Type:ty) = $number:literal $proto:literal,)* }
+    ) => {
+        $(#[$($doc)*])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub enum $Name {
+            #[default]
+            None,
+            $($Variant($Type),)*
+        }
+
+        const _: () = {
+            use $crate::rpc::message::{Form, Message, Value};
+            use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::visitor::JsonMember;
+            use serde::de::MapAccess;
+
+            impl Message for $Name {
+                fn read_member<'de, A: MapAccess<'de>>(
+                    &mut self,
+                    member: &mut JsonMember<'_, A>,
+                ) -> Result<bool, A::Error> {
+                    $(if member.matches($proto) {
+                        if !matches!(self, $Name::None) {
+                            member.reject_second_variant()?;
+                        } else if let Some(value) = member.read_value()? {
+                            *self = $Name::$Variant(value);
+                        }
+                        return Ok(true);
+                    })*
+                    Ok(false)
+                }
+
+                fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
+                    match self {
+                        $Name::None => {}
+                        $($Name::$Variant(value) => {
+                            $crate::rpc::write::key(out, concat!("\"", $proto, "\":"));
+                            Value::put::<F>(value, out);
+                        })*
+                    }
+                }
+
+                fn merge_field(&mut self, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                    match number {
+                        $($number => {
+                            let mut value = match std::mem::take(self) {
+                                $Name::$Variant(value) => value,
+                                _ => <$Type>::default(),
+                            };
+                            Value::merge(&mut value, wire)?;
+                            *self = $Name::$Variant(value);
+                        })*
+                        _ => return Ok(false),
+                    }
+                    Ok(true)
+                }
+
+                fn put_fields(&self, out: &mut Writer) {
+                    match self {
+                        $Name::None => {}
+                        $($Name::$Variant(value) => Value::put_wire(value, $number, out),)*
+                    }
+                }
+            }
+        };
+
+        oneof!(@$kind $Name, object_schema!($Name $([$($doc)*])*, true, $($proto => $Type,;)*));
+    };
+    (@message $Name:ident, $schema:expr) => {
+        message_value!($Name, $schema);
+    };
+    (@part $Name:ident, $schema:expr) => {
+        const _: () = {
+            use $crate::rpc::message::{Field, Form, Message};
+            use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::visitor::JsonMember;
+            use serde::de::MapAccess;
+
+            impl Field for $Name {
+                fn read_named<'de, A: MapAccess<'de>>(
+                    &mut self,
+                    _: &str,
+                    member: &mut JsonMember<'_, A>,
+                ) -> Result<bool, A::Error> {
+                    Message::read_member(self, member)
+                }
+
+                fn put_named<F: Form>(&self, _: &str, out: &mut Vec<u8>) {
+                    Message::put_members::<F>(self, out);
+                }
+
+                fn merge_numbered(&mut self, _: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed> {
+                    Message::merge_field(self, number, wire)
+                }
+
+                fn put_numbered(&self, _: u32, out: &mut Writer) {
+                    Message::put_fields(self, out);
+                }
+
+                fn field_schema() -> $crate::rpc::schema::Schema {
+                    $crate::rpc::schema::Schema::Inline($schema)
+                }
+            }
+        };
+    };
+}
