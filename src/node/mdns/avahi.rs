@@ -9,6 +9,7 @@
 //! Avahi withdraws the service when this connection ends, so a board that crashes leaves nothing
 //! behind.
 
+use std::io;
 use std::time::Duration;
 
 use async_io::Timer;
@@ -47,8 +48,19 @@ pub(super) struct Avahi {
 }
 
 /// Why avahi does not publish the service, or no longer does.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AvahiStop {
+    #[error("avahi is not running")]
+    NotRunning,
+    #[error("avahi rejected the announcement: {text}")]
+    Rejected { text: String },
+    #[error("avahi is unreachable over D-Bus: {0}")]
+    Unreachable(io::Error),
+}
+
+/// The end of an attempt to publish through avahi.
 pub(super) struct Unpublished {
-    pub(super) reason: String,
+    pub(super) reason: AvahiStop,
     pub(super) was_published: bool,
 }
 
@@ -62,11 +74,11 @@ impl Avahi {
         let mut publisher =
             Publisher { service, name: service.name.clone(), was_published: false, logger };
         let reason = match self.try_publish(&mut publisher).await {
-            Ok(()) => "avahi is not running".into(),
-            Err(Error::Remote { text, .. }) => format!("avahi rejected the announcement: {text}"),
+            Ok(()) => AvahiStop::NotRunning,
+            Err(Error::Remote { text, .. }) => AvahiStop::Rejected { text },
             Err(Error::Connection(error)) => {
                 self.bus = None;
-                format!("avahi is unreachable over D-Bus: {error}")
+                AvahiStop::Unreachable(error)
             }
         };
         Unpublished { reason, was_published: publisher.was_published }
@@ -181,7 +193,10 @@ impl Publisher<'_> {
                 Err(Error::Remote { name, .. }) if name == NAME_TAKEN => self.rename(bus).await?,
                 Err(error) => return Err(error),
                 Ok(_) => {
-                    return bus.call(group_method(group, "Commit"), Body::default()).await.map(drop);
+                    return bus
+                        .call(group_method(group, "Commit"), Body::default())
+                        .await
+                        .map(drop);
                 }
             }
         }

@@ -12,6 +12,14 @@
 //! to port 5353 (RFC 6762, 15.1). So Solder publishes through an existing responder if there is
 //! one. It publishes only a service there, because the host name belongs to the operator.
 //!
+//! | file | job |
+//! |---|---|
+//! | `announce`, `shared_names` | publish the member and the service names, through `avahi` or `server` |
+//! | `server`, `sockets` | the I/O of the built-in responder |
+//! | `responder` | its decisions: probing, conflicts, answers and goodbyes |
+//! | `browse` | one-shot queries |
+//! | `records`, `packets` | DNS records and their encoding |
+//!
 //! Results are only hints, because any machine on the network can respond. Authentication is in
 //! `peer`.
 
@@ -19,7 +27,9 @@ mod announce;
 mod avahi;
 mod browse;
 mod packets;
+mod records;
 mod responder;
+mod server;
 mod shared_names;
 mod sockets;
 
@@ -53,12 +63,22 @@ impl MdnsService {
     /// `name` is shown to users. `id` makes a unique host name for the records of a board without
     /// avahi.
     pub fn new(name: &str, id: &str, port: u16) -> MdnsService {
-        let mut label: String = name.chars().filter(|c| !c.is_control()).collect();
-        while label.len() > LABEL_BYTES_MAX {
-            label.pop();
-        }
-        let name = if label.is_empty() { "solder".into() } else { label };
+        let label: String = name.chars().filter(|c| !c.is_control()).collect();
+        let name = if label.is_empty() { "solder".into() } else { records::fit_label(&label, "") };
         MdnsService { name, host: format!("solder-{id}"), port }
+    }
+}
+
+/// An address family. Each family has its own mDNS group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    fn of(address: IpAddr) -> Family {
+        if address.is_ipv4() { Family::V4 } else { Family::V6 }
     }
 }
 

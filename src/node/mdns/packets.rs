@@ -1,212 +1,276 @@
-//! Encodes and decodes mDNS queries and responses (RFC 6762, 6763).
+//! Encodes and decodes mDNS packets. They are DNS messages, in which the top bit of each class has
+//! a meaning of its own (RFC 6762, 18).
+//!
+//! ```text
+//!   packet     header | questions | answers | authorities | additionals
+//!   question   name | type | unicast bit, class
+//!   record     name | type | cache-flush bit, class | TTL | length | data
+//! ```
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use domain::base::iana::Class;
-use domain::base::wire::ParseError;
+use domain::base::iana::{Class, Opcode, Rcode};
+use domain::base::message::RecordSection;
+use domain::base::message_builder::RecordSectionBuilder;
 use domain::base::{
-    Message, MessageBuilder, Name, ParsedRecord, Question, Rtype, StaticCompressor, Ttl,
+    Message, MessageBuilder, ParsedRecord, Rtype, StaticCompressor, ToName as _, Ttl,
+    UnknownRecordData,
 };
-use domain::rdata::{A, Aaaa, Srv};
+use domain::rdata::{A, Aaaa, Ptr, Srv};
 
-use super::SERVICE_TYPE;
+use super::PACKET_BYTES_MAX;
+use super::records::{DnsName, Record, RecordData};
 
-/// The bit in a question's class that requests a unicast response.
-const UNICAST_BIT: u16 = 0x8000;
+/// The unicast bit of a question, and the cache-flush bit of a record.
+const CLASS_FLAG: u16 = 0x8000;
 
-fn builder() -> MessageBuilder<StaticCompressor<Vec<u8>>> {
-    let Ok(message) = MessageBuilder::from_target(StaticCompressor::new(Vec::new()));
-    message
+/// The space for records in an Ethernet frame, after the IPv6, UDP and DNS headers. Wi-Fi often
+/// loses fragments.
+const FRAME_RECORD_BYTES: usize = 1440;
+
+/// The size of a record's type, class, TTL and length.
+const RECORD_HEADER_BYTES: usize = 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Packet {
+    pub(super) id: u16,
+    pub(super) is_response: bool,
+    pub(super) questions: Vec<Question>,
+    /// In a query, these are the answers that the sender already knows.
+    pub(super) answers: Vec<Record>,
+    /// In a probe, these are the records that the sender wants to publish.
+    pub(super) authorities: Vec<Record>,
+    pub(super) additionals: Vec<Record>,
 }
 
-/// Builds the query for all members. It requests unicast responses.
-pub(super) fn member_query() -> Vec<u8> {
-    build_query(&format!("{SERVICE_TYPE}.local"), &[Rtype::PTR])
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Question {
+    pub(super) name: DnsName,
+    pub(super) rtype: Rtype,
+    /// `IN` or `ANY`.
+    pub(super) class: Class,
+    pub(super) wants_unicast: bool,
 }
 
-/// The query for the addresses of a name.
-pub(super) fn address_query(name: &str) -> Vec<u8> {
-    build_query(name, &[Rtype::A, Rtype::AAAA])
-}
-
-fn build_query(name: &str, types: &[Rtype]) -> Vec<u8> {
-    let Ok(name) = Name::vec_from_str(name) else { return Vec::new() };
-    let class = Class::from_int(Class::IN.to_int() | UNICAST_BIT);
-    let mut query = builder().question();
-    for rtype in types {
-        query.push((&name, *rtype, class)).expect("a few questions fit");
-    }
-    query.finish().into_target()
-}
-
-/// Returns the answer and additional records of a response. Skips the authority section.
-fn records(packet: &[u8]) -> Result<Vec<ParsedRecord<'_, [u8]>>, ParseError> {
-    let message = Message::from_slice(packet).map_err(|_| ParseError::ShortInput)?;
-    if message.header().qr() {
-        message.answer()?.chain(message.additional()?).collect()
-    } else {
-        Ok(Vec::new())
-    }
-}
-
-/// Returns the ports of the Solder services in a response. Their address is the packet's source.
-/// There can be several, because one responder speaks for all members on its machine.
-pub(super) fn service_ports(packet: &[u8]) -> Vec<u16> {
-    records(packet).unwrap_or_default().iter().filter_map(service_port).collect()
-}
-
-fn service_port(record: &ParsedRecord<'_, [u8]>) -> Option<u16> {
-    let name = record.owner().to_string().to_ascii_lowercase();
-    let srv = record.to_record::<Srv<_>>().ok()??;
-    name.ends_with(&format!(".{SERVICE_TYPE}.local")).then(|| srv.data().port())
-}
-
-/// The addresses that an answer gives for this name.
-pub(super) fn addresses(packet: &[u8], name: &str) -> Vec<IpAddr> {
-    let mut found = records(packet).unwrap_or_default();
-    found.retain(|record| record.owner().to_string().eq_ignore_ascii_case(name));
-    found.iter().filter_map(address).collect()
-}
-
-fn address(record: &ParsedRecord<'_, [u8]>) -> Option<IpAddr> {
-    match record.rtype() {
-        Rtype::A => Some(record.to_record::<A>().ok()??.data().addr().into()),
-        Rtype::AAAA => Some(record.to_record::<Aaaa>().ok()??.data().addr().into()),
-        _ => None,
+impl Question {
+    pub(super) fn new(name: DnsName, rtype: Rtype) -> Question {
+        Question { name, rtype, class: Class::IN, wants_unicast: false }
     }
 }
 
-/// The names of this board that a query asks for, and how to respond.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct MatchedQuery {
-    pub(super) names: BTreeSet<String>,
-    /// The querier requests a unicast response.
-    pub(super) is_unicast: bool,
+impl Packet {
+    pub(super) fn query(questions: Vec<Question>) -> Packet {
+        Packet { questions, ..Packet::default() }
+    }
+
+    pub(super) fn response(answers: Vec<Record>) -> Packet {
+        Packet { is_response: true, answers, ..Packet::default() }
+    }
+
+    /// Spreads the answers over responses that need no fragmentation. The additional records are
+    /// included if they fit in the last response.
+    pub(super) fn responses(answers: Vec<Record>, additionals: Vec<Record>) -> Vec<Packet> {
+        let mut packets: Vec<Packet> = Vec::new();
+        let mut used_bytes = 0;
+        for answer in answers {
+            used_bytes += answer.encoded_bytes();
+            match packets.last_mut() {
+                Some(packet) if used_bytes <= FRAME_RECORD_BYTES => packet.answers.push(answer),
+                _ => {
+                    used_bytes = answer.encoded_bytes();
+                    packets.push(Packet::response(vec![answer]));
+                }
+            }
+        }
+
+        used_bytes += additionals.iter().map(Record::encoded_bytes).sum::<usize>();
+        if used_bytes <= FRAME_RECORD_BYTES
+            && let Some(last) = packets.last_mut()
+        {
+            last.additionals = additionals;
+        }
+        packets
+    }
+
+    /// The answers and the additional records.
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.answers.iter().chain(&self.additionals)
+    }
+
+    /// Omits whatever exceeds the largest packet size.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let Ok(mut message) = MessageBuilder::from_target(StaticCompressor::new(Vec::new()));
+        message.set_push_limit(PACKET_BYTES_MAX);
+        message.header_mut().set_id(self.id);
+        message.header_mut().set_qr(self.is_response);
+        message.header_mut().set_aa(self.is_response);
+
+        let mut section = message.question();
+        for question in &self.questions {
+            let class = join_class(question.class, question.wants_unicast);
+            let _ = section.push((&question.name, question.rtype, class));
+        }
+
+        let section = encode_records(section.answer(), &self.answers);
+        let section = encode_records(section.authority(), &self.authorities);
+        let section = encode_records(section.additional(), &self.additionals);
+        section.finish().into_target()
+    }
+
+    /// Returns `None` for a packet that must be ignored. Skips records with invalid data, and
+    /// questions and records of other classes.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Packet> {
+        let message = Message::from_slice(bytes).ok()?;
+        let header = message.header();
+        if header.opcode() != Opcode::QUERY || header.rcode() != Rcode::NOERROR {
+            return None;
+        }
+
+        let mut questions = Vec::new();
+        for question in message.question() {
+            let question = question.ok()?;
+            let (class, wants_unicast) = split_class(question.qclass());
+            if matches!(class, Class::IN | Class::ANY) {
+                let name = question.qname().to_name();
+                questions.push(Question { name, rtype: question.qtype(), class, wants_unicast });
+            }
+        }
+
+        Some(Packet {
+            id: header.id(),
+            is_response: header.qr(),
+            questions,
+            answers: decode_records(message.answer().ok()?)?,
+            authorities: decode_records(message.authority().ok()?)?,
+            additionals: decode_records(message.additional().ok()?)?,
+        })
+    }
 }
 
-/// Finds the names in `ours` for which the query requests an address of this family. Returns `None`
-/// if the packet is not a query or matches no name.
-pub(super) fn match_query(
-    packet: &[u8],
-    ours: &BTreeSet<String>,
-    address: IpAddr,
-) -> Option<MatchedQuery> {
-    let query = Message::from_slice(packet).ok().filter(|message| !message.header().qr())?;
-    let rtype = if address.is_ipv4() { Rtype::A } else { Rtype::AAAA };
-    let (mut names, mut is_unicast) = (BTreeSet::new(), true);
-    for question in query.question() {
-        let question: Question<_> = question.ok()?;
-        let name = question.qname().to_string().to_ascii_lowercase();
-        if [rtype, Rtype::ANY].contains(&question.qtype()) && ours.contains(&name) {
-            is_unicast &= question.qclass().to_int() & UNICAST_BIT != 0;
-            names.insert(name);
+impl Record {
+    /// The size in a packet, without name compression.
+    fn encoded_bytes(&self) -> usize {
+        self.name.len() + RECORD_HEADER_BYTES + self.data.encode().len()
+    }
+}
+
+impl RecordData {
+    /// Names are not compressed.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        match self {
+            RecordData::Address(IpAddr::V4(address)) => address.octets().to_vec(),
+            RecordData::Address(IpAddr::V6(address)) => address.octets().to_vec(),
+            RecordData::Pointer(name) => name.as_slice().to_vec(),
+            RecordData::Service { priority, weight, port, host } => {
+                let numbers = [*priority, *weight, *port].map(u16::to_be_bytes);
+                [numbers.as_flattened(), host.as_slice()].concat()
+            }
+            RecordData::Opaque { bytes, .. } => bytes.clone(),
         }
     }
-    (!names.is_empty()).then_some(MatchedQuery { names, is_unicast })
+
+    fn decode(record: &ParsedRecord<'_, [u8]>) -> Option<RecordData> {
+        Some(match record.rtype() {
+            Rtype::A => RecordData::Address(record.to_record::<A>().ok()??.data().addr().into()),
+            Rtype::AAAA => {
+                RecordData::Address(record.to_record::<Aaaa>().ok()??.data().addr().into())
+            }
+            Rtype::PTR => {
+                RecordData::Pointer(record.to_record::<Ptr<_>>().ok()??.data().ptrdname().to_name())
+            }
+            Rtype::SRV => {
+                let srv = record.to_record::<Srv<_>>().ok()??.into_data();
+                RecordData::Service {
+                    priority: srv.priority(),
+                    weight: srv.weight(),
+                    port: srv.port(),
+                    host: srv.target().to_name(),
+                }
+            }
+            rtype => {
+                let unknown = record.to_record::<UnknownRecordData<_>>().ok()??.into_data();
+                RecordData::Opaque { rtype, bytes: unknown.data().to_vec() }
+            }
+        })
+    }
 }
 
-/// Builds a response that adds an address to these names. The cache-flush bit is not set, because
-/// other boards may share the names. If `query` is given, its ID and questions are echoed for a
-/// plain DNS client (RFC 6762, 6.7). A `ttl_s` of 0 withdraws the records.
-pub(super) fn address_response(
-    names: &BTreeSet<String>,
-    address: IpAddr,
-    ttl_s: u32,
-    query: Option<&[u8]>,
-) -> Vec<u8> {
-    let mut answer = builder().question();
-    if let Some(query) = query.and_then(|query| Message::from_slice(query).ok()) {
-        answer.header_mut().set_id(query.header().id());
-        for question in query.question().flatten() {
-            let _ = answer.push(question);
+fn encode_records<S>(mut section: S, records: &[Record]) -> S
+where
+    S: RecordSectionBuilder<StaticCompressor<Vec<u8>>>,
+{
+    for record in records {
+        let class = join_class(Class::IN, record.is_unique);
+        if let Ok(data) = UnknownRecordData::from_octets(record.rtype(), record.data.encode()) {
+            let _ = section.push((&record.name, class, Ttl::from_secs(record.ttl_s), data));
         }
     }
-    answer.header_mut().set_qr(true);
-    answer.header_mut().set_aa(true);
-    let mut answer = answer.answer();
-    for name in names {
-        let Ok(name) = Name::vec_from_str(name) else { continue };
-        let ttl = Ttl::from_secs(ttl_s);
-        let _ = match address {
-            IpAddr::V4(address) => answer.push((name, ttl, A::new(address))),
-            IpAddr::V6(address) => answer.push((name, ttl, Aaaa::new(address))),
-        };
+    section
+}
+
+fn decode_records(section: RecordSection<'_, [u8]>) -> Option<Vec<Record>> {
+    let mut records = Vec::new();
+    for record in section {
+        let record = record.ok()?;
+        let (class, is_unique) = split_class(record.class());
+        if class == Class::IN
+            && let Some(data) = RecordData::decode(&record)
+        {
+            let name = record.owner().to_name();
+            records.push(Record { name, data, ttl_s: record.ttl().as_secs(), is_unique });
+        }
     }
-    answer.finish().into_target()
+    Some(records)
+}
+
+fn join_class(class: Class, has_flag: bool) -> Class {
+    if has_flag { Class::from_int(class.to_int() | CLASS_FLAG) } else { class }
+}
+
+fn split_class(class: Class) -> (Class, bool) {
+    (Class::from_int(class.to_int() & !CLASS_FLAG), class.to_int() & CLASS_FLAG != 0)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-
-    use domain::rdata::Ptr;
-
     use super::*;
+    use crate::mdns::records::{local_name, service_records};
 
-    /// Builds the response that avahi sends for two members on one machine.
-    fn answer(instances: [(&str, u16); 2]) -> Vec<u8> {
-        let name =
-            |text: &str| Name::vec_from_str(&text.replace(' ', "\\ ")).expect("it is a name");
-        let mut packet = builder().answer();
-        packet.header_mut().set_qr(true);
-        for (instance, port) in instances {
-            let owner = name(&format!("{instance}.{SERVICE_TYPE}.local"));
-            let all = name(&format!("{SERVICE_TYPE}.local"));
-            packet.push((all, 10, Ptr::new(owner.clone()))).expect("room");
-            packet.push((owner, 10, Srv::new(0, 0, port, name("hall.local")))).expect("room");
+    fn announcement() -> Packet {
+        let instance = local_name(["K\u{fc}che 1.OG", "_solder", "_tcp"]);
+        let addresses = [[10, 0, 0, 7].into(), [0xfd77, 0, 0, 0, 0, 0, 0, 7].into()];
+        Packet::response(service_records(&instance, &local_name(["hall"]), 2380, &addresses))
+    }
+
+    #[test]
+    fn decodes_what_it_encodes() {
+        assert_eq!(Packet::decode(&announcement().encode()), Some(announcement()));
+    }
+
+    #[test]
+    fn a_shared_address_does_not_flush_caches() {
+        let record = Record::shared_address(local_name(["web"]), [10, 0, 0, 7].into());
+        let bytes = Packet::response(vec![record]).encode();
+
+        assert_eq!(&bytes[..12], b"\0\0\x84\0\0\0\0\x01\0\0\0\0");
+        assert_eq!(&bytes[12..], b"\x03web\x05local\0\0\x01\0\x01\0\0\0\x0a\0\x04\x0a\0\0\x07");
+    }
+
+    #[test]
+    fn rejects_damaged_packets() {
+        let bytes = announcement().encode();
+        for length in 0..bytes.len() {
+            assert_eq!(Packet::decode(&bytes[..length]), None, "{length} bytes");
         }
-        packet.finish().into_target()
+        assert_eq!(Packet::decode(&[0xc0; 64]), None);
     }
 
     #[test]
-    fn ports_of_all_members_on_a_machine() {
-        assert_eq!(service_ports(&answer([("hall", 2380), ("hall #2", 2390)])), [2380, 2390]);
-        assert!(service_ports(&member_query()).is_empty(), "a question has no answer");
-    }
+    fn splits_large_responses() {
+        let answers: Vec<Record> = (0..40).flat_map(|_| announcement().answers).collect();
+        let packets = Packet::responses(answers.clone(), Vec::new());
 
-    #[test]
-    fn names_that_several_boards_have() {
-        let own_names = BTreeSet::from(["web.local".to_owned(), "db.local".to_owned()]);
-        let query = address_query("Web.Local");
-        for address in [IpAddr::from([10, 0, 0, 7]), IpAddr::from([0xfd77, 0, 0, 0, 0, 0, 0, 7])] {
-            let found =
-                match_query(&query, &own_names, address).expect("it asks for a name of this board");
-            assert_eq!((found.names.len(), found.is_unicast), (1, true));
-            assert_eq!(match_query(&address_query("other.local"), &own_names, address), None);
-            let answer = address_response(&found.names, address, 10, Some(&query));
-            assert_eq!(addresses(&answer, "web.local"), [address]);
-            assert!(addresses(&answer, "db.local").is_empty());
-            assert_eq!(match_query(&answer, &own_names, address), None, "an answer is no query");
-            let records = records(&answer).expect("a packet");
-            assert!(records.iter().all(|record| record.class() == Class::IN), "nothing is flushed");
-            for length in 0..answer.len() {
-                let _ = (
-                    match_query(&answer[..length], &own_names, address),
-                    addresses(&answer[..length], "web.local"),
-                );
-            }
-        }
-    }
-
-    /// Phones ask for several types in one query, including newer types.
-    #[test]
-    fn a_query_with_types_that_are_unknown_here() {
-        let own_names = BTreeSet::from(["web.local".to_owned()]);
-        let query = build_query("web.local", &[Rtype::HTTPS, Rtype::from_int(65_000), Rtype::A]);
-        let address = Ipv4Addr::new(10, 0, 0, 7).into();
-        assert_eq!(
-            match_query(&query, &own_names, address).map(|matched| matched.names),
-            Some(own_names)
-        );
-    }
-
-    #[test]
-    fn damaged_answers() {
-        let good = answer([("hall", 2380), ("hall #2", 2390)]);
-        for length in 0..good.len() {
-            assert!(service_ports(&good[..length]).is_empty(), "{length} bytes");
-        }
-        assert!(service_ports(&[0xc0; 64]).is_empty());
+        assert!(packets.iter().all(|packet| packet.encode().len() <= 1452));
+        assert!(packets.iter().flat_map(Packet::records).eq(&answers));
     }
 }

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use async_io::Timer;
@@ -16,20 +16,15 @@ use log::Level;
 use solder_base::dbus::{Body, Bus, Error};
 use solder_base::signal::{Signal, returning};
 
+use super::Network;
 use super::announce::DedupLog;
 use super::avahi::{AVAHI, Avahi, UNSPECIFIED, group_method, new_owner, server_method};
-use super::sockets::MulticastSockets;
-use super::{Network, packets};
-
-/// The records' TTL. Caches forget a board after this time if it goes offline without a goodbye
-/// packet.
-const TTL_S: u32 = 10;
+use super::records::SHARED_NAME_TTL_S;
+use super::responder::Publication;
+use super::server::MdnsServer;
 
 /// The retry delay after a failure, which may be persistent.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-
-/// Announcements are sent twice, because a packet may be lost (RFC 6762, 8.3).
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// DNS class and type codes.
 const CLASS_IN: u16 = 1;
@@ -181,8 +176,12 @@ async fn add_records(
                 .text(name)
                 .u16(CLASS_IN);
             let record = match network.address {
-                IpAddr::V4(address) => record.u16(TYPE_A).u32(TTL_S).bytes(&address.octets()),
-                IpAddr::V6(address) => record.u16(TYPE_AAAA).u32(TTL_S).bytes(&address.octets()),
+                IpAddr::V4(address) => {
+                    record.u16(TYPE_A).u32(SHARED_NAME_TTL_S).bytes(&address.octets())
+                }
+                IpAddr::V6(address) => {
+                    record.u16(TYPE_AAAA).u32(SHARED_NAME_TTL_S).bytes(&address.octets())
+                }
             };
             bus.call(group_method(&group, "AddRecord"), record).await?;
         }
@@ -194,57 +193,16 @@ async fn add_records(
 
 /// Responds to queries without avahi. Returns when there is nothing left to publish.
 async fn run_responder(names: &SharedNames) -> io::Result<()> {
+    let mut server = MdnsServer::default();
     while let Some(desired) = names.non_empty() {
-        let sockets = MulticastSockets::open(&desired.networks)?;
-        let announce = |ttl_s| {
-            for network in &desired.networks {
-                let response =
-                    packets::address_response(&desired.names, network.address, ttl_s, None);
-                sockets.multicast(network, &response);
-            }
-        };
-        announce(TTL_S);
+        server.publish(Publication {
+            services: Vec::new(),
+            shared_names: desired.names.clone(),
+            networks: desired.networks.clone(),
+        })?;
         names.log_published(&desired);
-        let serving = or(serve(&sockets, &desired), async {
-            Timer::after(REPEAT_AFTER).await;
-            announce(TTL_S);
-            std::future::pending().await
-        });
-        let changed = returning(names.changed.notified(), Ok(()));
-        let result = or(serving, changed).await;
-        // Withdraw the names. If the network is down this fails, but then its caches no longer
-        // matter.
-        announce(0);
-        result?;
+
+        or(names.changed(), server.serve()).await;
     }
     Ok(())
-}
-
-/// Responds to queries for the published names. A query from a port other than the mDNS port comes
-/// from a plain DNS client, which needs a unicast response that repeats its question (RFC 6762,
-/// 6.7).
-async fn serve(sockets: &MulticastSockets, desired: &NameRecords) -> io::Result<()> {
-    loop {
-        let (query, from) = sockets.receive().await?;
-        let Some(network) = network_of(&desired.networks, from) else { continue };
-        let Some(matched) = packets::match_query(&query, &desired.names, network.address) else {
-            continue;
-        };
-        let is_plain_dns = from.port() != super::PORT;
-        let echoed = is_plain_dns.then_some(&query[..]);
-        let response = packets::address_response(&matched.names, network.address, TTL_S, echoed);
-        if is_plain_dns || matched.is_unicast {
-            sockets.unicast(from, &response);
-        } else {
-            sockets.multicast(network, &response);
-        }
-    }
-}
-
-/// Returns the network that a query came from. If the address matches none, as with two subnets on
-/// one link, returns the first network of that address family.
-fn network_of(networks: &[Network], from: SocketAddr) -> Option<&Network> {
-    let mut same_family =
-        networks.iter().filter(|network| network.address.is_ipv4() == from.is_ipv4());
-    same_family.clone().find(|network| network.contains(from)).or_else(|| same_family.next())
 }

@@ -6,22 +6,38 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use async_io::Async;
 use futures_lite::future::{or, pending};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+use rustix::net::{bind, sockopt};
+use socket_pktinfo::PktInfoUdpSocket;
 
-use super::{GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT};
+use super::packets::Packet;
+use super::responder::PacketSource;
+use super::{Family, GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT};
 
 /// The IP TTL of responses, which receivers may check (RFC 6762, 11).
 const HOPS: u8 = 255;
 
+#[derive(Default)]
 pub(super) struct MulticastSockets {
-    v4: Option<Async<UdpSocket>>,
-    v6: Option<Async<UdpSocket>>,
+    v4: Option<GroupSocket>,
+    v6: Option<GroupSocket>,
+}
+
+/// Two handles for one socket. Only `reader` reports a packet's interface and destination.
+struct GroupSocket {
+    socket: Async<UdpSocket>,
+    reader: PktInfoUdpSocket,
+}
+
+pub(super) struct IncomingPacket {
+    pub(super) packet: Packet,
+    pub(super) source: PacketSource,
+    pub(super) interface: u32,
 }
 
 impl MulticastSockets {
     /// Fails only if the multicast group cannot be joined on any network.
     pub(super) fn open(networks: &[Network]) -> io::Result<MulticastSockets> {
-        match (join_group(networks, true), join_group(networks, false)) {
+        match (join_group(networks, Family::V4), join_group(networks, Family::V6)) {
             (Err(error), Ok(None) | Err(_)) | (Ok(None), Err(error)) => Err(error),
             // A failure in one address family does not affect the other.
             (v4, v6) => {
@@ -30,8 +46,8 @@ impl MulticastSockets {
         }
     }
 
-    /// The next query.
-    pub(super) async fn receive(&self) -> io::Result<(Vec<u8>, SocketAddr)> {
+    /// Waits for the next packet. Returns `None` if that packet is unusable.
+    pub(super) async fn receive(&self) -> Option<IncomingPacket> {
         or(receive(self.v4.as_ref()), receive(self.v6.as_ref())).await
     }
 
@@ -40,12 +56,12 @@ impl MulticastSockets {
     /// dropped, as any packet may be.
     pub(super) fn multicast(&self, network: &Network, packet: &[u8]) {
         let sent = match (network.address, &self.v4, &self.v6) {
-            (IpAddr::V4(address), Some(socket), _) => {
+            (IpAddr::V4(address), Some(GroupSocket { socket, .. }), _) => {
                 sockopt::set_ip_multicast_if(socket, &address)
                     .map_err(io::Error::from)
                     .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V4, PORT)))
             }
-            (IpAddr::V6(_), _, Some(socket)) => {
+            (IpAddr::V6(_), _, Some(GroupSocket { socket, .. })) => {
                 sockopt::set_ipv6_multicast_if(socket, network.interface)
                     .map_err(io::Error::from)
                     .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V6, PORT)))
@@ -58,7 +74,7 @@ impl MulticastSockets {
     /// Sends to one host.
     pub(super) fn unicast(&self, to: SocketAddr, packet: &[u8]) {
         let socket = if to.is_ipv4() { &self.v4 } else { &self.v6 };
-        if let Some(socket) = socket {
+        if let Some(GroupSocket { socket, .. }) = socket {
             log_failure(socket.get_ref().send_to(packet, to));
         }
     }
@@ -74,27 +90,31 @@ fn log_failure(sent: io::Result<usize>) {
 
 /// Opens a socket and joins the group on all networks of one address family. Returns `None` if
 /// there are none.
-fn join_group(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>>> {
+fn join_group(networks: &[Network], family: Family) -> io::Result<Option<GroupSocket>> {
     let mut networks =
-        networks.iter().filter(|network| network.address.is_ipv4() == is_v4).peekable();
+        networks.iter().filter(|network| Family::of(network.address) == family).peekable();
     if networks.peek().is_none() {
         return Ok(None);
     }
-    let socket = open(is_v4)?;
+
+    let group = open(family)?;
+    let socket = group.socket.get_ref();
     let results = networks.map(|network| match network.address {
         IpAddr::V4(address) => socket.join_multicast_v4(&GROUP_V4, &address),
         IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.interface),
     });
     // Try every network, and fail with the last error only if all have failed.
     results.reduce(Result::or).transpose()?;
-    Async::new(socket).map(Some)
+    Ok(Some(group))
 }
 
 /// Shares the port with other responders of this machine.
-fn open(is_v4: bool) -> io::Result<UdpSocket> {
-    let family = if is_v4 { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
-    let address: IpAddr = if is_v4 {
+fn open(family: Family) -> io::Result<GroupSocket> {
+    let domain = if family == Family::V4 { libc::AF_INET } else { libc::AF_INET6 };
+    let reader = PktInfoUdpSocket::new(domain.into())?;
+    let socket = reader.try_clone_std()?;
+
+    let address: IpAddr = if family == Family::V4 {
         sockopt::set_ip_multicast_ttl(&socket, HOPS.into())?;
         Ipv4Addr::UNSPECIFIED.into()
     } else {
@@ -105,13 +125,25 @@ fn open(is_v4: bool) -> io::Result<UdpSocket> {
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_reuseport(&socket, true)?;
     bind(&socket, &SocketAddr::new(address, PORT))?;
-    Ok(socket.into())
+    Ok(GroupSocket { socket: Async::new(socket)?, reader })
 }
 
-async fn receive(socket: Option<&Async<UdpSocket>>) -> io::Result<(Vec<u8>, SocketAddr)> {
-    let Some(socket) = socket else { return pending().await };
-    let mut packet = vec![0; PACKET_BYTES_MAX];
-    let (bytes, from) = socket.recv_from(&mut packet).await?;
-    packet.truncate(bytes);
-    Ok((packet, from))
+async fn receive(group: Option<&GroupSocket>) -> Option<IncomingPacket> {
+    let Some(GroupSocket { socket, reader }) = group else { return pending().await };
+
+    let mut buffer = vec![0; PACKET_BYTES_MAX];
+    let (length, info) = match socket.read_with(|_| reader.recv(&mut buffer)).await {
+        Ok(received) => received,
+        // `reader` also fails on an empty packet, so an error must not stop the server.
+        Err(error) => {
+            log::debug!("cannot receive an mDNS packet: {error}");
+            return None;
+        }
+    };
+
+    Some(IncomingPacket {
+        packet: Packet::decode(&buffer[..length])?,
+        source: PacketSource { address: info.addr_src, is_multicast: info.addr_dst.is_multicast() },
+        interface: info.if_index.try_into().ok()?,
+    })
 }

@@ -1,0 +1,156 @@
+//! DNS records, and the records that describe a service (RFC 6763).
+
+use std::net::IpAddr;
+
+use domain::base::name::NameBuilder;
+use domain::base::{Name, Rtype};
+
+use super::{LABEL_BYTES_MAX, SERVICE_TYPE};
+
+/// The TTLs of records with and without a host name (RFC 6762, 10).
+const HOST_TTL_S: u32 = 120;
+const OTHER_TTL_S: u32 = 4500;
+
+/// The TTL of a shared name. Caches forget a board after this time if it goes offline without a
+/// goodbye packet.
+pub(super) const SHARED_NAME_TTL_S: u32 = 10;
+
+/// The name under which tools list all service types (RFC 6763, 9).
+const ALL_SERVICE_TYPES: &str = "_services._dns-sd._udp";
+
+/// A domain name. Comparisons ignore ASCII case.
+pub(super) type DnsName = Name<Vec<u8>>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Record {
+    pub(super) name: DnsName,
+    pub(super) data: RecordData,
+    /// A TTL of 0 withdraws the record.
+    pub(super) ttl_s: u32,
+    /// Only one machine may use the name, so this record replaces older records in caches.
+    pub(super) is_unique: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RecordData {
+    Address(IpAddr),
+    Pointer(DnsName),
+    Service {
+        priority: u16,
+        weight: u16,
+        port: u16,
+        host: DnsName,
+    },
+    /// Data that Solder does not interpret, such as TXT.
+    Opaque {
+        rtype: Rtype,
+        bytes: Vec<u8>,
+    },
+}
+
+impl Record {
+    /// An address of a name that other boards may have too.
+    pub(super) fn shared_address(name: DnsName, address: IpAddr) -> Record {
+        let data = RecordData::Address(address);
+        Record { name, data, ttl_s: SHARED_NAME_TTL_S, is_unique: false }
+    }
+
+    fn pointer(name: DnsName, target: DnsName) -> Record {
+        Record { name, data: RecordData::Pointer(target), ttl_s: OTHER_TTL_S, is_unique: false }
+    }
+
+    fn unique(name: &DnsName, data: RecordData, ttl_s: u32) -> Record {
+        Record { name: name.clone(), data, ttl_s, is_unique: true }
+    }
+
+    /// An NSEC record, which says that `name` has only these types (RFC 6762, 6.1).
+    fn negative(name: &DnsName, types: impl IntoIterator<Item = Rtype>) -> Record {
+        let mut bitmap = vec![0_u8];
+        for rtype in types {
+            let bit = usize::from(rtype.to_int());
+            bitmap.resize(bitmap.len().max(bit / 8 + 1), 0);
+            bitmap[bit / 8] |= 0x80 >> (bit % 8);
+        }
+
+        // All of Solder's types are below 256, and therefore in block 0.
+        let bytes = [name.as_slice(), &[0, bitmap.len() as u8], &bitmap].concat();
+        Record::unique(name, RecordData::Opaque { rtype: Rtype::NSEC, bytes }, HOST_TTL_S)
+    }
+
+    pub(super) fn rtype(&self) -> Rtype {
+        match self.data {
+            RecordData::Address(IpAddr::V4(_)) => Rtype::A,
+            RecordData::Address(IpAddr::V6(_)) => Rtype::AAAA,
+            RecordData::Pointer(_) => Rtype::PTR,
+            RecordData::Service { .. } => Rtype::SRV,
+            RecordData::Opaque { rtype, .. } => rtype,
+        }
+    }
+
+    pub(super) fn is_negative(&self) -> bool {
+        self.rtype() == Rtype::NSEC
+    }
+
+    /// Compares names and data only.
+    pub(super) fn is_same_as(&self, other: &Record) -> bool {
+        self.name == other.name && self.data == other.data
+    }
+
+    /// The name that a client looks up after it has received this record.
+    pub(super) fn target(&self) -> Option<&DnsName> {
+        match &self.data {
+            RecordData::Pointer(name) | RecordData::Service { host: name, .. } => Some(name),
+            RecordData::Address(_) | RecordData::Opaque { .. } => None,
+        }
+    }
+}
+
+/// All records of a service instance and its host.
+pub(super) fn service_records(
+    instance: &DnsName,
+    host: &DnsName,
+    port: u16,
+    addresses: &[IpAddr],
+) -> Vec<Record> {
+    let mut host_records = Vec::new();
+    for &address in addresses {
+        host_records.push(Record::unique(host, RecordData::Address(address), HOST_TTL_S));
+    }
+
+    let location = RecordData::Service { priority: 0, weight: 0, port, host: host.clone() };
+    // A service without attributes has one empty string (RFC 6763, 6.1).
+    let attributes = RecordData::Opaque { rtype: Rtype::TXT, bytes: vec![0] };
+    let mut records = vec![
+        Record::pointer(local_name(ALL_SERVICE_TYPES.split('.')), service_type()),
+        Record::pointer(service_type(), instance.clone()),
+        Record::unique(instance, location, HOST_TTL_S),
+        Record::unique(instance, attributes, OTHER_TTL_S),
+        Record::negative(instance, [Rtype::SRV, Rtype::TXT]),
+        Record::negative(host, host_records.iter().map(Record::rtype)),
+    ];
+    records.extend(host_records);
+    records
+}
+
+/// The name under which members are listed.
+pub(super) fn service_type() -> DnsName {
+    local_name(SERVICE_TYPE.split('.'))
+}
+
+/// Builds a name under `.local` from at most three labels. A label may contain dots and spaces.
+pub(super) fn local_name<'a>(labels: impl IntoIterator<Item = &'a str>) -> DnsName {
+    let mut name = NameBuilder::new_vec();
+    for label in labels.into_iter().chain(["local"]) {
+        name.append_label(fit_label(label, "").as_bytes()).expect("a few labels fit in a name");
+    }
+    name.into_name().expect("a Vec can grow")
+}
+
+/// Appends `suffix` to as much of `text` as fits in one label.
+pub(super) fn fit_label(text: &str, suffix: &str) -> String {
+    let mut label = text.to_owned();
+    while label.len() > LABEL_BYTES_MAX - suffix.len() {
+        label.pop();
+    }
+    label + suffix
+}

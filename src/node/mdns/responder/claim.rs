@@ -1,0 +1,143 @@
+//! Claims a name that only one machine may use (RFC 6762, 8.1, 8.2 and 9).
+//!
+//! ```text
+//!   probing --three probes without a response--> owned
+//!   probing --another machine has the name-----> probing, with the next name
+//!   probing --another machine's probe wins-----> probing, a second later
+//!   owned   --another machine has the name-----> probing
+//! ```
+
+use std::time::{Duration, Instant};
+
+use crate::mdns::SERVICE_TYPE;
+use crate::mdns::records::{DnsName, Record, fit_label, local_name};
+
+const PROBE_COUNT: u32 = 3;
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// After this time, the winner of simultaneous probes owns the name and defends it.
+const TIEBREAK_DELAY: Duration = Duration::from_secs(1);
+
+/// After this many conflicts, probing slows down, so that it does not flood the network.
+const FAST_CONFLICTS_MAX: u32 = 15;
+const SLOW_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The preferred first label of a unique name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WantedName {
+    Instance(String),
+    Host(String),
+}
+
+impl WantedName {
+    /// The name for an attempt. Attempts start at 1.
+    fn candidate(&self, attempt: u32) -> DnsName {
+        let label = match self {
+            WantedName::Instance(label) | WantedName::Host(label) if attempt == 1 => label.clone(),
+            WantedName::Instance(label) => fit_label(label, &format!(" ({attempt})")),
+            WantedName::Host(label) => fit_label(label, &format!("-{attempt}")),
+        };
+
+        match self {
+            WantedName::Instance(_) => {
+                local_name([label.as_str()].into_iter().chain(SERVICE_TYPE.split('.')))
+            }
+            WantedName::Host(_) => local_name([label.as_str()]),
+        }
+    }
+}
+
+pub(super) struct Claim {
+    wanted: WantedName,
+    /// The name that is being probed, or is owned.
+    name: DnsName,
+    attempt: u32,
+    conflicts: u32,
+    state: ClaimState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClaimState {
+    Probing { sent: u32, next_at: Instant },
+    Owned,
+}
+
+impl Claim {
+    pub(super) fn new(wanted: WantedName, probe_at: Instant) -> Claim {
+        let state = ClaimState::Probing { sent: 0, next_at: probe_at };
+        Claim { name: wanted.candidate(1), wanted, attempt: 1, conflicts: 0, state }
+    }
+
+    pub(super) fn name(&self) -> &DnsName {
+        &self.name
+    }
+
+    pub(super) fn is_owned(&self) -> bool {
+        self.state == ClaimState::Owned
+    }
+
+    /// When `advance` must be called.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        match self.state {
+            ClaimState::Probing { next_at, .. } => Some(next_at),
+            ClaimState::Owned => None,
+        }
+    }
+
+    /// Takes the next step of probing. Unless the name is now owned, the caller sends a probe.
+    pub(super) fn advance(&mut self, now: Instant) {
+        self.state = match self.state {
+            ClaimState::Probing { sent, .. } if sent < PROBE_COUNT => {
+                ClaimState::Probing { sent: sent + 1, next_at: now + PROBE_INTERVAL }
+            }
+            _ => ClaimState::Owned,
+        };
+    }
+
+    pub(super) fn restart(&mut self, probe_at: Instant) {
+        self.state = ClaimState::Probing { sent: 0, next_at: probe_at };
+    }
+
+    /// Handles a response in which another machine uses the name.
+    pub(super) fn on_conflict(&mut self, now: Instant) {
+        match self.state {
+            // A response that arrives before the first probe may be stale.
+            ClaimState::Probing { sent: 0, .. } => return,
+            ClaimState::Probing { .. } => {
+                self.attempt += 1;
+                self.name = self.wanted.candidate(self.attempt);
+            }
+            ClaimState::Owned => {}
+        }
+
+        self.conflicts += 1;
+        let is_slow = self.conflicts >= FAST_CONFLICTS_MAX;
+        self.restart(now + if is_slow { SLOW_RETRY_DELAY } else { PROBE_INTERVAL });
+    }
+
+    /// Handles another machine's probe for the name. The records that sort later win.
+    pub(super) fn on_rival_probe(&mut self, ours: &[Record], theirs: &[Record], now: Instant) {
+        if let Some(next_at) = self.deadline()
+            && self.rank(ours) < self.rank(theirs)
+        {
+            self.restart(next_at.max(now + TIEBREAK_DELAY));
+        }
+    }
+
+    /// Selects the records that have the claimed name.
+    pub(super) fn select<'a>(
+        &self,
+        records: impl IntoIterator<Item = &'a Record>,
+    ) -> impl Iterator<Item = &'a Record> {
+        records.into_iter().filter(|record| record.name == self.name && !record.is_negative())
+    }
+
+    fn rank(&self, records: &[Record]) -> Vec<(u16, Vec<u8>)> {
+        let mut rank = Vec::new();
+        for record in self.select(records) {
+            rank.push((record.rtype().to_int(), record.data.encode()));
+        }
+        rank.sort();
+        rank
+    }
+}

@@ -1,0 +1,331 @@
+//! The mDNS responder for one network interface (RFC 6762). It does no I/O: packets and the time go
+//! in, and packets come out. `server` connects it to the network.
+//!
+//! ```text
+//!   service ------> claim: probe the instance and host names --+
+//!                                                              +--> zone: announce, answer, withdraw
+//!   shared name -----------------------------------------------+
+//! ```
+
+mod claim;
+#[cfg(test)]
+mod tests;
+mod zone;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use domain::base::Rtype;
+
+use self::claim::{Claim, PROBE_INTERVAL, WantedName};
+use self::zone::{MULTICAST_INTERVAL, Zone};
+use super::packets::{Packet, Question};
+use super::records::{DnsName, Record, RecordData, service_records};
+use super::{Family, MdnsService, Network, PORT};
+
+/// The delay of a shared answer, so that not all machines respond at once (RFC 6762, 6).
+const SHARED_DELAY_MS: Range<u64> = 20..120;
+
+/// The longest TTL for a plain DNS client, which does not see goodbye packets (RFC 6762, 6.7).
+const LEGACY_TTL_S: u32 = 10;
+
+/// What this board publishes, and where.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Publication {
+    pub(super) services: Vec<MdnsService>,
+    /// Names such as `web.local`, to which this board adds its addresses.
+    pub(super) shared_names: BTreeSet<String>,
+    pub(super) networks: Vec<Network>,
+}
+
+/// Where a packet came from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PacketSource {
+    pub(super) address: SocketAddr,
+    /// The packet was sent to the mDNS group, so no router has forwarded it.
+    pub(super) is_multicast: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    Group(Family),
+    Host(SocketAddr),
+}
+
+pub(super) struct Responder {
+    interface: u32,
+    publication: Publication,
+    /// The claims for the names of all services in `publication`.
+    claims: BTreeMap<WantedName, Claim>,
+    /// One zone for each family in which the interface has an address.
+    zones: BTreeMap<Family, Zone>,
+    outbox: Vec<(Destination, Packet)>,
+    rng: fastrand::Rng,
+}
+
+impl Responder {
+    pub(super) fn new(interface: u32, rng: fastrand::Rng) -> Responder {
+        Responder {
+            interface,
+            publication: Publication::default(),
+            claims: BTreeMap::new(),
+            zones: BTreeMap::new(),
+            outbox: Vec::new(),
+            rng,
+        }
+    }
+
+    /// Replaces what is published, and withdraws the records that are no longer true.
+    pub(super) fn publish(&mut self, publication: &Publication, now: Instant) {
+        let old_addresses = self.addresses();
+        self.publication = publication.clone();
+        let addresses = self.addresses();
+
+        // The random delay separates boards that are powered on together.
+        let probe_at = now + PROBE_INTERVAL.mul_f32(self.rng.f32());
+        let wanted: BTreeSet<_> = publication.services.iter().flat_map(wanted_names).collect();
+        self.claims.retain(|name, _| wanted.contains(name));
+        for name in wanted {
+            self.claims.entry(name).or_insert_with_key(|name| Claim::new(name.clone(), probe_at));
+        }
+
+        let records = self.published_records();
+        for (&family, zone) in &mut self.zones {
+            for packet in goodbyes(zone.replace(&records, now)) {
+                self.outbox.push((Destination::Group(family), packet));
+            }
+        }
+
+        let families: BTreeSet<_> = addresses.iter().copied().map(Family::of).collect();
+        self.zones.retain(|family, _| families.contains(family));
+        for family in families {
+            self.zones.entry(family).or_default();
+        }
+
+        // A new address may be in another network, where the names are taken.
+        if addresses.iter().any(|address| !old_addresses.contains(address)) {
+            for claim in self.claims.values_mut() {
+                claim.restart(probe_at);
+            }
+        }
+        self.update_zones(now);
+    }
+
+    pub(super) fn receive(&mut self, packet: &Packet, source: PacketSource, now: Instant) {
+        // A routed packet may have a forged source (RFC 6762, 5.5 and 11).
+        let from = source.address;
+        if !source.is_multicast && !self.is_on_link(from) {
+            return;
+        }
+
+        if !packet.is_response {
+            self.break_ties(packet, now);
+            self.answer(packet, from, now);
+        } else if from.port() == PORT {
+            self.detect_conflicts(packet, now);
+            if let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) {
+                zone.schedule(&zone.withdrawn_by(packet), now, MULTICAST_INTERVAL);
+            }
+        }
+    }
+
+    /// When `poll` must be called, even if no packet arrives. An idle responder has no deadline.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let probes = self.claims.values().filter_map(Claim::deadline);
+        let multicasts = self.zones.values().filter_map(Zone::deadline);
+        probes.chain(multicasts).min()
+    }
+
+    /// Returns the packets to send. Call it after `publish` and `receive`, and at the deadline.
+    pub(super) fn poll(&mut self, now: Instant) -> Vec<(Destination, Packet)> {
+        self.probe(now);
+        for (&family, zone) in &mut self.zones {
+            for packet in zone.take_due(now) {
+                self.outbox.push((Destination::Group(family), packet));
+            }
+        }
+        mem::take(&mut self.outbox)
+    }
+
+    fn probe(&mut self, now: Instant) {
+        let is_due = |claim: &Claim| claim.deadline().is_some_and(|at| at <= now);
+        if !self.claims.values().any(is_due) {
+            return;
+        }
+
+        let proposed = self.proposed_records();
+        for claim in self.claims.values_mut().filter(|claim| is_due(claim)) {
+            claim.advance(now);
+            if claim.is_owned() {
+                continue;
+            }
+
+            // The port is shared, so a unicast response might reach another socket.
+            let mut probe = Packet::query(vec![Question::new(claim.name().clone(), Rtype::ANY)]);
+            for record in claim.select(&proposed) {
+                probe.authorities.push(Record { is_unique: false, ..record.clone() });
+            }
+            for &family in self.zones.keys() {
+                self.outbox.push((Destination::Group(family), probe.clone()));
+            }
+        }
+        self.update_zones(now);
+    }
+
+    fn break_ties(&mut self, query: &Packet, now: Instant) {
+        let contested = self.contested_names(query.authorities.iter());
+        if contested.is_empty() {
+            return;
+        }
+
+        let proposed = self.proposed_records();
+        for claim in self.claims.values_mut().filter(|claim| contested.contains(claim.name())) {
+            claim.on_rival_probe(&proposed, &query.authorities, now);
+        }
+    }
+
+    fn detect_conflicts(&mut self, response: &Packet, now: Instant) {
+        let contested = self.contested_names(response.records().filter(|record| record.ttl_s > 0));
+        if contested.is_empty() {
+            return;
+        }
+
+        for claim in self.claims.values_mut().filter(|claim| contested.contains(claim.name())) {
+            claim.on_conflict(now);
+        }
+        self.update_zones(now);
+    }
+
+    /// The claimed names that another machine uses in these records.
+    fn contested_names<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Vec<DnsName> {
+        let is_claimed = |name: &DnsName| self.claims.values().any(|claim| claim.name() == name);
+        let mut rivals: Vec<_> =
+            records.filter(|record| is_claimed(&record.name) && !record.is_negative()).collect();
+        if rivals.is_empty() {
+            return Vec::new();
+        }
+
+        // This board receives its own packets, also from its other interfaces on the same link.
+        let proposed = self.proposed_records();
+        let networks = &self.publication.networks;
+        rivals.retain(|record| match record.data {
+            RecordData::Address(address) => networks.iter().all(|own| own.address != address),
+            _ => !proposed.iter().any(|own| own.is_same_as(record)),
+        });
+        rivals.into_iter().map(|record| record.name.clone()).collect()
+    }
+
+    fn answer(&mut self, query: &Packet, from: SocketAddr, now: Instant) {
+        let is_probe = !query.authorities.is_empty();
+        let is_unicast =
+            self.is_on_link(from) && query.questions.iter().all(|question| question.wants_unicast);
+
+        let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) else { return };
+        let answers = zone.answers(query);
+        if answers.is_empty() {
+            return;
+        }
+
+        let additionals = zone.additionals(&answers);
+        if from.port() != PORT {
+            let response = legacy_response(query, answers, additionals);
+            self.outbox.push((Destination::Host(from), response));
+        } else if is_probe {
+            // The other machine takes the name unless the response is fast.
+            zone.schedule(&answers, now, PROBE_INTERVAL);
+        } else if is_unicast {
+            for response in Packet::responses(answers, additionals) {
+                self.outbox.push((Destination::Host(from), response));
+            }
+        } else {
+            let is_shared = answers.iter().any(|record| !record.is_unique);
+            let delay_ms = if is_shared { self.rng.u64(SHARED_DELAY_MS) } else { 0 };
+            zone.schedule(&answers, now + Duration::from_millis(delay_ms), MULTICAST_INTERVAL);
+        }
+    }
+
+    /// Applies a change of the claims. The records of a contested name get no goodbye, because that
+    /// would also withdraw the pointer to the other machine's service.
+    fn update_zones(&mut self, now: Instant) {
+        let records = self.published_records();
+        for zone in self.zones.values_mut() {
+            zone.replace(&records, now);
+        }
+    }
+
+    /// The records of the shared names, and of the services whose names this board owns.
+    fn published_records(&self) -> Vec<Record> {
+        let mut records = self.records_of_services(Claim::is_owned);
+        for name in &self.publication.shared_names {
+            let Ok(name) = DnsName::vec_from_str(name) else { continue };
+            for network in self.networks() {
+                records.push(Record::shared_address(name.clone(), network.address));
+            }
+        }
+        records
+    }
+
+    /// The records that the services have if all claims succeed.
+    fn proposed_records(&self) -> Vec<Record> {
+        self.records_of_services(|_| true)
+    }
+
+    fn records_of_services(&self, is_included: impl Fn(&Claim) -> bool) -> Vec<Record> {
+        let addresses = self.addresses();
+        let mut records = Vec::new();
+        for service in &self.publication.services {
+            let [instance, host] = wanted_names(service).map(|name| &self.claims[&name]);
+            if !is_included(instance) || !is_included(host) {
+                continue;
+            }
+
+            for record in service_records(instance.name(), host.name(), service.port, &addresses) {
+                if !records.contains(&record) {
+                    records.push(record);
+                }
+            }
+        }
+        records
+    }
+
+    fn networks(&self) -> impl Iterator<Item = &Network> {
+        self.publication.networks.iter().filter(|network| network.interface == self.interface)
+    }
+
+    fn addresses(&self) -> Vec<IpAddr> {
+        self.networks().map(|network| network.address).collect()
+    }
+
+    fn is_on_link(&self, host: SocketAddr) -> bool {
+        self.networks().any(|network| network.contains(host))
+    }
+}
+
+fn wanted_names(service: &MdnsService) -> [WantedName; 2] {
+    [WantedName::Instance(service.name.clone()), WantedName::Host(service.host.clone())]
+}
+
+/// The packets that remove these records, and no others, from caches (RFC 6762, 10.1).
+fn goodbyes(mut records: Vec<Record>) -> Vec<Packet> {
+    records.retain(|record| !record.is_negative());
+    for record in &mut records {
+        record.ttl_s = 0;
+        record.is_unique = false;
+    }
+    Packet::responses(records, Vec::new())
+}
+
+/// The response for a plain DNS client. It expects its ID and questions, and does not know the
+/// cache-flush bit (RFC 6762, 6.7).
+fn legacy_response(query: &Packet, answers: Vec<Record>, additionals: Vec<Record>) -> Packet {
+    let questions = query.questions.clone();
+    let mut response = Packet { id: query.id, questions, additionals, ..Packet::response(answers) };
+    for record in response.answers.iter_mut().chain(&mut response.additionals) {
+        record.ttl_s = record.ttl_s.min(LEGACY_TTL_S);
+        record.is_unique = false;
+    }
+    response
+}

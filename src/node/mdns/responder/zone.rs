@@ -1,0 +1,148 @@
+//! The records that are published on one interface for one address family. Finds the answers to a
+//! query, and schedules multicasts. A record has at most one scheduled multicast, so queries cannot
+//! make the state grow.
+
+use std::time::{Duration, Instant};
+
+use domain::base::Rtype;
+
+use crate::mdns::packets::{Packet, Question};
+use crate::mdns::records::Record;
+
+/// The shortest time between two multicasts of a record (RFC 6762, 6).
+pub(super) const MULTICAST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A new record is announced twice, because a packet may be lost (RFC 6762, 8.3).
+const ANNOUNCEMENT_COUNT: u32 = 2;
+
+#[derive(Default)]
+pub(super) struct Zone {
+    entries: Vec<ZoneEntry>,
+}
+
+struct ZoneEntry {
+    record: Record,
+    announcements_left: u32,
+    due_at: Option<Instant>,
+    sent_at: Option<Instant>,
+}
+
+impl Zone {
+    /// Replaces the records, and schedules announcements of the new ones. Returns the records that
+    /// were removed.
+    pub(super) fn replace(&mut self, records: &[Record], now: Instant) -> Vec<Record> {
+        let removed = self.records().filter(|old| !records.contains(old)).cloned().collect();
+        self.entries.retain(|entry| records.contains(&entry.record));
+
+        for record in records {
+            if self.records().any(|old| old == record) {
+                continue;
+            }
+
+            let announcements_left = if record.is_negative() { 0 } else { ANNOUNCEMENT_COUNT };
+            self.entries.push(ZoneEntry {
+                record: record.clone(),
+                announcements_left,
+                due_at: (announcements_left > 0).then_some(now),
+                sent_at: None,
+            });
+        }
+        removed
+    }
+
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.entries.iter().map(|entry| &entry.record)
+    }
+
+    /// The answers to all questions, except those that the sender knows (RFC 6762, 7.1).
+    pub(super) fn answers(&self, query: &Packet) -> Vec<Record> {
+        let is_known = |record: &Record| {
+            query.answers.iter().any(|known| known.is_same_as(record) && is_fresh(known, record))
+        };
+
+        let mut answers = Vec::new();
+        for question in &query.questions {
+            let found = self.look_up(question);
+            let knows_all = found.iter().all(|record| is_known(record));
+            for record in found {
+                // A part of a set of unique records would flush the rest from caches.
+                let is_needed = if record.is_unique { !knows_all } else { !is_known(record) };
+                if is_needed && !answers.contains(record) {
+                    answers.push(record.clone());
+                }
+            }
+        }
+        answers
+    }
+
+    /// The records of the requested type, or else the name's negative record.
+    fn look_up(&self, question: &Question) -> Vec<&Record> {
+        let (negative, mut found): (Vec<_>, Vec<_>) = self
+            .records()
+            .filter(|record| record.name == question.name)
+            .partition(|record| record.is_negative());
+
+        found.retain(|record| question.rtype == Rtype::ANY || question.rtype == record.rtype());
+        if found.is_empty() { negative } else { found }
+    }
+
+    /// The records that a client would ask for next (RFC 6763, 12).
+    pub(super) fn additionals(&self, answers: &[Record]) -> Vec<Record> {
+        let mut additionals = Vec::new();
+        let mut names: Vec<_> = answers.iter().filter_map(Record::target).collect();
+        while let Some(name) = names.pop() {
+            for record in self.records().filter(|record| record.name == *name) {
+                let is_new = !answers.contains(record) && !additionals.contains(record);
+                if is_new && record.is_unique && !record.is_negative() {
+                    names.extend(record.target());
+                    additionals.push(record.clone());
+                }
+            }
+        }
+        additionals
+    }
+
+    /// The shared records that another machine has withdrawn, although this board still has them.
+    /// They must be sent again, or caches drop them (RFC 6762, 6.6).
+    pub(super) fn withdrawn_by(&self, response: &Packet) -> Vec<Record> {
+        let is_withdrawn = |record: &Record| {
+            response.records().any(|seen| seen.is_same_as(record) && !is_fresh(seen, record))
+        };
+        self.records().filter(|record| !record.is_unique && is_withdrawn(record)).cloned().collect()
+    }
+
+    /// Schedules a multicast of the records: at `at`, but at least `interval` after the last one.
+    pub(super) fn schedule(&mut self, records: &[Record], at: Instant, interval: Duration) {
+        for entry in &mut self.entries {
+            if records.contains(&entry.record) {
+                let at = entry.sent_at.map_or(at, |sent_at| at.max(sent_at + interval));
+                entry.due_at = Some(entry.due_at.map_or(at, |due_at| due_at.min(at)));
+            }
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.entries.iter().filter_map(|entry| entry.due_at).min()
+    }
+
+    /// Returns the responses that must be multicast now.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<Packet> {
+        let mut answers = Vec::new();
+        for entry in &mut self.entries {
+            if entry.due_at.is_some_and(|at| at <= now) {
+                entry.announcements_left = entry.announcements_left.saturating_sub(1);
+                entry.due_at = (entry.announcements_left > 0).then_some(now + MULTICAST_INTERVAL);
+                entry.sent_at = Some(now);
+                answers.push(entry.record.clone());
+            }
+        }
+
+        let additionals = self.additionals(&answers);
+        Packet::responses(answers, additionals)
+    }
+}
+
+/// Returns whether another machine's copy of a record has at least half of the TTL left.
+fn is_fresh(copy: &Record, original: &Record) -> bool {
+    copy.ttl_s >= original.ttl_s / 2
+}

@@ -1,0 +1,101 @@
+//! The built-in mDNS server, for boards without avahi. It runs one `Responder` for each network
+//! interface, in the task of its caller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Instant;
+
+use futures_lite::future::{or, yield_now};
+use solder_base::signal::{returning, sleep_until};
+
+use super::Family;
+use super::responder::{Destination, Publication, Responder};
+use super::sockets::MulticastSockets;
+
+/// Dropping the server withdraws its records and closes its sockets.
+#[derive(Default)]
+pub(super) struct MdnsServer {
+    publication: Publication,
+    sockets: MulticastSockets,
+    /// The key is the index of the interface.
+    responders: BTreeMap<u32, Responder>,
+}
+
+impl MdnsServer {
+    /// Replaces what is published. After an error, nothing has changed.
+    pub(super) fn publish(&mut self, publication: Publication) -> io::Result<()> {
+        if publication == self.publication {
+            return Ok(());
+        }
+
+        let interfaces = publication.networks.iter().map(|network| network.interface).collect();
+        if publication.networks != self.publication.networks {
+            let sockets = MulticastSockets::open(&publication.networks)?;
+            self.withdraw_except(&interfaces);
+            self.sockets = sockets;
+        }
+
+        for interface in interfaces {
+            let create = || Responder::new(interface, fastrand::Rng::new());
+            let responder = self.responders.entry(interface).or_insert_with(create);
+            responder.publish(&publication, Instant::now());
+        }
+        self.publication = publication;
+        self.send_due();
+        Ok(())
+    }
+
+    /// Probes, announces and responds for as long as the future is polled. Cancelling it loses
+    /// nothing.
+    pub(super) async fn serve<T>(&mut self) -> T {
+        loop {
+            let deadline = self.responders.values().filter_map(Responder::deadline).min();
+            let incoming = or(self.sockets.receive(), returning(sleep_until(deadline), None)).await;
+            if let Some(incoming) = incoming
+                && let Some(responder) = self.responders.get_mut(&incoming.interface)
+            {
+                responder.receive(&incoming.packet, incoming.source, Instant::now());
+            }
+            self.send_due();
+
+            // A flood of packets must not block the other tasks.
+            yield_now().await;
+        }
+    }
+
+    /// Sends goodbye packets on all other interfaces, and stops responding there.
+    fn withdraw_except(&mut self, interfaces: &BTreeSet<u32>) {
+        for (interface, responder) in &mut self.responders {
+            if !interfaces.contains(interface) {
+                responder.publish(&Publication::default(), Instant::now());
+            }
+        }
+
+        self.send_due();
+        self.responders.retain(|interface, _| interfaces.contains(interface));
+    }
+
+    fn send_due(&mut self) {
+        for (&interface, responder) in &mut self.responders {
+            for (destination, packet) in responder.poll(Instant::now()) {
+                match destination {
+                    Destination::Host(host) => self.sockets.unicast(host, &packet.encode()),
+                    Destination::Group(family) => {
+                        let network = self.publication.networks.iter().find(|network| {
+                            network.interface == interface && Family::of(network.address) == family
+                        });
+                        if let Some(network) = network {
+                            self.sockets.multicast(network, &packet.encode());
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Drop for MdnsServer {
+    fn drop(&mut self) {
+        self.withdraw_except(&BTreeSet::new());
+    }
+}
