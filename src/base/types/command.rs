@@ -158,6 +158,12 @@ impl Command {
         })
     }
 
+    /// Recognizes an encoded `Compact` by its variant number, without decoding the command.
+    pub fn is_compaction(encoded: &[u8]) -> bool {
+        const COMPACT_VARIANT: u8 = 3;
+        encoded.get(1) == Some(&COMPACT_VARIANT)
+    }
+
     /// The level that introduced this kind of command.
     pub fn level(&self) -> u32 {
         match self {

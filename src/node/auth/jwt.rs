@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use ring::error::KeyRejected;
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{self as sig, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
@@ -66,45 +67,77 @@ pub struct VerifiedJwt {
     pub ends_at_uptime: Duration,
 }
 
+/// Why the keys are unusable, or a token cannot be issued.
+#[derive(Debug, thiserror::Error)]
+pub enum JwtError {
+    #[error("sign-method is missing. {METHOD_ADVICE}")]
+    MissingMethod,
+    #[error("unknown sign-method {name:?}. {METHOD_ADVICE}")]
+    UnknownMethod { name: String },
+    #[error("priv-key is missing. Set it to the file that contains the secret")]
+    MissingSecret,
+    #[error("priv-key is empty. Write the secret to that file")]
+    EmptySecret,
+    #[error("pub-key is missing. Set it to the file that contains the public key")]
+    MissingPublicKey,
+    #[error("this board has no priv-key to sign tokens. Log in to another member")]
+    MissingPrivateKey,
+    #[error("priv-key is not a usable RSA key: {0}")]
+    InvalidRsaKey(KeyRejected),
+    #[error(
+        "priv-key is not a PKCS #8 key for this sign-method: {0}. Convert it with `openssl pkcs8 \
+         -topk8 -nocrypt`"
+    )]
+    InvalidEcdsaKey(KeyRejected),
+    #[error("the RSA key is too small")]
+    RsaKeyTooSmall,
+    #[error("priv-key and pub-key do not match")]
+    KeyMismatch,
+    /// Signing a test token has failed.
+    #[error("cannot sign with priv-key: {0}")]
+    SelfTest(Box<JwtError>),
+    #[error("cannot generate random numbers")]
+    Random,
+    #[error(transparent)]
+    Claims(#[from] serde_json::Error),
+}
+
 impl Jwt {
-    /// The error is one line that says what is wrong with the keys.
-    pub fn new(keys: &JwtKeys) -> Result<Jwt, String> {
+    /// Checks the keys. With a private key, this includes signing and verifying a test token.
+    pub fn new(keys: &JwtKeys) -> Result<Jwt, JwtError> {
         let method = Method::parse(&keys.method)?;
         let private = keys.private.as_deref();
         let verifying_key = if let Method::Hmac(_) = method {
-            let secret = private
-                .ok_or("priv-key is missing. Set it to the file that contains the secret")?;
+            let secret = private.ok_or(JwtError::MissingSecret)?;
             if secret.is_empty() {
-                return Err("priv-key is empty. Write the secret to that file".into());
+                return Err(JwtError::EmptySecret);
             }
             secret.to_vec()
         } else {
             let derived = private.map(|private| method.public_key(private)).transpose()?;
             let public = keys.public.clone().or(derived);
-            public.ok_or("pub-key is missing. Set it to the file that contains the public key")?
+            public.ok_or(JwtError::MissingPublicKey)?
         };
         let jwt = Jwt { keys: keys.clone(), method, verifying_key };
         if private.is_some() {
             let token = jwt
                 .issue("", 0, Duration::ZERO)
-                .map_err(|error| format!("cannot sign with priv-key: {error}"))?;
-            jwt.verify(&token, Duration::ZERO).ok_or("priv-key and pub-key do not match")?;
+                .map_err(|error| JwtError::SelfTest(Box::new(error)))?;
+            jwt.verify(&token, Duration::ZERO).ok_or(JwtError::KeyMismatch)?;
         }
         Ok(jwt)
     }
 
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
-    pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
-        let key = self.keys.private.as_ref();
-        let key =
-            key.ok_or("this board has no priv-key to sign tokens. Log in to another member")?;
+    pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, JwtError> {
+        let key = self.keys.private.as_ref().ok_or(JwtError::MissingPrivateKey)?;
         let claims = Claims {
             username: user.to_owned(),
             revision,
             exp: (now + self.keys.ttl).as_secs(),
             solder_ends: Some(BootInstant::after(self.keys.ttl)),
         };
-        let claims = serde_json::to_vec(&claims).map_err(|error| error.to_string())?;
+        let claims = serde_json::to_vec(&claims)?;
         let header = format!(r#"{{"typ":"JWT","alg":"{}"}}"#, self.keys.method);
         let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
         let signature = self.method.sign(key, message.as_bytes())?;
@@ -133,7 +166,7 @@ impl Jwt {
 const METHOD_ADVICE: &str = "Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512";
 
 impl Method {
-    fn parse(name: &str) -> Result<Method, String> {
+    fn parse(name: &str) -> Result<Method, JwtError> {
         Ok(match name {
             "HS256" => Method::Hmac(hmac::HMAC_SHA256),
             "HS384" => Method::Hmac(hmac::HMAC_SHA384),
@@ -150,12 +183,12 @@ impl Method {
             "PS256" => Method::Rsa(&sig::RSA_PSS_SHA256, &sig::RSA_PSS_2048_8192_SHA256),
             "PS384" => Method::Rsa(&sig::RSA_PSS_SHA384, &sig::RSA_PSS_2048_8192_SHA384),
             "PS512" => Method::Rsa(&sig::RSA_PSS_SHA512, &sig::RSA_PSS_2048_8192_SHA512),
-            "" => return Err(format!("sign-method is missing. {METHOD_ADVICE}")),
-            _ => return Err(format!("unknown sign-method {name:?}. {METHOD_ADVICE}")),
+            "" => return Err(JwtError::MissingMethod),
+            _ => return Err(JwtError::UnknownMethod { name: name.to_owned() }),
         })
     }
 
-    fn public_key(self, private: &[u8]) -> Result<Vec<u8>, String> {
+    fn public_key(self, private: &[u8]) -> Result<Vec<u8>, JwtError> {
         Ok(match self {
             Method::Ecdsa(algorithm, _) => {
                 ecdsa_key_pair(algorithm, private)?.public_key().as_ref().to_vec()
@@ -164,7 +197,7 @@ impl Method {
         })
     }
 
-    fn sign(self, key: &[u8], message: &[u8]) -> Result<Vec<u8>, String> {
+    fn sign(self, key: &[u8], message: &[u8]) -> Result<Vec<u8>, JwtError> {
         let random = SystemRandom::new();
         match self {
             Method::Hmac(algorithm) => {
@@ -172,13 +205,13 @@ impl Method {
             }
             Method::Ecdsa(algorithm, _) => {
                 let signature = ecdsa_key_pair(algorithm, key)?.sign(&random, message);
-                Ok(signature.map_err(|_| "cannot generate random numbers")?.as_ref().to_vec())
+                Ok(signature.map_err(|_| JwtError::Random)?.as_ref().to_vec())
             }
             Method::Rsa(padding, _) => {
                 let key = rsa_key_pair(key)?;
                 let mut signature = vec![0; key.public().modulus_len()];
                 key.sign(padding, &random, message, &mut signature)
-                    .map_err(|_| "the RSA key is too small")?;
+                    .map_err(|_| JwtError::RsaKeyTooSmall)?;
                 Ok(signature)
             }
         }
@@ -204,22 +237,17 @@ impl Method {
     }
 }
 
-fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, String> {
+fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, JwtError> {
     RsaKeyPair::from_pkcs8(private)
         .or_else(|_| RsaKeyPair::from_der(private))
-        .map_err(|error| format!("priv-key is not a usable RSA key: {error}"))
+        .map_err(JwtError::InvalidRsaKey)
 }
 
 fn ecdsa_key_pair(
     method: &'static sig::EcdsaSigningAlgorithm,
     key: &[u8],
-) -> Result<EcdsaKeyPair, String> {
-    EcdsaKeyPair::from_pkcs8(method, key, &SystemRandom::new()).map_err(|error| {
-        format!(
-            "priv-key is not a PKCS #8 key for this sign-method: {error}. Convert it with `openssl pkcs8 \
-            -topk8 -nocrypt`"
-        )
-    })
+) -> Result<EcdsaKeyPair, JwtError> {
+    EcdsaKeyPair::from_pkcs8(method, key, &SystemRandom::new()).map_err(JwtError::InvalidEcdsaKey)
 }
 
 #[cfg(test)]
@@ -304,7 +332,7 @@ mod tests {
 
     #[test]
     fn invalid_keys_are_rejected() {
-        let error = |keys: JwtKeys| Jwt::new(&keys).err().unwrap_or_default();
+        let error = |keys: JwtKeys| Jwt::new(&keys).err().expect("invalid keys").to_string();
         assert!(error(keys("none", None, None)).contains("sign-method"));
         assert!(error(keys("HS256", None, None)).contains("priv-key"));
         assert!(error(keys("HS256", Some(b""), None)).contains("empty"));

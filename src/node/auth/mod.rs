@@ -27,7 +27,7 @@ use std::time::Duration;
 pub use self::credential::{
     BROWSER_PREFIX, Credential, SECRET_BYTES, Secret, is_basic, parse_basic, parse_bearer,
 };
-pub use self::jwt::{Jwt, JwtKeys, VerifiedJwt};
+pub use self::jwt::{Jwt, JwtError, JwtKeys, VerifiedJwt};
 pub use self::jwt_cache::JwtCache;
 pub use self::login_limiter::{LoginLimiter, client_network};
 pub use self::password_cache::PasswordCache;

@@ -9,15 +9,22 @@ use solder_base::types::PasswordHash;
 pub const COST_MIN: u32 = 4;
 pub const COST_MAX: u32 = 31;
 
-/// Hashes a password. Rejects one that is so long that bcrypt would truncate it. The error is one
-/// line for the user.
-pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
-    non_truncating_hash(password, cost).map(PasswordHash).map_err(|error| match error {
-        BcryptError::Truncation(_) => {
-            "bcrypt: password length exceeds 71 bytes. Choose a shorter password".to_owned()
-        }
-        error => format!("cannot hash the password: {error}"),
-    })
+/// Why a password cannot be hashed.
+#[derive(Debug, thiserror::Error)]
+pub enum HashError {
+    #[error("bcrypt: password length exceeds 71 bytes. Choose a shorter password")]
+    TooLong,
+    #[error("cannot hash the password: {0}")]
+    Bcrypt(BcryptError),
+}
+
+/// Hashes a password. Rejects one that is so long that bcrypt would truncate it.
+pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, HashError> {
+    match non_truncating_hash(password, cost) {
+        Ok(hash) => Ok(PasswordHash(hash)),
+        Err(BcryptError::Truncation(_)) => Err(HashError::TooLong),
+        Err(error) => Err(HashError::Bcrypt(error)),
+    }
 }
 
 /// Verifies a password. `hash` is `None` if the user does not exist. That case takes equally long,
@@ -42,10 +49,10 @@ mod tests {
         assert!(verify("päss", Some(&made), COST_MIN));
         assert!(!verify("pass", Some(&made), COST_MIN) && !verify("", Some(&made), COST_MIN));
         assert!(!verify("päss", None, COST_MIN));
-        assert_ne!(hash("päss", COST_MIN), Ok(made), "each has its own salt");
+        assert_ne!(hash("päss", COST_MIN).expect("short enough"), made, "each has its own salt");
         // The length limit of etcd 3.5.30.
         assert!(hash(&"x".repeat(71), COST_MIN).is_ok());
-        assert!(hash(&"x".repeat(72), COST_MIN).expect_err("too long").contains("71 bytes"));
+        assert!(matches!(hash(&"x".repeat(72), COST_MIN), Err(HashError::TooLong)));
         assert!(!verify("x", Some(&PasswordHash("no hash".into())), COST_MIN));
     }
 }

@@ -1,0 +1,385 @@
+//! The data directory: its layout, its lock, and the member's identity in `member.toml`.
+//!
+//! ```text
+//!   data-dir/        0700
+//!     LOCK           held (flock) by the serving process; contains its pid, for a second process's error message
+//!     member.toml    format, ids, name, incarnation, recent starts; written before anything else is created
+//!     wal/  db/      see `wal` and `store`
+//!     devices.toml   commands for this board's devices that the cluster does not have yet: see `devices`
+//!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
+//!     services.toml  this board's services, independent of its cluster: see `services`
+//!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
+//!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
+//! ```
+//!
+//! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete
+//! `member.toml`. The next start continues from there. `clear` first renames `member.toml` to
+//! `member.toml.old`, so that after a crash the next start can delete what is left.
+//!
+//! `tls/` may exist before the board is a member, because the board needs its key to join. A
+//! directory that has other files but no `member.toml` is not Solder's, and is not touched.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use solder_base::system::{if_exists, sync_directory, write_atomic};
+use solder_base::types::{ClusterId, StartHistory};
+use solder_core::snapshot::clean_up_unfinished;
+use solder_core::store::FileLock;
+
+pub(crate) use super::identity::Identity;
+use super::open_error::{OpenError, UnusableStore};
+use super::swap;
+
+pub(super) const LOCK: &str = "LOCK";
+pub(super) const MEMBER: &str = "member.toml";
+/// See `write_atomic`.
+const MEMBER_NEW: &str = "member.toml.new";
+const MEMBER_OLD: &str = "member.toml.old";
+const TLS: &str = "tls";
+const WAL: &str = "wal";
+const DB: &str = "db";
+/// These files belong to the member, although another layer writes them.
+const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
+/// Other layers write these too. They belong to the board, and stay when the member is cleared.
+const BOARD_FILES: [&str; 5] =
+    ["services.toml", "services.toml.new", "devices.live", "past", "console"];
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
+
+/// A data directory that is locked until this is dropped.
+pub struct DataDir {
+    path: PathBuf,
+    _lock: FileLock,
+}
+
+/// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory
+/// that is not Solder's.
+pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
+    create_data_dir(path)?;
+    swap::settle_interrupted(path)?;
+    if !clean_up_unfinished(path, has_data(path)) {
+        return Err(OpenError::no_store(path, UnusableStore::InterruptedRestore));
+    }
+    // Unexpected files are acceptable only if a member owns the directory, or if `clear` was
+    // interrupted.
+    if let Some(file) = foreign_file(path)?
+        && !has_data(path)
+        && !path.join(MEMBER_OLD).exists()
+    {
+        return Err(OpenError::ForeignDirectory { path: path.to_owned(), file });
+    }
+    let dir = DataDir { path: path.to_path_buf(), _lock: lock(path)? };
+    if path.join(MEMBER_OLD).exists() && !has_data(path) {
+        dir.clear()?;
+    }
+    Ok(dir)
+}
+
+impl DataDir {
+    /// Removes the member with all its files except the lock, so that the board can join a cluster.
+    /// If power fails part-way, the next start finishes it.
+    pub fn clear(&self) -> Result<(), OpenError> {
+        let old = self.path.join(MEMBER_OLD);
+        let cleared = || {
+            if has_data(&self.path) {
+                fs::rename(self.path.join(MEMBER), &old)?;
+                sync_directory(&self.path)?;
+            }
+            for folder in [TLS, WAL, DB] {
+                if_exists(fs::remove_dir_all(self.path.join(folder)))?;
+            }
+            for file in DEVICES {
+                if_exists(fs::remove_file(self.path.join(file)))?;
+            }
+            sync_directory(&self.path)?;
+            fs::remove_file(&old)?;
+            sync_directory(&self.path)
+        };
+        cleared().map_err(|error| OpenError::io(&self.path, "cannot be cleared", error))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn db(&self) -> PathBuf {
+        self.path.join(DB)
+    }
+
+    /// The folder of this board's keys, if it has any.
+    pub fn tls_dir(&self) -> PathBuf {
+        tls_dir(&self.path)
+    }
+
+    pub(crate) fn wal(&self) -> PathBuf {
+        self.path.join(WAL)
+    }
+
+    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result
+    /// of `create`.
+    pub(crate) fn ensure_identity(
+        &self,
+        create: impl FnOnce() -> Identity,
+    ) -> Result<Identity, OpenError> {
+        let path = self.path.join(MEMBER);
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                let identity = Identity::decode(&path, &text)?;
+                if identity.incarnation != 0 {
+                    return Ok(identity);
+                }
+                self.save_identity(Identity { incarnation: random_id(), ..identity })
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                match foreign_file(&self.path)? {
+                    Some(file) => {
+                        Err(OpenError::ForeignDirectory { path: self.path.clone(), file })
+                    }
+                    None => self.save_identity(create()),
+                }
+            }
+            Err(error) => Err(OpenError::io(&path, "cannot be read", error)),
+        }
+    }
+
+    /// Writes this identity to `member.toml`.
+    pub(crate) fn save_identity(&self, identity: Identity) -> Result<Identity, OpenError> {
+        let written = self.write(&identity);
+        written
+            .map_err(|error| OpenError::io(&self.path.join(MEMBER), "cannot be written", error))?;
+        Ok(identity)
+    }
+
+    /// Records another process start of this member. Peers remember the latest start, and so notice
+    /// if this disk is later replaced by an older copy. The start must therefore be durable before
+    /// they learn of it. If the write fails, for example on a full disk, the member runs without a
+    /// start count.
+    pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
+        identity.starts.record_start(random_id());
+        if let Err(error) = self.write(&identity) {
+            log::warn!(
+                "cannot write {}: {error}. If this SD card is replaced by an older copy, the other members \
+                 may not detect the rollback",
+                self.path.join(MEMBER).display()
+            );
+            identity.starts = StartHistory::default();
+        }
+        identity
+    }
+
+    /// Resets the list of starts (see `StartHistory::reset`). If the write fails, peers that were
+    /// offline for a long time may again conclude that this member's storage was rolled back, and
+    /// the leader repairs it again.
+    pub(crate) fn reset_starts(&self, identity: &mut Identity) {
+        identity.starts.reset();
+        if let Err(error) = self.write(identity) {
+            log::warn!("{} cannot be written: {error}", self.path.join(MEMBER).display());
+        }
+    }
+
+    fn write(&self, identity: &Identity) -> io::Result<()> {
+        let text = identity.encode().map_err(io::Error::other)?;
+        write_atomic(&self.path.join(MEMBER), &text)
+    }
+}
+
+/// The folder of a board's keys, if it has any.
+pub fn tls_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join(TLS)
+}
+
+/// The cluster that a data directory belongs to. Works while its member runs.
+pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
+    read_identity(data_dir).map(|identity| identity.cluster)
+}
+
+fn read_identity(data_dir: &Path) -> Result<Identity, OpenError> {
+    let path = data_dir.join(MEMBER);
+    let text =
+        fs::read_to_string(&path).map_err(|error| OpenError::io(&path, "cannot be read", error))?;
+    Identity::decode(&path, &text)
+}
+
+/// The name of the member that a data directory belongs to. `None`: there is none, or it cannot be
+/// read.
+pub fn member_name(data_dir: &Path) -> Option<String> {
+    read_identity(data_dir).ok().map(|identity| identity.name)
+}
+
+/// The random ID of a data directory, if it is readable. Works while its member runs.
+pub fn incarnation(data_dir: &Path) -> Option<u64> {
+    read_identity(data_dir).ok().map(|identity| identity.incarnation)
+}
+
+/// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the
+/// lock could make another process fail.
+pub fn is_in_use(data_dir: &Path) -> bool {
+    let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let device = (rustix::fs::major(lock.dev()), rustix::fs::minor(lock.dev()));
+    lists_lock(&locks, &mounts, device, lock.ino())
+}
+
+/// Returns whether `locks` has an flock on a file. `locks` and `mounts` identify a file system by
+/// the same device number. On btrfs and overlayfs, `stat` can report a number that no mount has,
+/// and then only the inode is compared.
+fn lists_lock(locks: &str, mounts: &str, (major, minor): (u32, u32), inode: u64) -> bool {
+    let device = format!("{major}:{minor}");
+    let is_mounted = mounts.lines().any(|line| line.split(' ').nth(2) == Some(device.as_str()));
+    let file = if is_mounted {
+        format!(" {major:02x}:{minor:02x}:{inode} ")
+    } else {
+        format!(":{inode} ")
+    };
+    locks.lines().any(|line| line.contains("FLOCK") && line.contains(&file))
+}
+
+/// Is this the name of a file that belongs in a data directory?
+pub(crate) fn is_known_file(name: &str) -> bool {
+    let member_files = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
+    member_files.iter().chain(&DEVICES).chain(&BOARD_FILES).any(|ours| *ours == name)
+        || swap::is_left_by_swap(name)
+}
+
+/// Returns whether this data directory belongs to a member. If it does, the settings for a first
+/// start are ignored.
+pub fn has_data(data_dir: &Path) -> bool {
+    data_dir.join(MEMBER).exists()
+}
+
+/// A random nonzero number for incarnations and ids, where 0 means none.
+pub(crate) fn random_id() -> u64 {
+    fastrand::u64(1..)
+}
+
+/// Finds a file that should not exist before the board is a member. Without `member.toml`, such a
+/// file means that the directory is not Solder's.
+fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
+    // A swap leaves the operator's files in place. Its backup shows that the directory is Solder's.
+    let was_swapped = swap::has_backup(path);
+    let failed = |error| OpenError::io(path, "cannot be listed", error);
+    for file in fs::read_dir(path).map_err(failed)? {
+        let name = file.map_err(failed)?.file_name();
+        let text = name.to_string_lossy();
+        if swap::is_left_by_swap(&text) || (was_swapped && !is_known_file(&text)) {
+            continue;
+        }
+
+        let allowed = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
+        if !allowed.iter().chain(&BOARD_FILES).any(|allowed| name == *allowed) {
+            return Ok(Some(name.to_string_lossy().into_owned()));
+        }
+    }
+    Ok(None)
+}
+
+fn create_data_dir(path: &Path) -> Result<(), OpenError> {
+    let failed = |error| OpenError::io(path, "cannot be created", error);
+    match fs::metadata(path) {
+        Ok(found) if found.is_dir() => Ok(()),
+        Ok(_) => Err(OpenError::NotADirectory { path: path.to_owned() }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
+            sync_directory(path.parent().unwrap_or(path)).map_err(failed)
+        }
+        Err(error) => Err(OpenError::io(path, "cannot be accessed", error)),
+    }
+}
+
+fn lock(path: &Path) -> Result<FileLock, OpenError> {
+    let name = path.join(LOCK);
+    let opened = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&name);
+    let file = opened.map_err(|error| OpenError::io(path, "cannot be written", error))?;
+    match FileLock::try_lock(file)
+        .map_err(|error| OpenError::io(&name, "cannot be locked", error))?
+    {
+        Ok(lock) => {
+            let mut file: &File = &lock;
+            let result = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+            // The pid is only for a second process's error message. A full copy-on-write disk may
+            // reject the write.
+            result.unwrap_or_else(|error| {
+                log::debug!("cannot write the process ID to {}: {error}", name.display())
+            });
+            Ok(lock)
+        }
+        Err(mut lock_file) => {
+            let mut pid = String::new();
+            // The process id is only for the message: if it cannot be read, it is left out.
+            let _ = lock_file.read_to_string(&mut pid);
+            Err(OpenError::InUse { path: path.to_owned(), pid: pid.trim().parse().ok() })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(path: &Path) -> Vec<String> {
+        let files = fs::read_dir(path).expect("it can be listed");
+        let mut names: Vec<String> = files
+            .map(|file| file.expect("a file").file_name().to_string_lossy().into_owned())
+            .collect();
+        names.sort();
+        names
+    }
+
+    /// After a power cut at any step, the next start finds the whole member or removes what is left
+    /// of it.
+    #[test]
+    fn a_member_is_cleared_whole_or_not_at_all() {
+        let scratch = tempfile::TempDir::new().expect("a temporary directory");
+        let steps: [&[&str]; 4] =
+            [&[MEMBER_OLD, TLS, WAL, DB], &[MEMBER_OLD, WAL, DB], &[MEMBER_OLD, DB], &[MEMBER_OLD]];
+        for left in steps {
+            let path = scratch.path().join(left.len().to_string());
+            for name in &left[1..] {
+                fs::create_dir_all(path.join(name)).expect("room");
+                fs::write(path.join(name).join("file"), "x").expect("room");
+            }
+            fs::create_dir_all(path.join(LOST_AND_FOUND)).expect("room");
+            fs::write(path.join(MEMBER_OLD), "old").expect("room");
+            assert!(!has_data(&path));
+            drop(lock_data_dir(&path).expect("it goes on"));
+            assert_eq!(names(&path), [LOCK, LOST_AND_FOUND], "{left:?}");
+        }
+        let path = scratch.path().join("whole");
+        fs::create_dir_all(path.join(DB)).expect("room");
+        fs::write(path.join(MEMBER), "now").expect("room");
+        assert!(!is_in_use(&path));
+        let dir = lock_data_dir(&path).expect("it has a member");
+        assert!(is_in_use(&path));
+        assert_eq!(names(&path), [LOCK, DB, MEMBER]);
+        fs::write(dir.path().join(DEVICES[0]), "format = 1").expect("room");
+        fs::write(dir.path().join(BOARD_FILES[0]), "format = 1").expect("room");
+        dir.clear().expect("it can be removed");
+        drop(dir);
+        assert_eq!(names(&path), [LOCK, BOARD_FILES[0]]);
+        lock_data_dir(&path).expect("a board that only has services can become a member");
+    }
+
+    #[test]
+    fn ignores_locks_on_other_file_systems() {
+        let mounts =
+            "20 1 179:3 / /data rw - ext4 /dev/mmcblk0p3 rw\n21 1 0:30 / / rw - btrfs /dev/sda rw";
+        let partition_lock = "1: FLOCK  ADVISORY  WRITE 500 b3:03:12 0 EOF";
+        let btrfs_lock = "1: FLOCK  ADVISORY  WRITE 500 00:1e:12 0 EOF";
+        let partition = (179, 3);
+        let subvolume = (0, 31);
+
+        assert!(lists_lock(partition_lock, mounts, partition, 12));
+        assert!(!lists_lock(btrfs_lock, mounts, partition, 12));
+        assert!(lists_lock(btrfs_lock, mounts, subvolume, 12));
+        assert!(!lists_lock(btrfs_lock, mounts, subvolume, 1));
+    }
+}

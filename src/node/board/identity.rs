@@ -1,0 +1,182 @@
+//! The member's identity, and its encoding in `member.toml`.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
+
+use super::open_error::OpenError;
+
+/// The format that this version writes, and the newest that it reads.
+pub(super) const FORMAT: u32 = 1;
+
+const FILE_HEADER: &str = "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
+
+/// The identity of this member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) cluster: ClusterId,
+    pub(crate) member: NodeId,
+    pub(crate) name: String,
+    /// The host name after which the board was named. `None`: the operator chose its name.
+    pub(crate) host_name: Option<String>,
+    /// The name under which the cluster may still have the keys of this board's devices.
+    pub(crate) former_name: Option<String>,
+    /// The name of the member that this board has joined to replace, while the replacement is still
+    /// undecided.
+    pub(crate) replaces: Option<String>,
+    /// A random number chosen when the directory is created. A board with the same ids but a
+    /// different incarnation has lost its data.
+    pub(crate) incarnation: u64,
+    /// All device state saved from this directory carries `incarnation`. That is not so if a
+    /// version before 0.3 has run here. Those versions drop this field when they start.
+    pub(crate) has_always_stamped: bool,
+    /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
+    pub(crate) converting_to: Option<ClusterId>,
+    /// A `force-new-cluster` setting in the config file or the environment has already taken
+    /// effect. Starting without the setting resets this.
+    pub(crate) is_forced: bool,
+    /// When this member founded its cluster, alone or with others, in Unix seconds by its own
+    /// clock. 0: it did not, or the time is unknown.
+    pub(crate) founded_s: u64,
+    /// This member's recent process starts. The last one is the running process. Empty if no start
+    /// has been recorded yet, or if the last one could not be written.
+    pub(crate) starts: StartHistory,
+}
+
+/// The contents of `member.toml`. TOML's integers are signed, so ids are hexadecimal strings, as
+/// everywhere.
+#[derive(Serialize, Deserialize)]
+struct IdentityFile {
+    format: u32,
+    cluster_id: String,
+    member_id: String,
+    name: String,
+    host_name: Option<String>,
+    /// Version 0.1 ignores this field and the next, and drops them when it writes this file.
+    former_name: Option<String>,
+    replaces: Option<String>,
+    /// Absent in directories of 0.1.0.
+    incarnation: Option<String>,
+    has_always_stamped: Option<bool>,
+    becomes: Option<String>,
+    is_forced: Option<bool>,
+    /// Absent where `Identity` has 0.
+    founded_s: Option<u64>,
+    /// Each start as `number-mark`, in hexadecimal. Absent in directories from early builds of
+    /// 0.1.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    starts: Vec<String>,
+}
+
+/// The part that is read first: it is the same in all formats.
+#[derive(Deserialize)]
+struct FormatHeader {
+    format: u32,
+}
+
+/// What is wrong with `member.toml`.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityDamage {
+    #[error("{}", .0.message().replace('\n', " "))]
+    Malformed(Box<toml::de::Error>),
+    #[error("{field} {text:?} is not a valid ID")]
+    InvalidId { field: &'static str, text: String },
+    #[error("the field `starts` is invalid")]
+    InvalidStarts,
+}
+
+impl Identity {
+    pub(super) fn encode(&self) -> Result<String, toml::ser::Error> {
+        let starts = self.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
+        let written = IdentityFile {
+            format: FORMAT,
+            cluster_id: self.cluster.to_string(),
+            member_id: self.member.to_string(),
+            name: self.name.clone(),
+            host_name: self.host_name.clone(),
+            former_name: self.former_name.clone(),
+            replaces: self.replaces.clone(),
+            incarnation: Some(format!("{:x}", self.incarnation)),
+            has_always_stamped: self.has_always_stamped.then_some(true),
+            becomes: self.converting_to.map(|cluster| cluster.to_string()),
+            is_forced: self.is_forced.then_some(true),
+            founded_s: Some(self.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
+            starts: starts.collect(),
+        };
+
+        let text = toml::to_string(&written)?;
+        Ok(format!("{FILE_HEADER}{text}"))
+    }
+
+    /// Parses the text of `member.toml`. `path` is only for errors.
+    pub(super) fn decode(path: &Path, text: &str) -> Result<Identity, OpenError> {
+        let damaged = |damage| OpenError::DamagedIdentity { path: path.to_owned(), damage };
+        let malformed = |error| damaged(IdentityDamage::Malformed(Box::new(error)));
+
+        let FormatHeader { format } = toml::from_str(text).map_err(malformed)?;
+        if format != FORMAT {
+            return Err(OpenError::UnsupportedFormat { path: path.to_owned(), format });
+        }
+
+        let file: IdentityFile = toml::from_str(text).map_err(malformed)?;
+        Identity::from_file(file).map_err(damaged)
+    }
+
+    fn from_file(file: IdentityFile) -> Result<Identity, IdentityDamage> {
+        Ok(Identity {
+            cluster: ClusterId(parse_id("cluster_id", &file.cluster_id)?),
+            member: NodeId(parse_id("member_id", &file.member_id)?),
+            name: file.name,
+            host_name: file.host_name,
+            former_name: file.former_name,
+            replaces: file.replaces,
+            incarnation: file.incarnation.map_or(Ok(0), |text| parse_id("incarnation", &text))?,
+            has_always_stamped: file.has_always_stamped.unwrap_or(false),
+            converting_to: file
+                .becomes
+                .map(|text| parse_id("becomes", &text).map(ClusterId))
+                .transpose()?,
+            is_forced: file.is_forced.unwrap_or(false),
+            founded_s: file.founded_s.unwrap_or(0),
+            starts: parse_starts(&file.starts).ok_or(IdentityDamage::InvalidStarts)?,
+        })
+    }
+}
+
+fn parse_id(field: &'static str, text: &str) -> Result<u64, IdentityDamage> {
+    match u64::from_str_radix(text, 16) {
+        Ok(id) if id != 0 => Ok(id),
+        _ => Err(IdentityDamage::InvalidId { field, text: text.to_owned() }),
+    }
+}
+
+fn parse_starts(written: &[String]) -> Option<StartHistory> {
+    let number = |text: &str| u64::from_str_radix(text, 16).ok();
+    let start = |text: &String| {
+        let (count, mark) = text.split_once('-')?;
+        Some(ProcessStart { number: number(count)?, mark: number(mark)? })
+    };
+    written.iter().map(start).collect::<Option<Vec<_>>>().map(StartHistory::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"format = 1
+cluster_id = "c000000000000001"
+member_id = "a000000000000002"
+name = "hall"
+incarnation = "3f"
+becomes = "c000000000000004"
+starts = ["1-ab"]
+"#;
+
+    #[test]
+    fn the_file_format_is_stable() {
+        let identity = Identity::decode(Path::new("member.toml"), FILE).expect("a valid file");
+        assert_eq!(identity.converting_to, Some(ClusterId(0xc000_0000_0000_0004)));
+        assert_eq!(identity.encode(), Ok(format!("{FILE_HEADER}{FILE}")));
+    }
+}

@@ -1,0 +1,25 @@
+//! Facts about this board and its configuration: options, data directory, hardware id and
+//! addresses.
+
+pub(crate) mod addresses;
+pub(crate) mod data_dir;
+mod device_keys;
+pub mod file;
+pub(crate) mod hardware;
+pub(crate) mod identity;
+pub(crate) mod ids;
+pub(crate) mod open_error;
+pub(crate) mod options;
+pub(crate) mod secret;
+pub mod swap;
+
+pub use self::addresses::*;
+pub use self::data_dir::{
+    DataDir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name, tls_dir,
+};
+pub use self::device_keys::DeviceKeys;
+pub use self::hardware::Hardware;
+pub use self::identity::IdentityDamage;
+pub use self::open_error::{OpenError, UnusableStore};
+pub use self::options::*;
+pub use self::secret::random_secret;

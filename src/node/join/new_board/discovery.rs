@@ -1,0 +1,333 @@
+//! Joins through a discovery service. The board registers, then either founds the cluster or sends
+//! join requests to the other registered boards.
+//!
+//! The `decision` module decides which board founds the cluster, and `search` sends the join
+//! requests.
+//!
+//! In the join URL, the *token* identifies the planned cluster, and the *secret* authorizes a
+//! board. A *foreign* registration was made with the token but without the secret. `self.origin` is
+//! this board's record on disk of its registration and of the other boards. Throughout this file,
+//! a `JoinFailure` ends the join for good, and `AttemptResult::Retry` leads to another attempt.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::decision::next_step;
+use super::discovery_client::{DiscoveryClient, DiscoveryError};
+use super::error::JoinFailure;
+use super::retry::{AttemptResult, JoinState, NO_ADDRESS, WaitReason};
+use super::search::Candidate;
+use crate::board::addresses::{primary_address, source_address_for, urls_for_name};
+use crate::board::options::{Bootstrap, Formation};
+use crate::join::{
+    FounderState, JoinOutcome, JoinStep, RegisteredBoard, Registrations, registration_id,
+};
+use crate::peer::TlsIdentity;
+
+/// The discovery service has failed, and no member admitted this board without the service.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}{}{fallback}", foreign_note(*foreign_count))]
+pub struct DiscoveryFailure {
+    error: DiscoveryError,
+    /// The number of foreign registrations, if they may explain the error.
+    foreign_count: usize,
+    fallback: FailedFallback,
+}
+
+/// The members that this board has tried instead of the service.
+#[derive(Debug, thiserror::Error)]
+enum FailedFallback {
+    #[error("")]
+    NoResponse,
+    #[error(". No member at the URL's hosts admitted this board either: {summary}")]
+    UrlHosts { summary: String },
+    #[error(
+        ". None of the previously registered boards ({}) admitted this board either",
+        names.join(", ")
+    )]
+    RegisteredBoards { names: Vec<String> },
+}
+
+impl JoinState<'_> {
+    /// Makes one attempt:
+    ///
+    /// 1. Reads the registrations. If this board is missing and a slot is free, registers it and
+    ///    reads them again.
+    /// 2. Checks that a registration under this board's ID was not made by a clone of its SD card.
+    /// 3. Founds the cluster, waits, or asks the other boards for admission, as `next_step`
+    ///    decides.
+    ///
+    /// If the service fails in step 1, tries to join without it.
+    pub(super) async fn join_by_discovery(
+        &mut self,
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, JoinFailure> {
+        let id = registration_id(
+            &self.options.url.secret,
+            &self.options.url.token,
+            &identity.key_hash(),
+        );
+        let mut registrations = match self.service().registrations().await {
+            Ok(registrations) => registrations,
+            Err(error) => return self.join_without_service(error, &[], identity).await,
+        };
+        let has_certificate = identity.has_certificate();
+        if next_step(&registrations, &id, has_certificate) == JoinStep::Register {
+            let Some(urls) = self.urls_for_service().await else {
+                return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
+            };
+            let rejection = match self.register(&registrations, &id, &urls).await? {
+                Ok(()) => None,
+                Err(error) if error.is_permanent() => Some(error),
+                Err(error) => return self.join_without_service(error, &[], identity).await,
+            };
+            registrations = match self.service().registrations().await {
+                Ok(registrations) => registrations,
+                Err(error) => return self.join_without_service(error, &[], identity).await,
+            };
+            match rejection {
+                // A rejection matters only if the token still has a free slot. If other boards
+                // filled it first, they can admit this board.
+                Some(error)
+                    if next_step(&registrations, &id, has_certificate) == JoinStep::Register =>
+                {
+                    return self
+                        .join_without_service(error, &registrations.foreign, identity)
+                        .await;
+                }
+                Some(error) => log::debug!("{error}"),
+                None => log::info!(
+                    "registered with the discovery service: {} of {} boards",
+                    registrations.boards.len().min(registrations.size as usize),
+                    registrations.size
+                ),
+            }
+        }
+        self.verify_own(&registrations, &id).await?;
+        match next_step(&registrations, &id, has_certificate) {
+            JoinStep::FoundCluster(me) => {
+                self.found_cluster(me, registrations.size, identity).map(AttemptResult::Done)
+            }
+            JoinStep::AlreadyFounded => Err(JoinFailure::AlreadyFounded),
+            JoinStep::WaitForMore => Ok(AttemptResult::Retry(
+                WaitReason::ForeignRegistrations,
+                explain_foreign(&registrations),
+            )),
+            JoinStep::Join(others) => {
+                let others: Vec<RegisteredBoard> = others.into_iter().cloned().collect();
+                match self.join_candidates(self.candidates(&others), identity).await? {
+                    AttemptResult::Retry(_, message) => {
+                        let message =
+                            format!("{message}{}", foreign_note(registrations.foreign.len()));
+                        Ok(self.explain_wait(registrations.boards.first(), message).await)
+                    }
+                    done => Ok(done),
+                }
+            }
+            JoinStep::Register => Ok(AttemptResult::Retry(
+                WaitReason::Service,
+                "the discovery service has lost this board's registration".into(),
+            )),
+        }
+    }
+
+    fn service(&self) -> &DiscoveryClient<'_> {
+        self.service.as_ref().expect("the URL names a service")
+    }
+
+    /// Persists the registration before sending it, because the power may fail in between. If the
+    /// service already has this ID and this is the board's first attempt, another board registered
+    /// it, and the record is rolled back. The outer error comes from the disk, the inner error from
+    /// the service.
+    async fn register(
+        &mut self,
+        registrations: &Registrations,
+        id: &str,
+        urls: &[String],
+    ) -> Result<Result<(), DiscoveryError>, JoinFailure> {
+        let was_registered = self.origin.has_registered(&self.options.url.token);
+        self.save_registration(registrations, id)?;
+        let is_new = match self.service().register(id, self.options.name, urls).await {
+            Ok(is_new) => is_new,
+            Err(error) => return Ok(Err(error)),
+        };
+        if !is_new && !was_registered {
+            self.origin.clear_registration(self.options.key_dir)?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Persists that this board has registered, along with the other registered boards.
+    fn save_registration(
+        &mut self,
+        registrations: &Registrations,
+        id: &str,
+    ) -> Result<(), JoinFailure> {
+        let others: Vec<_> = registrations.boards.iter().filter(|board| board.id != id).collect();
+        Ok(self.origin.save_registration(self.options.key_dir, &self.options.url.token, &others)?)
+    }
+
+    /// Checks that this board itself made the registration under its ID. Otherwise two boards could
+    /// each consider themselves first and found two clusters. If the response to the registration
+    /// was lost, the address identifies it. If the registration is this board's, saves it together
+    /// with the current list of other boards.
+    async fn verify_own(
+        &mut self,
+        registrations: &Registrations,
+        id: &str,
+    ) -> Result<(), JoinFailure> {
+        let Some(own) = registrations.boards.iter().find(|board| board.id == id) else {
+            return Ok(());
+        };
+        let is_ours = self.origin.has_registered(&self.options.url.token)
+            || self.urls_for_service().await.is_some_and(|urls| own.has_any_url(&urls));
+        if is_ours {
+            return self.save_registration(registrations, id);
+        }
+        Err(JoinFailure::ClonedKey { name: own.name.clone(), url: own.urls.first().cloned() })
+    }
+
+    /// Returns candidate URLs for the registered boards: the URLs that they registered (which may
+    /// be stale), the hosts of the discovery URL, and their host names. Guessing is safe, because a
+    /// candidate must prove that it knows the secret.
+    fn candidates(&self, others: &[RegisteredBoard]) -> Vec<Candidate> {
+        let urls = others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
+        let hosts = self.options.url.member_hosts();
+        let by_name = others.iter().flat_map(|board| {
+            let port = board.urls.iter().find(|url| url.is_tls).map(|url| url.port);
+            port.map_or_else(Vec::new, |port| urls_for_name(&board.name, port))
+        });
+        let guessed = hosts.into_iter().chain(by_name).map(Candidate::guessed);
+        urls.cloned().map(Candidate::given).chain(guessed).collect()
+    }
+
+    /// Tries to join after the service failed, using the boards that it listed earlier and the
+    /// hosts of the discovery URL. The service's error is not fatal while any of them may still
+    /// admit this board. `foreign` lists the foreign registrations, if they may explain the error.
+    async fn join_without_service(
+        &mut self,
+        error: DiscoveryError,
+        foreign: &[RegisteredBoard],
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, JoinFailure> {
+        let others = self.origin.others(&self.options.url.token);
+        let errors = match self.search(self.candidates(&others), identity).await? {
+            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
+            Err(errors) => errors,
+        };
+
+        let is_fatal = error.is_permanent() && errors.transient.is_empty();
+        let summary = errors.summary();
+        let fallback = if !others.is_empty() {
+            let names = others.into_iter().map(|board| board.name).collect();
+            FailedFallback::RegisteredBoards { names }
+        } else if summary.is_empty() {
+            FailedFallback::NoResponse
+        } else {
+            FailedFallback::UrlHosts { summary }
+        };
+
+        let failure = DiscoveryFailure { error, foreign_count: foreign.len(), fallback };
+        if is_fatal {
+            return Err(JoinFailure::Discovery(Box::new(failure)));
+        }
+        Ok(AttemptResult::Retry(WaitReason::Service, failure.to_string()))
+    }
+
+    /// Explains why no member has admitted this board yet. Until a second board has joined, only
+    /// the founder can admit it.
+    async fn explain_wait(
+        &self,
+        founder: Option<&RegisteredBoard>,
+        message: String,
+    ) -> AttemptResult {
+        let Some(founder) = founder else {
+            return AttemptResult::Retry(WaitReason::Members, message);
+        };
+        let name = &founder.name;
+        let has_our_address =
+            self.urls_for_service().await.is_some_and(|urls| founder.has_any_url(&urls));
+        let text = if has_our_address {
+            format!(
+                "cannot reach any member: {message}. {name} registered first, so it must create the cluster, \
+                 but it registered with this board's address and a different key. If this board has lost its \
+                 data and the cluster has no other member, the token is unusable. In that case, run `solder \
+                 discovery new` and use the new token on all boards"
+            )
+        } else {
+            format!(
+                "waiting for board {name}, which creates this cluster, or for another member to admit this \
+                 board: {message}. Switch {name} on. If its data is lost, run `solder discovery new` and use \
+                 the new token on all boards"
+            )
+        };
+        AttemptResult::Retry(WaitReason::Founder, text)
+    }
+
+    /// Returns this board's URLs as the service's host would see them. If the service runs on this
+    /// machine, the outward address replaces loopback.
+    async fn urls_for_service(&self) -> Option<Vec<String>> {
+        let network = self.options.network;
+        for host in self.service().hosts {
+            let addresses = host.resolve().await.unwrap_or_default();
+            let local_ip = addresses.iter().find_map(|address| source_address_for(address.ip()));
+            if let Some(ip) = local_ip.filter(|ip| !ip.is_loopback()).or_else(primary_address) {
+                return Some(network.urls(ip));
+            }
+        }
+        network.has_fixed_urls().then(|| network.urls(IpAddr::V4(Ipv4Addr::LOCALHOST)))
+    }
+
+    /// This board registered first, so it founds the cluster.
+    fn found_cluster(
+        &self,
+        me: &RegisteredBoard,
+        size: u32,
+        identity: &mut TlsIdentity,
+    ) -> Result<JoinOutcome, JoinFailure> {
+        let options = self.options;
+        let formation = Formation {
+            token: options.url.token.clone(),
+            size,
+            key: identity.key_hash(),
+            hardware_id: options.hardware.fingerprint(options.network.port()),
+        };
+        FounderState { formation: formation.clone(), secret: options.url.secret }
+            .save(options.key_dir)?;
+        identity.found_cluster()?;
+        let peer_urls = me.urls.iter().map(ToString::to_string).collect();
+        log::info!("this board is creating the cluster, which waits for {size} boards");
+        let start = Bootstrap::Discovery(formation);
+        Ok(JoinOutcome { name: options.name.into(), peer_urls, start, hints: Vec::new() })
+    }
+}
+
+/// Returns a note about foreign registrations to append to an error, or an empty string if there
+/// are none.
+fn foreign_note(foreign_count: usize) -> String {
+    match foreign_count {
+        0 => String::new(),
+        count => format!(
+            ". Also, {count} other boards have registered with this token, either with a different secret or \
+             as etcd members"
+        ),
+    }
+}
+
+/// Explains why this board does not found the cluster yet, although it was the first to register
+/// with its secret.
+fn explain_foreign(registrations: &Registrations) -> String {
+    let Registrations { size, boards, foreign } = registrations;
+    let advice = match registrations.required_to_found() {
+        needed if needed <= *size as usize => format!(
+            "this board will create the cluster once {needed} boards have registered with its URL ({} so \
+             far)",
+            boards.len()
+        ),
+        _ => "create a new token with `solder discovery new`".to_owned(),
+    };
+    format!(
+        "{} other boards have registered with this token, either with a different secret or as etcd members. \
+         If they belong to this cluster, start this board with their complete URL. Otherwise, {advice}",
+        foreign.len()
+    )
+}

@@ -1,0 +1,282 @@
+//! `--force-new-cluster` and `solder recover`: turns this board's data into a new single-member
+//! cluster after quorum is permanently lost.
+//!
+//! ```text
+//!   member.toml: becomes = NEW     the point of no return: every later start continues
+//!   all entries of the log are applied, committed or not, and flushed to the database
+//!   database: cluster NEW, this member its only voter, all others removed
+//!   access tokens move to NEW; invitations and pending device commands are deleted
+//!   the log is removed, and a new one begins after the database's last entry
+//!   tls/: a new CA, if the cluster uses keys and this board does not have the old CA key
+//!   member.toml: cluster_id = NEW
+//! ```
+//!
+//! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any
+//! other cluster.
+
+use std::fs;
+use std::sync::Arc;
+
+use solder_base::system::{if_exists, sync_directory};
+use solder_base::types::{
+    ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
+    Payload, ProposalId,
+};
+use solder_core::snapshot::{self, SnapshotError};
+use solder_core::store::{ApplyStatus, Backend, Lmdb, Store};
+
+use super::founding::initial_identity;
+use super::inherited::carry_over_tokens;
+use super::open::{open_disk, open_wal};
+use crate::board::DeviceKeys;
+use crate::board::data_dir::{DataDir, lock_data_dir, random_id};
+use crate::board::identity::Identity;
+use crate::board::open_error::{OpenError, UnusableStore};
+use crate::board::options::Options;
+use crate::engine::member_table::MemberTable;
+use crate::peer::TlsIdentity;
+
+/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual
+/// suggests the same number.
+const RECOVERY_BUMP: i64 = 1_000_000_000;
+
+/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as
+/// in etcd, this also bumps and compacts the revision. Only the named access tokens stay valid. The
+/// directory must be a copy, because an interrupted call is not resumed.
+pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
+    let dir = lock_data_dir(&options.data_dir)?;
+    let identity = dir.ensure_identity(|| initial_identity(options))?;
+    let identity = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
+    convert(options, &dir, identity, Some(tokens)).map(drop)
+}
+
+/// Starts the conversion if the option is set and the cluster has other members, or finishes an
+/// interrupted conversion.
+///
+/// Without a conversion, it only keeps `is_forced` in `member.toml` up to date: the flag records
+/// that a persistent setting (config file or environment) has had its effect, and is cleared once
+/// that setting is removed.
+pub(super) fn maybe_convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+) -> Result<Identity, OpenError> {
+    // A setting that was left in the config file or the environment acts only once. Otherwise each
+    // restart would evict the other boards.
+    let already_applied = options.recovery.is_force_persistent && identity.is_forced;
+    if identity.converting_to.is_some() {
+        convert(options, dir, identity, None)
+    } else if options.recovery.force_new_cluster
+        && !already_applied
+        && let Some(converting) = begin_conversion(options, dir, identity.clone())?
+    {
+        convert(options, dir, converting, None)
+    } else if identity.is_forced != options.recovery.is_force_persistent {
+        // The board must start even if its disk is full.
+        let updated =
+            Identity { is_forced: options.recovery.is_force_persistent, ..identity.clone() };
+        Ok(dir.save_identity(updated).unwrap_or(identity))
+    } else {
+        Ok(identity)
+    }
+}
+
+/// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep.
+/// Otherwise it is `None`.
+fn convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+    tokens: Option<&[String]>,
+) -> Result<Identity, OpenError> {
+    let cluster = identity.converting_to.expect("the conversion has started");
+    let (backend, mut store) = open_store(options, dir)?;
+    // Skipped if an interrupted run has already converted the database.
+    if store.cluster() != cluster {
+        let entries = read_wal(options, dir, &identity, &store)?;
+        apply(&mut store, &*backend, entries)?;
+        let bump = if tokens.is_some() { RECOVERY_BUMP } else { 0 };
+        store.force_new_cluster(cluster, identity.member, bump)?;
+    }
+
+    let mut commands = carry_over_tokens(&store, identity.cluster, tokens)?;
+    if commands.iter().any(|command| matches!(command, Command::Put(_))) {
+        log::warn!(
+            "--force-new-cluster: access tokens stay valid. A recently revoked token may be back: check `solder access list`"
+        );
+    }
+    if let Some(devices) = options.recovery.device_keys {
+        commands.extend(drop_device_commands(&store, devices)?);
+    }
+
+    // Raft is not running, so the commands are applied directly, as entries that follow the last
+    // applied one.
+    let EntryId { term, index } = store.applied();
+    let entries = commands.iter().zip(index.0 + 1..).map(|(command, index)| Entry {
+        id: EntryId { term, index: Index(index) },
+        payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
+    });
+    apply(&mut store, &*backend, entries.collect())?;
+    create_wal(options, dir, identity.member, &store)?;
+    let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
+    log::warn!(
+        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, \
+         revision {}. Join the old cluster's boards again with empty data directories, using {}",
+        store.applied().index,
+        store.revision(),
+        if uses_board_keys {
+            "a new URL from `solder invite`. Older URLs are no longer valid"
+        } else {
+            "`solder member add`"
+        }
+    );
+    let is_forced = options.recovery.is_force_persistent;
+    dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
+}
+
+/// Deletes device commands that no board has acknowledged, so that nothing switches on long after
+/// the request. "Off" commands are kept.
+fn drop_device_commands(
+    store: &Store,
+    devices: &dyn DeviceKeys,
+) -> Result<Vec<Command>, SnapshotError> {
+    let rows = snapshot::read_prefix(store, devices.prefix())?;
+
+    let mut deletes = Vec::new();
+    for row in &rows {
+        let Some(acknowledgement) = devices.acknowledgement_of(&row.key) else { continue };
+        let is_acknowledged = rows
+            .binary_search_by(|other| other.key.cmp(&acknowledgement))
+            .is_ok_and(|index| rows[index].rev.main >= row.rev.main);
+
+        if !is_acknowledged && !devices.switches_off(&row.value) {
+            let range = KeyRange::single(row.key.clone());
+            deletes.push(Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+        }
+    }
+    Ok(deletes)
+}
+
+/// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only
+/// member.
+fn begin_conversion(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+) -> Result<Option<Identity>, OpenError> {
+    let (_, store) = open_store(options, dir)?;
+    let entries = read_wal(options, dir, &identity, &store)?;
+    if is_alone(store.membership(), &entries, identity.member) {
+        log::info!(
+            "--force-new-cluster has nothing to do: this board is the only member of its cluster"
+        );
+        ensure_ca(dir, &store, identity.member)?;
+        return Ok(None);
+    }
+    let last = entries.last().map_or(store.applied(), |entry| entry.id);
+    log::warn!(
+        "--force-new-cluster: this board's data ends at term {}, index {}. {} entries are not yet in the \
+         database, which is at revision {}. Applying these entries and removing the other members",
+        last.term,
+        last.index,
+        entries.len(),
+        store.revision()
+    );
+    dir.save_identity(Identity { converting_to: Some(ClusterId(random_id())), ..identity })
+        .map(Some)
+}
+
+/// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must
+/// be able to join even if all voters with the key are lost. Returns whether the cluster uses keys.
+fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
+    let member_table = MemberTable::new(&store.members()?);
+    if member_table.row(me).is_none_or(|row| row.key.is_empty()) {
+        return Ok(false);
+    }
+    let Some(mut tls) = TlsIdentity::open(&dir.tls_dir())? else {
+        return Ok(false);
+    };
+    if !tls.has_ca_key() {
+        log::warn!(
+            "--force-new-cluster: creating a new CA, because this board does not have the old cluster's CA \
+             key. Browsers and curl must trust the new CA"
+        );
+    }
+    tls.refound_cluster()?;
+    Ok(true)
+}
+
+/// Returns whether `me` is the only member, and none of the unapplied `entries` changes the
+/// membership.
+fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
+    let changes = |entry: &Entry| matches!(entry.payload, Payload::Membership { .. });
+    members.members().eq([me]) && !entries.iter().any(changes)
+}
+
+fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), OpenError> {
+    let backend = Arc::new(Lmdb::open(&dir.db(), &options.storage.lmdb)?);
+    let store = Store::open(backend.clone(), options.storage.store)?;
+    if !store.is_initialised() || store.membership().is_unknown() {
+        return Err(OpenError::no_store(dir.path(), UnusableStore::EmptyForNewCluster));
+    }
+    // The mark is set while the store holds only part of a copy from another member.
+    if store.receive_mark().is_some() {
+        return Err(OpenError::no_store(dir.path(), UnusableStore::IncompleteForNewCluster));
+    }
+    Ok((backend, store))
+}
+
+/// The WAL entries that the store does not have yet.
+fn read_wal(
+    options: &Options,
+    dir: &DataDir,
+    identity: &Identity,
+    store: &Store,
+) -> Result<Vec<Entry>, OpenError> {
+    let disk = open_disk(&dir.wal())?;
+    let (_, boot) = open_wal(options, identity, store, disk, &mut fastrand::Rng::new())?;
+    Ok(boot.restored.entries)
+}
+
+/// Applies the entries and flushes them to the database. A large entry pauses until a flush has
+/// freed memory.
+fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Result<(), OpenError> {
+    for entry in entries {
+        while let ApplyStatus::Paused = store.apply(&entry)? {
+            flush(store, backend)?;
+        }
+        if store.pending_full() {
+            flush(store, backend)?;
+        }
+    }
+    while store.has_pending() {
+        flush(store, backend)?;
+    }
+    Ok(())
+}
+
+fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
+    // No entry has to wait for a WAL sync here.
+    let durable = Index(u64::MAX);
+    if let Some(job) = store.start_flush(durable) {
+        let flushed = job.run(backend);
+        store.finish_flush(flushed)?;
+    }
+    Ok(())
+}
+
+fn create_wal(
+    options: &Options,
+    dir: &DataDir,
+    member: NodeId,
+    store: &Store,
+) -> Result<(), OpenError> {
+    let (path, cluster) = (dir.wal(), store.cluster());
+    if_exists(fs::remove_dir_all(&path))
+        .map_err(|error| OpenError::io(&path, "cannot be removed", error))?;
+    sync_directory(dir.path())
+        .map_err(|error| OpenError::io(dir.path(), "cannot be synced", error))?;
+    let wal = options.wal(cluster, member);
+    let disk = open_disk(&path)?;
+    Ok(snapshot::create_wal(disk, wal, store.membership(), store.applied(), fastrand::Rng::new())?)
+}

@@ -1,0 +1,171 @@
+//! Derives the ids and the initial membership at the first start, depending on `Bootstrap`:
+//!
+//! - `Alone` and `Static` (`--initial-cluster`): the ids come from the founders' peer URLs and the
+//!   cluster token.
+//! - `Discovery`: this board is the only founder, and the ids come from its key and the discovery
+//!   token.
+//! - `Join`: the cluster has assigned the ids, and the membership arrives from the leader.
+//!
+//! A *row* is a record in the store's member table. The row of `NodeId(0)` holds the cluster's
+//! settings.
+
+use std::collections::BTreeMap;
+
+use solder_base::types::{
+    Bytes, ClusterId, ClusterRow, Command, Forming, MemberRow, Membership, NodeId,
+};
+use solder_core::store::{Store, StoreError};
+
+use super::cluster_identity::IdentityRow;
+use crate::board::data_dir::random_id;
+use crate::board::identity::Identity;
+use crate::board::ids::derive_id;
+use crate::board::options::{AutopilotOptions, Bootstrap, Formation, InitialCluster, Options};
+use crate::engine::role_times::issue_stamp;
+
+/// Initializes a new store. Boards that found a cluster together all start with the same members. A
+/// joining board starts with none.
+///
+/// If an earlier first start was interrupted after `member.toml` was written, the settings may now
+/// describe a different member. In that case the store also starts with no members.
+pub(super) fn init_store(
+    options: &Options,
+    identity: &Identity,
+    store: &mut Store,
+) -> Result<(), StoreError> {
+    let initial = initial_identity(options);
+    if (initial.cluster, initial.member) != (identity.cluster, identity.member) {
+        return store.init(identity.cluster, Membership::default());
+    }
+
+    let (membership, mut rows) = initial_membership(options);
+    if membership.members().eq([identity.member]) {
+        rows.push(IdentityRow::founded_by(identity.incarnation).encode());
+    }
+    store.init_with(identity.cluster, membership, &rows)
+}
+
+pub(super) fn initial_membership(options: &Options) -> (Membership, Vec<(NodeId, Bytes)>) {
+    let founders = match &options.start {
+        Bootstrap::Join { .. } => Vec::new(),
+        Bootstrap::Alone => founders(&sole_member(options), &options.cluster_token),
+        Bootstrap::Static(members) => founders(members, &options.cluster_token),
+        Bootstrap::Discovery(formation) => return discovery_membership(options, formation),
+    };
+    let membership = Membership::from_voters(founders.iter().map(|(id, _)| *id));
+    (membership, founders.iter().map(|(id, row)| (*id, row.encode())).collect())
+}
+
+fn sole_member(options: &Options) -> InitialCluster {
+    BTreeMap::from([(options.name.clone(), options.peer_urls.clone())])
+}
+
+/// The identity that this board gets when it starts with an empty data directory.
+pub(super) fn initial_identity(options: &Options) -> Identity {
+    let name = options.name.clone();
+    let identity = match &options.start {
+        Bootstrap::Join { cluster, member } => {
+            let replaces = options.membership.replaces.clone();
+            Identity { replaces, founded_s: 0, ..new_identity(*cluster, *member, name) }
+        }
+        Bootstrap::Alone => static_identity(&sole_member(options), &options.cluster_token, name),
+        Bootstrap::Static(members) => static_identity(members, &options.cluster_token, name),
+        Bootstrap::Discovery(formation) => discovery_identity(formation, name),
+    };
+    Identity { host_name: options.naming.host_name.clone(), ..identity }
+}
+
+/// Derives the ids from the founder's key, so that they are unique and do not change on a second
+/// attempt.
+fn discovery_identity(formation: &Formation, name: String) -> Identity {
+    let id = |what: &[u8]| derive_id([what, &formation.key[..], formation.token.as_bytes()]);
+    let (cluster, member) = (ClusterId(id(b"cluster")), NodeId(id(b"member")));
+    new_identity(cluster, member, name)
+}
+
+pub(super) fn new_identity(cluster: ClusterId, member: NodeId, name: String) -> Identity {
+    Identity {
+        cluster,
+        member,
+        name,
+        incarnation: random_id(),
+        has_always_stamped: true,
+        founded_s: issue_stamp(),
+        ..Identity::default()
+    }
+}
+
+/// The initial membership and rows of a forming cluster: only the founder, plus the settings for
+/// the boards that will join.
+fn discovery_membership(
+    options: &Options,
+    formation: &Formation,
+) -> (Membership, Vec<(NodeId, Bytes)>) {
+    let id = discovery_identity(formation, String::new()).member;
+    let me = MemberRow {
+        name: options.name.clone(),
+        peer_urls: options.peer_urls.clone(),
+        key: formation.key.clone(),
+        board: formation.hardware_id.clone(),
+        ..MemberRow::default()
+    };
+    // The token that the other boards must present is stored once this member leads. From then on
+    // they count as missing.
+    let cluster = ClusterRow { forming: Forming::NotReady, ..autopilot_row(options) };
+    (Membership::from_voters([id]), vec![(NodeId(0), cluster.encode()), (id, me.encode())])
+}
+
+/// The initial membership and rows of a cluster that is restored with the CA of cluster
+/// `old_cluster`, so that boards can join with existing invite URLs. The only member publishes its
+/// key later. `old_cluster` is 0 if the CA is new.
+pub(super) fn restored_membership(
+    options: &Options,
+    id: NodeId,
+    old_cluster: ClusterId,
+) -> (Membership, Vec<(NodeId, Bytes)>) {
+    let me = MemberRow { peer_urls: options.peer_urls.clone(), ..MemberRow::default() };
+    let cluster = ClusterRow { follows: old_cluster.0, ..autopilot_row(options) };
+    let rows = vec![(NodeId(0), cluster.encode()), (id, me.encode())];
+    (Membership::from_voters([id]), rows)
+}
+
+/// The settings of a cluster with autopilot enabled.
+fn autopilot_row(options: &Options) -> ClusterRow {
+    let AutopilotOptions { voters_max, replace_after_s, learners_max } =
+        options.membership.join_autopilot;
+    let level = Command::supported_level();
+    ClusterRow { level, voters_max, replace_after_s, learners_max, ..ClusterRow::default() }
+}
+
+fn static_identity(members: &InitialCluster, token: &str, name: String) -> Identity {
+    let member = derive_member_id(members.get(&name).map_or(&[][..], Vec::as_slice), token);
+    let ids: Vec<[u8; 8]> =
+        founders(members, token).iter().map(|(id, _)| id.0.to_be_bytes()).collect();
+    let cluster = ClusterId(derive_id(ids.iter().map(|id| &id[..])));
+    new_identity(cluster, member, name)
+}
+
+/// The founding members, in the order of their ids.
+fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
+    let row = |urls: &Vec<String>| MemberRow { peer_urls: urls.clone(), ..MemberRow::default() };
+    let mut founders: Vec<_> =
+        members.values().map(|urls| (derive_member_id(urls, token), row(urls))).collect();
+    founders.sort_by_key(|(id, _)| *id);
+    founders
+}
+
+/// The founding members' names from `--initial-cluster`. They are used until each member starts
+/// serving and publishes its own name.
+pub(super) fn configured_names(options: &Options) -> Vec<(NodeId, String)> {
+    let Bootstrap::Static(members) = &options.start else { return Vec::new() };
+    let token = &options.cluster_token;
+    members.iter().map(|(name, urls)| (derive_member_id(urls, token), name.clone())).collect()
+}
+
+/// Derives a founder's id from the same inputs as etcd: its peer URLs and the cluster token. The
+/// cluster id is in turn derived from the member ids.
+fn derive_member_id(peer_urls: &[String], token: &str) -> NodeId {
+    let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
+    urls.sort();
+    NodeId(derive_id(urls.iter().map(|url| url.as_bytes()).chain([token.as_bytes()])))
+}

@@ -1,0 +1,244 @@
+//! What a restored cluster inherits from its predecessor: access tokens, invitations, and the CA
+//! that makes them valid.
+//!
+//! ```text
+//!   from the old data directory    the current tokens: a token revoked since the backup stays revoked
+//!   from a snapshot with its CA    the tokens at the time of the snapshot
+//! ```
+//!
+//! `--force-new-cluster` and `solder recover` use `carry_over_tokens` instead, which keeps access
+//! tokens but no invitations.
+//!
+//! Tokens and invitations are keys under `/_solder/`. Each JSON value names the issuing cluster,
+//! and is valid only there or in a cluster restored from it. Inheriting a key therefore means
+//! rewriting that field. Token names that start with `~` are Solder's own: the boards' tokens, and
+//! the browser secrets that belong to an operator's token.
+
+use std::path::Path;
+
+use serde_json::Value;
+use solder_base::types::{
+    Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
+};
+use solder_core::snapshot::{self, InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
+use solder_core::store::Store;
+
+use super::cluster_identity::ClusterSummary;
+use crate::access::BOARD_PREFIX;
+use crate::auth::BROWSER_PREFIX;
+use crate::threads::token_feed::ACCESS_PREFIX;
+
+/// The key prefix of invitations.
+const INVITATION_PREFIX: &str = "/_solder/join/";
+
+/// The access tokens and invitations of one cluster.
+#[derive(Clone, Debug, Default)]
+pub struct InheritedTokens {
+    keys: InternalKeys,
+}
+
+/// The cluster whose data is in an existing data directory.
+pub struct Predecessor {
+    pub cluster: ClusterSummary,
+    pub inherited: InheritedTokens,
+    /// Only part of the data was readable, so recent changes may be missing.
+    pub is_damaged: bool,
+}
+
+impl InheritedTokens {
+    pub fn from_snapshot(summary: &SnapshotExtract) -> InheritedTokens {
+        let rows =
+            summary.keys.values().filter(|record| solder_base::types::is_private(&record.key));
+        let rows = rows.map(|row| InternalKey {
+            key: row.key.clone(),
+            value: row.value.clone(),
+            lease: row.lease,
+        });
+        let cluster_ids = [summary.head.cluster, restored_from(&summary.members)];
+        InheritedTokens::issued_by(
+            InternalKeys::new(rows.collect(), summary.leases.clone()),
+            cluster_ids,
+        )
+    }
+
+    /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of
+    /// other clusters were copied along with their data and are invalid. The records of which
+    /// boards used an invitation are dropped too, because the boards must join again.
+    fn issued_by<const N: usize>(
+        mut keys: InternalKeys,
+        cluster_ids: [ClusterId; N],
+    ) -> InheritedTokens {
+        let cluster_ids = cluster_ids.map(|cluster| cluster.to_string());
+        keys.rows.retain(|row| {
+            let is_token = [ACCESS_PREFIX, INVITATION_PREFIX]
+                .iter()
+                .any(|start| row.key.starts_with(start.as_bytes()));
+            is_token
+                && issuing_cluster(&row.value).is_some_and(|cluster| cluster_ids.contains(&cluster))
+        });
+        InheritedTokens { keys }
+    }
+
+    /// The names of the access tokens that operators have created.
+    pub fn token_names(&self) -> Vec<String> {
+        let names = self.keys.rows.iter().filter_map(|row| token_name(row));
+        names.filter(|name| !name.starts_with(BOARD_PREFIX)).map(str::to_owned).collect()
+    }
+
+    /// The ids of invitations.
+    pub fn invitations(&self) -> Vec<String> {
+        let ids = self.keys.rows.iter().filter_map(|row| name_after_prefix(INVITATION_PREFIX, row));
+        ids.map(str::to_owned).collect()
+    }
+
+    /// Keeps only the named access tokens. All others are dropped, including those of the old
+    /// cluster's boards.
+    pub fn retain_tokens(&mut self, names: &[String]) {
+        let is_kept = |name: &str| {
+            names.iter().any(|kept| kept == name.strip_prefix(BROWSER_PREFIX).unwrap_or(name))
+        };
+        let rows = std::mem::take(&mut self.keys.rows);
+        let rows = rows.into_iter().filter(|row| token_name(row).is_none_or(is_kept)).collect();
+        self.keys = InternalKeys::new(rows, std::mem::take(&mut self.keys.leases));
+    }
+
+    /// Copies the named access tokens from `source`, unless a token already has that name.
+    pub fn add_missing_tokens(&mut self, source: &InheritedTokens, names: &[String]) {
+        let present = self.token_names();
+        let missing: Vec<String> =
+            names.iter().filter(|name| !present.contains(name)).cloned().collect();
+
+        let mut added = source.clone();
+        added.keys.rows.retain(|row| token_name(row).is_some());
+        added.retain_tokens(&missing);
+
+        self.keys.rows.retain(|row| added.keys.rows.iter().all(|new| new.key != row.key));
+        self.keys.rows.extend(added.keys.rows);
+        self.keys.rows.sort_by(|one, other| one.key.cmp(&other.key));
+        self.keys.leases.extend(added.keys.leases);
+    }
+
+    /// The keys, rewritten to belong to `cluster`.
+    pub(super) fn reassigned_to(&self, cluster: ClusterId) -> InternalKeys {
+        let mut keys = self.keys.clone();
+        for row in &mut keys.rows {
+            if let Ok(mut value) = serde_json::from_slice::<Value>(&row.value) {
+                value["cluster"] = cluster.to_string().into();
+                row.value = Bytes::from(value.to_string().into_bytes());
+            }
+        }
+        keys
+    }
+}
+
+/// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that
+/// are not in `kept` are deleted, and so are all invitations. Applying the changes and calling this
+/// again loses nothing.
+///
+/// If `kept` is `None`, all tokens that operators have created are kept.
+pub(super) fn carry_over_tokens(
+    store: &Store,
+    old: ClusterId,
+    kept: Option<&[String]>,
+) -> Result<Vec<Command>, SnapshotError> {
+    let all = InternalKeys::from_store(store)?;
+    let cluster_ids = [old, restored_from(&store.members()?), store.cluster()];
+    let mut inherited = InheritedTokens::issued_by(all.clone(), cluster_ids);
+    inherited.retain_tokens(&kept.map_or_else(|| inherited.token_names(), <[_]>::to_vec));
+    let kept_rows = inherited.reassigned_to(store.cluster()).rows;
+    let kept_value = |key: &Bytes| {
+        let row = kept_rows.iter().find(|row| row.key == *key && token_name(row).is_some());
+        row.map(|row| row.value.clone())
+    };
+    let change = |InternalKey { key, lease, .. }| match kept_value(&key) {
+        Some(value) => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),
+        None => Command::DeleteRange(DeleteRangeRequest {
+            range: KeyRange::single(key),
+            prev_kv: false,
+        }),
+    };
+    let is_token_or_invitation =
+        |row: &InternalKey| token_name(row).or(name_after_prefix(INVITATION_PREFIX, row)).is_some();
+    Ok(all.rows.into_iter().filter(is_token_or_invitation).map(change).collect())
+}
+
+impl Predecessor {
+    /// Reads the data directory of a stopped member. Returns `None` if it has no store.
+    pub fn read(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
+        let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
+
+        // The mark is set while the store holds only part of a copy from another member. The users
+        // are still readable then, as they are if the WAL is damaged.
+        let is_complete = store.receive_mark().is_none()
+            && snapshot::replay(&mut store, &data_dir.join("wal")).is_ok();
+        let cluster =
+            ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
+
+        let keys = InternalKeys::from_store(&store);
+        let is_damaged = !is_complete || keys.is_err();
+        let inherited = InheritedTokens::issued_by(
+            keys.unwrap_or_default(),
+            [cluster.id, cluster.restored_from],
+        );
+        Ok(Some(Predecessor { cluster, inherited, is_damaged }))
+    }
+}
+
+fn token_name(row: &InternalKey) -> Option<&str> {
+    name_after_prefix(ACCESS_PREFIX, row)
+}
+
+fn name_after_prefix<'a>(prefix: &str, row: &'a InternalKey) -> Option<&'a str> {
+    str::from_utf8(row.key.strip_prefix(prefix.as_bytes())?).ok()
+}
+
+fn issuing_cluster(value: &[u8]) -> Option<String> {
+    Some(serde_json::from_slice::<Value>(value).ok()?.get("cluster")?.as_str()?.to_owned())
+}
+
+/// The cluster that this one was restored from, or 0. It is stored in the row of `NodeId(0)`, the
+/// cluster's settings.
+fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
+    let row = members.iter().find(|(id, _)| *id == NodeId(0));
+    ClusterId(row.and_then(|(_, row)| ClusterRow::decode(row).ok()).map_or(0, |row| row.follows))
+}
+
+#[cfg(test)]
+mod tests {
+    use solder_base::types::LeaseId;
+
+    use super::*;
+
+    fn row(key: &str, value: &str) -> InternalKey {
+        InternalKey { key: key.into(), value: value.into(), lease: LeaseId::NONE }
+    }
+
+    #[test]
+    fn only_the_named_accesses_are_taken_over() {
+        let rows = vec![
+            row("/_solder/access/phone", r#"{"hash":"00","cluster":"7"}"#),
+            row("/_solder/access/~browser.phone", r#"{"hash":"01","cluster":"7"}"#),
+            row("/_solder/access/laptop", r#"{"hash":"02","cluster":"7"}"#),
+            row("/_solder/access/~browser.laptop", r#"{"hash":"03","cluster":"7"}"#),
+            row("/_solder/access/~1f", r#"{"hash":"04","cluster":"7"}"#),
+            row("/_solder/access/stranger", r#"{"hash":"05","cluster":"8"}"#),
+            row("/_solder/join/x", r#"{"public":"06","cluster":"7"}"#),
+            row("/_solder/joined/x/key", "1f"),
+        ];
+        let mut inherited = InheritedTokens::issued_by(
+            InternalKeys::new(rows, Vec::new()),
+            [ClusterId(7), ClusterId(0)],
+        );
+        assert_eq!(inherited.token_names(), ["phone", "laptop"]);
+        inherited.retain_tokens(&["phone".to_owned()]);
+        let keys = inherited.reassigned_to(ClusterId(9));
+        let kept: Vec<String> =
+            keys.rows.iter().map(|row| String::from_utf8_lossy(&row.key).into_owned()).collect();
+        assert_eq!(
+            kept,
+            ["/_solder/access/phone", "/_solder/access/~browser.phone", "/_solder/join/x"]
+        );
+        assert_eq!(issuing_cluster(&keys.rows[0].value).as_deref(), Some("9"));
+        assert_eq!(inherited.invitations(), ["x"]);
+    }
+}

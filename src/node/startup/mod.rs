@@ -1,0 +1,24 @@
+//! Starts a member from its data directory. Also contains the offline operations: restore,
+//! defragment, and force-new-cluster.
+
+mod board_name;
+mod bootstrap;
+mod cluster_identity;
+mod defragment;
+mod force_new_cluster;
+mod founding;
+mod inherited;
+pub(crate) mod open;
+mod restore;
+mod unused_store;
+
+pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_own_member};
+pub use self::cluster_identity::{BackupRelation, ClusterSummary};
+pub use self::defragment::defragment;
+pub use self::force_new_cluster::recover;
+pub use self::inherited::{InheritedTokens, Predecessor};
+#[cfg(feature = "testing")]
+pub use self::open::open_on;
+pub use self::open::{MemberIds, open};
+pub use self::restore::{RestoreConfig, restore};
+pub use self::unused_store::{StoreUse, find_store_use};

@@ -1,0 +1,145 @@
+//! Creates a data directory from a snapshot, for a member of a new cluster. The result is what
+//! `open` would create for a new cluster, but with the snapshot's data.
+//!
+//! Either every member is restored from the same snapshot in the same way, or one member is
+//! restored and the others join it.
+
+use std::io;
+use std::path::Path;
+
+use solder_base::types::{AuthState, Bytes, ClusterId, NodeId};
+use solder_core::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
+
+use super::cluster_identity::{BackupRelation, ClusterSummary, IdentityRow};
+use super::founding::{initial_identity, initial_membership, new_identity, restored_membership};
+use super::inherited::InheritedTokens;
+use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
+use crate::board::ids::derive_id;
+use crate::board::options::{Bootstrap, Options};
+use crate::peer::{CaBackup, IdentityError, TlsIdentity};
+
+/// The options of a restore.
+#[derive(Clone, Copy, Default)]
+pub struct RestoreConfig<'a> {
+    /// Raises the revision by this much, so that revisions that clients saw after the snapshot are
+    /// not reused.
+    pub bump_revision: u64,
+    /// Marks the newest revision as compacted, so that watches that resume from an older revision
+    /// must start over.
+    pub mark_compacted: bool,
+    pub skip_hash_check: bool,
+    /// The CA of the snapshot's cluster. If given, the certificates that it signed stay valid.
+    pub ca: Option<&'a CaBackup>,
+    /// The access tokens and invitations for the new cluster. `None` keeps those in the snapshot.
+    pub inherited: Option<&'a InheritedTokens>,
+    /// The snapshot's access tokens that are left out, although they were not revoked or rejected.
+    pub undecided_tokens: &'a [String],
+    /// The users and roles for the new cluster. `None` keeps those in the snapshot.
+    pub auth: Option<&'a AuthState>,
+    /// The data that the restore replaces.
+    pub replaced: Option<(&'a ClusterSummary, BackupRelation)>,
+}
+
+/// Creates the data directory in `options`. It must be empty or not exist yet. `backup` describes
+/// the snapshot.
+///
+/// Fails if the snapshot is corrupt or the disk is full. A failed restore leaves nothing behind.
+pub fn restore(
+    snapshot: &Path,
+    backup: &ClusterSummary,
+    options: &Options,
+    config: RestoreConfig<'_>,
+) -> Result<RestoreReport, SnapshotError> {
+    let is_alone = matches!(options.start, Bootstrap::Alone);
+    if config.ca.is_some() && !is_alone {
+        return Err(SnapshotError::NoStore {
+            path: options.data_dir.clone(),
+            what: "--with-authority cannot be used with --initial-cluster. Remove --initial-cluster: this \
+                board starts alone, and the other boards join with an invite URL",
+        });
+    }
+
+    // A lost CA is replaced immediately. Without a CA, the board would not listen for peers, and
+    // neither side would notice if the old cluster is still running.
+    let related = config.replaced.filter(|(_, relation)| *relation != BackupRelation::Unrelated);
+    let had_ca = backup.has_ca() || related.is_some_and(|(data, _)| data.has_ca());
+    let has_ca =
+        config.ca.is_some() || (had_ca && is_alone && options.membership.peer_network.is_some());
+
+    // IDs derived from the settings could equal the old cluster's IDs, and the old members would
+    // then accept this member's certificate.
+    let mut identity = if has_ca {
+        new_identity(ClusterId(random_id()), NodeId(random_id()), options.name.clone())
+    } else {
+        initial_identity(options)
+    };
+    let users = config.auth.filter(|auth| **auth != backup.auth).map(AuthState::encode);
+    if !is_alone {
+        identity.cluster = static_cluster_id(identity.cluster, users.as_ref(), config.inherited);
+    }
+
+    let ca_cluster = config.ca.map(CaBackup::cluster);
+    let (membership, mut members) = if has_ca {
+        restored_membership(options, identity.member, ca_cluster.unwrap_or_default())
+    } else {
+        initial_membership(options)
+    };
+    let identity_row = IdentityRow {
+        founder: is_alone.then_some(identity.incarnation),
+        ancestors: backup.ancestors_after_restore(config.replaced),
+        backup: Some(backup.fingerprint()),
+        undecided_tokens: config.undecided_tokens.to_vec(),
+    };
+    members.push(identity_row.encode());
+
+    let restore = RestoreOptions {
+        cluster: identity.cluster,
+        membership,
+        members,
+        member: identity.member,
+        bump_revision: config.bump_revision,
+        mark_compacted: config.mark_compacted,
+        skip_hash_check: config.skip_hash_check,
+        source_cluster: has_ca.then_some(ca_cluster.unwrap_or(backup.id)),
+        internal_keys: config.inherited.map(|inherited| inherited.reassigned_to(identity.cluster)),
+        users,
+        lmdb: options.storage.lmdb.clone(),
+        wal_segment_bytes: options.storage.wal_segment_bytes,
+    };
+    snapshot::restore(snapshot, &options.data_dir, &restore, fastrand::Rng::new(), |dir| {
+        let created = lock_data_dir(dir).and_then(|made| made.ensure_identity(|| identity));
+        created.map_err(io::Error::other)?;
+
+        if has_ca {
+            create_keys(&tls_dir(dir), config.ca).map_err(io::Error::other)?;
+        }
+        Ok(())
+    })
+}
+
+/// Creates the board's key and certificate. Also creates a CA unless `ca` is given.
+fn create_keys(dir: &Path, ca: Option<&CaBackup>) -> Result<(), IdentityError> {
+    match ca {
+        Some(ca) => ca.found_cluster(dir),
+        None => TlsIdentity::open_or_create(dir)?.found_cluster(),
+    }
+}
+
+/// The ID of a cluster whose members are restored one by one.
+///
+/// Raft assumes that the members start with equal stores. So everything that a board adds to the
+/// snapshot goes into the ID, and boards with different users or tokens reject each other.
+fn static_cluster_id(
+    derived: ClusterId,
+    users: Option<&Bytes>,
+    tokens: Option<&InheritedTokens>,
+) -> ClusterId {
+    let tokens = tokens.map(|tokens| tokens.reassigned_to(derived).rows).unwrap_or_default();
+    if users.is_none() && tokens.is_empty() {
+        return derived;
+    }
+
+    let derived = derived.0.to_be_bytes();
+    let additions = tokens.iter().flat_map(|token| [&token.key, &token.value]).chain(users);
+    ClusterId(derive_id(additions.map(|bytes| &bytes[..]).chain([&derived[..]])))
+}

@@ -1,0 +1,143 @@
+//! Reports from the worker threads to the main thread, through a single inbox.
+//!
+//! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
+
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use solder_base::types::{
+    AlarmKind, Bytes, EntryId, Index, LeaseId, NodeId, Outcome, ProposalId, Revision,
+};
+use solder_core::lease::LeaseChange;
+use solder_core::raft::WriteTicket;
+use solder_core::replica::TransferDone;
+use solder_core::store::{Lease, StoreError, Usage};
+use solder_core::wal::WalError;
+
+use super::oneshot::Deliver;
+use super::pins::HistoryPin;
+use super::token_feed::TokenRow;
+use super::watch_feed::{EventBatch, ScanResult};
+
+pub(crate) enum ThreadReport {
+    /// The WAL has synced all entries up to this ticket. `took` is `None` if that needed no sync.
+    Persisted {
+        ticket: WriteTicket,
+        took: Option<Duration>,
+    },
+    /// Whether the WAL has enough free disk space.
+    WalSpace(bool),
+    /// Whether the store can apply more entries. False while pending changes are at their limit.
+    StoreSpace(bool),
+    /// Whether the database has enough free space for the maximum amount of pending changes.
+    DatabaseSpace(bool),
+    Applied(Box<AppliedReport>),
+    Transfer(TransferDone),
+    /// There is not enough space for the store that the leader is sending. Holds the error. The
+    /// transfer is retried.
+    TransferDiskFull(String),
+    /// A slice of history, for watchers that are behind.
+    Scanned(ScanResult),
+    /// Query results that are ready for delivery to tasks on the main thread.
+    QueryResults(Vec<Arc<dyn Deliver>>),
+    /// The database has all entries up to `index`. `took` is the duration of the transaction, if
+    /// there was one.
+    Flushed {
+        index: Index,
+        usage: Usage,
+        /// What is still to be written.
+        pending_bytes: u64,
+        took: Option<Duration>,
+    },
+    Failed(ThreadError),
+}
+
+/// A failure of a worker thread. It stops the member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ThreadError {
+    #[error(transparent)]
+    Store(StoreError),
+    #[error(transparent)]
+    Wal(WalError),
+    #[error("the {thread} thread has panicked: this is a bug")]
+    Panicked { thread: &'static str },
+}
+
+/// An applied compaction.
+pub(crate) struct Compaction {
+    pub(crate) entry: EntryId,
+    /// The checksum of everything that was applied up to `entry`.
+    pub(crate) hash: u32,
+    /// The compacted revision.
+    pub(crate) revision: Revision,
+}
+
+pub(crate) struct AppliedReport {
+    pub(crate) index: Index,
+    pub(crate) outcomes: Vec<(ProposalId, Outcome)>,
+    /// Keeps the history that the outcomes refer to readable, if there is any.
+    pub(crate) pin: Option<HistoryPin>,
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) pending_bytes: u64,
+    /// When the first of these entries was handed to the store.
+    pub(crate) queued_at: Instant,
+    /// How long applying took, and for how many entries.
+    pub(crate) took: Duration,
+    pub(crate) entries: u64,
+    /// Changes of leases by these entries.
+    pub(crate) leases: Vec<LeaseChange>,
+    /// All leases, if the whole store was replaced.
+    pub(crate) all_leases: Option<Vec<(LeaseId, Lease)>>,
+    pub(crate) compactions: Vec<Compaction>,
+    /// The changes that watchers are interested in.
+    pub(crate) watch_events: EventBatch,
+    /// All alarms, if they may have changed.
+    pub(crate) alarms: Option<Vec<(NodeId, AlarmKind)>>,
+    /// All rows of members, if they may have changed.
+    pub(crate) members: Option<Vec<(NodeId, Bytes)>>,
+    /// All access tokens, if they may have changed.
+    pub(crate) tokens: Option<Vec<TokenRow>>,
+}
+
+#[derive(Default)]
+pub(crate) struct ReportInbox {
+    state: Mutex<InboxState>,
+}
+
+#[derive(Default)]
+struct InboxState {
+    reports: Vec<ThreadReport>,
+    waker: Option<Waker>,
+}
+
+impl ReportInbox {
+    pub(crate) fn send(&self, report: ThreadReport) {
+        let mut state = self.lock();
+        state.reports.push(report);
+        if state.reports.len() == 1
+            && let Some(waker) = state.waker.clone()
+        {
+            drop(state);
+            waker.wake();
+        }
+    }
+
+    /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when
+    /// there are more.
+    pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
+        debug_assert!(into.is_empty(), "earlier reports were not handled");
+        let mut state = self.lock();
+        mem::swap(&mut state.reports, into);
+        match &state.waker {
+            Some(current) if current.will_wake(waker) => {}
+            _ => state.waker = Some(waker.clone()),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, InboxState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

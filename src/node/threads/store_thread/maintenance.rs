@@ -1,0 +1,114 @@
+//! Maintains the database file: starts flushes and defragmentation on the flush thread, handles
+//! their results, and checks for free disk space.
+
+use std::time::{Duration, Instant};
+
+use solder_base::types::Error;
+use solder_core::store::{DefragmentReport, Defragmented, FlushReport, StoreError};
+
+use super::{SPACE_CHECK_INTERVAL, StoreThread};
+use crate::threads::defragment::{DefragmentError, DefragmentReply};
+use crate::threads::reports::ThreadReport;
+
+impl StoreThread {
+    pub(super) fn start_flush(&mut self) {
+        if self.defragment.is_due() {
+            self.start_defragment();
+        }
+        self.flush.start(&mut self.store, self.durable, Instant::now());
+    }
+
+    pub(super) fn flush_done(&mut self, result: Result<FlushReport, StoreError>, took: Duration) {
+        match self.flush.on_flush_done(&mut self.store, result, took, Instant::now()) {
+            Ok(true) => self.report_flushed(Some(took)),
+            // The disk is full, and the scheduler retries the flush.
+            Ok(false) => self.inbox.send(ThreadReport::DatabaseSpace(false)),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    pub(super) fn request_defragment(&mut self, reply: DefragmentReply) {
+        self.defragment.add(reply, self.store.compacted());
+        if self.waits_for_removal() {
+            self.flush.flush_all();
+        }
+    }
+
+    /// Returns whether defragmentation should wait until compacted history is removed, because the
+    /// copy would otherwise keep it. It does not wait if a pin or a full disk blocks the removal,
+    /// as these can last a long time.
+    fn waits_for_removal(&self) -> bool {
+        // The removal needs a flush, and a flush needs the WAL to have synced the applied entries.
+        let wal_is_full =
+            self.space_check_at.is_some() && self.durable < self.store.applied().index;
+        let is_progressing =
+            self.store.is_gc_pending() && !self.flush.is_disk_full() && !wal_is_full;
+        is_progressing && !self.store.is_gc_done(self.defragment.compacted)
+    }
+
+    fn start_defragment(&mut self) {
+        if self.store.receive_mark().is_some() {
+            self.defragment.complete(&Err(Error::NotReady.into()), &mut self.queries.results);
+            return;
+        }
+        // If a flush is under way, this is called again when it ends.
+        self.defragment.is_running =
+            !self.waits_for_removal() && self.flush.start_defragment(&mut self.store);
+    }
+
+    pub(super) fn defragment_done(&mut self, result: Result<DefragmentReport, StoreError>) {
+        self.defragment.is_running = false;
+        let outcome = match self.flush.defragment_done(&mut self.store, result) {
+            Ok(Defragmented { before, after }) => {
+                let (before, after) = (before.file_bytes, after.file_bytes);
+                log::info!("defragmented the database from {before} to {after} bytes");
+                if !self.store.is_gc_done(self.defragment.compacted) {
+                    log::warn!(
+                        "the database still contains compacted history, because a client or peer was reading \
+                         it, or there was too little free space to delete it. Running `solder defrag` later \
+                         may free more space"
+                    );
+                }
+                Ok(())
+            }
+            Err(StoreError::Full { what }) => Err(DefragmentError::DiskFull { what }),
+            Err(error) => return self.fail(error),
+        };
+        self.defragment.complete(&outcome, &mut self.queries.results);
+        self.report_flushed(None);
+    }
+
+    fn report_flushed(&mut self, took: Option<Duration>) {
+        let (index, usage) = (self.store.flushed().index, self.store.usage());
+        let pending_bytes = self.store.pending_bytes();
+        self.inbox.send(ThreadReport::Flushed { index, usage, pending_bytes, took });
+        self.check_space();
+    }
+
+    /// Rechecks a full disk periodically. Puts are rejected while it is full, so no flush would
+    /// notice new free space.
+    pub(super) fn recheck_space(&mut self) {
+        let is_due = self.space_check_at.is_some_and(|at| Instant::now() >= at);
+        if is_due && !self.flush.is_running() {
+            self.check_space();
+        }
+    }
+
+    /// Checks and reports whether the database has enough free space. Pages freed by compaction
+    /// count as free.
+    pub(super) fn check_space(&mut self) {
+        match self.store.reserve_space_for(2 * self.options.pending_bytes_max) {
+            Ok(()) => {
+                self.space_check_at = None;
+                self.inbox.send(ThreadReport::DatabaseSpace(true));
+            }
+            Err(StoreError::Full { what }) => {
+                if self.space_check_at.replace(Instant::now() + SPACE_CHECK_INTERVAL).is_none() {
+                    log::warn!("{what}");
+                }
+                self.inbox.send(ThreadReport::DatabaseSpace(false));
+            }
+            Err(error) => self.fail(error),
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Reads watch events on the store thread. Each applied batch is reported together with the events
+//! that are being watched. The watch hub can also request a slice of history.
+//!
+//! A report includes only whole revisions. A revision with too many events is omitted, and the hub
+//! reads it from history in slices, as it does for slow watchers.
+//!
+//! The watchers themselves are tracked in `engine::watches`.
+//!
+//! The *hub* holds all watches on the main thread. Its `KeyInterest` says which keys are watched,
+//! and for which of them previous values are wanted. A `KeyRev` is a position in history: a
+//! revision (`main`) and a change within it (`sub`).
+
+use std::mem;
+
+use solder_base::types::{Error, KeyRev, Revision, is_private};
+use solder_core::store::{ReadError, RevRecord, SliceLimits, Store, StoreError};
+use solder_core::watch::{KeyInterest, Scan};
+
+use super::oneshot::{Deliver, Query};
+use super::reports::ThreadReport;
+use super::store_thread::StoreThread;
+use super::watch_pins::WatchPin;
+
+/// The limit on the events in one report. It matches the size of the hub's window. Watchers read
+/// the rest from history.
+const REPORT_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
+
+/// The size of a history slice. Like a range slice, it is small enough that applying entries never
+/// waits long for it.
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+
+/// One change, and the previous value if a watcher wants it and there was one.
+pub(crate) struct RawEvent {
+    pub(crate) record: RevRecord,
+    pub(crate) prev: Option<RevRecord>,
+}
+
+/// The watched events since the previous report.
+pub(crate) struct EventBatch {
+    pub(crate) events: Vec<RawEvent>,
+    /// `events` is complete up to this revision. Any later events must be read from history.
+    pub(crate) complete_to: Revision,
+}
+
+/// Tracks what is being watched, and the revision up to which events have been collected.
+pub(super) struct WatchFeed {
+    interest: KeyInterest,
+    complete_to: Revision,
+    events: Vec<RawEvent>,
+    bytes: u64,
+    /// Set if the collected events stop short of `complete_to`: the last revision whose events are
+    /// all included.
+    truncated_at: Option<Revision>,
+    pub(crate) pinned: Option<WatchPin>,
+}
+
+impl WatchFeed {
+    pub(super) fn new(store: &Store) -> WatchFeed {
+        let complete_to = store.revision();
+        WatchFeed {
+            interest: KeyInterest::default(),
+            complete_to,
+            events: Vec::new(),
+            bytes: 0,
+            truncated_at: None,
+            pinned: None,
+        }
+    }
+
+    /// Collects the events of what was applied. Also called before a compaction, which would remove
+    /// them.
+    pub(crate) fn collect_events(&mut self, store: &Store) -> Result<(), StoreError> {
+        let collected_to = mem::replace(&mut self.complete_to, store.revision());
+        // Once the limit is hit, collect nothing more until the next report. The hub reads the rest
+        // from history.
+        if collected_to == self.complete_to || self.truncated_at.is_some() {
+            return Ok(());
+        }
+        let limits =
+            SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
+        let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
+        let from = KeyRev { main: collected_to.next(), sub: 0 };
+        let (mut events, next) = match reader.read(from, limits) {
+            Ok(read) => read,
+            // After a transfer from another member the store is ahead of what was sent.
+            Err(ReadError::Refused(_)) => (Vec::new(), from),
+            Err(ReadError::Store(error)) => return Err(error),
+        };
+        // Reading stopped at `next`, possibly within a revision, so only the revisions before it
+        // are complete.
+        let upto = Revision(next.main.0 - 1);
+        events.truncate(events.partition_point(|event| event.record.rev.main <= upto));
+        self.bytes += events.iter().map(RawEvent::weight_bytes).sum::<u64>();
+        self.events.extend(events);
+        self.truncated_at = Some(upto).filter(|upto| *upto < self.complete_to);
+        Ok(())
+    }
+
+    /// The events since the last call.
+    pub(crate) fn take(&mut self) -> EventBatch {
+        self.bytes = 0;
+        let complete_to = self.truncated_at.take().unwrap_or(self.complete_to);
+        EventBatch { events: mem::take(&mut self.events), complete_to }
+    }
+}
+
+impl RawEvent {
+    pub(crate) fn weight_bytes(&self) -> u64 {
+        self.record.weight_bytes() + self.prev.as_ref().map_or(0, RevRecord::weight_bytes)
+    }
+}
+
+/// Reads history, filtered by what is being watched.
+struct HistoryReader<'a> {
+    store: &'a Store,
+    interest: &'a KeyInterest,
+    /// Also read compacted history that has not been removed yet.
+    include_compacted: bool,
+}
+
+impl HistoryReader<'_> {
+    /// Reads watched events and their previous values, starting at `from` and up to roughly
+    /// `limits`. Also returns the position at which to continue.
+    fn read(
+        &self,
+        from: KeyRev,
+        limits: SliceLimits,
+    ) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
+        let end = KeyRev { main: self.store.revision().next(), sub: 0 };
+        let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
+        let slice = if self.include_compacted {
+            self.store.history_pinned(from, range, limits)?
+        } else {
+            self.store.history(from, range, limits)?
+        };
+        let (mut events, mut bytes) = (Vec::with_capacity(slice.events.len()), 0);
+        // Private keys are hidden from clients, and only clients watch.
+        for record in slice.events.into_iter().filter(|record| !is_private(&record.key)) {
+            if bytes > 0 && bytes >= limits.bytes {
+                return Ok((events, record.rev));
+            }
+            let prev = self.prev(&record)?;
+            let event = RawEvent { record, prev };
+            bytes += event.weight_bytes();
+            events.push(event);
+        }
+        // A watcher that starts at a future revision gets no events before it.
+        Ok((events, slice.next.min(end)))
+    }
+
+    /// The value at the revision before, unless that is compacted, as in etcd.
+    fn prev(&self, record: &RevRecord) -> Result<Option<RevRecord>, StoreError> {
+        let is_new = !record.tombstone && record.version == 1;
+        if is_new || !self.interest.wants_prev(&record.key) {
+            return Ok(None);
+        }
+        let before = KeyRev::end_of(Revision(record.rev.main.0 - 1));
+        let prev = if self.include_compacted {
+            self.store.get_pinned(&record.key, before)
+        } else {
+            self.store.get(&record.key, before)
+        };
+        match prev {
+            Ok(prev) => Ok(prev),
+            Err(ReadError::Refused(Error::Compacted(_))) => Ok(None),
+            Err(ReadError::Refused(error)) => {
+                unreachable!("a look-up of {:?} was refused: {error}", record.key)
+            }
+            Err(ReadError::Store(error)) => Err(error),
+        }
+    }
+}
+
+/// Reads one slice of the remaining events for a watcher that has received only part of a revision.
+#[cfg(feature = "grpc")]
+pub(crate) fn read_remaining(
+    store: &Store,
+    interest: &KeyInterest,
+    from: KeyRev,
+) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
+    HistoryReader { store, interest, include_compacted: true }.read(from, SLICE_LIMITS)
+}
+
+/// A history scan requested by the hub. The result goes into the inbox, in order with the reports
+/// of applied entries.
+pub(crate) struct ScanQuery(pub(crate) Scan);
+
+/// The result of a scan: the events and the position at which to continue, or the compacted
+/// revision as an error.
+pub(crate) type ScanResult = Result<(Vec<RawEvent>, KeyRev), Revision>;
+
+impl Query for ScanQuery {
+    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Deliver>> {
+        if store_thread.store().receive_mark().is_some() {
+            // A transfer is replacing the store, so nothing can be read.
+            store_thread.defer_query(self);
+            return None;
+        }
+        let include_compacted = self.0.reads_pinned();
+        // `read` selects the events of this scan. `interest` selects those of all later reports.
+        let Scan { from, read, interest, compacted, pinned_from } = self.0;
+        store_thread.watch_feed.interest = interest;
+        store_thread.pin_needed_history(compacted, pinned_from, from.main);
+        let reader =
+            HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
+        match reader.read(from, SLICE_LIMITS) {
+            Ok(slice) => store_thread.report(ThreadReport::Scanned(Ok(slice))),
+            Err(ReadError::Refused(Error::Compacted(at))) => {
+                store_thread.report(ThreadReport::Scanned(Err(at)))
+            }
+            Err(ReadError::Refused(error)) => {
+                unreachable!("history from {from} was refused: {error}")
+            }
+            Err(ReadError::Store(error)) => store_thread.fail(error),
+        }
+        None
+    }
+
+    fn fail(self: Box<Self>, error: Error) {
+        unreachable!("a scan does not ask Raft, which refused: {error}")
+    }
+}
