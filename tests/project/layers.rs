@@ -11,35 +11,33 @@ use std::path::{Path, PathBuf};
 /// Files directly in the folder may import anything. Subfolders may import only what is listed
 /// here.
 const LAYERS: &[(&str, &[&[&str]])] = &[
-    (
-        "base",
-        &[
-            &["collections"],
-            &["types", "logging", "system", "input", "signal", "budget"],
-            &["tls", "dbus"],
-        ],
-    ),
+    ("base", &[&["types", "logging", "system", "input", "signal", "budget"], &["tls", "dbus"]]),
     ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
     (
         "core",
         &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]],
     ),
-    ("node", &[&["clock"], &["auth"], &["peer", "mdns"], &["member"], &["recipes"]]),
-    ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     (
-        "node/member",
+        "node",
         &[
+            &["clock"],
+            &["auth"],
+            &["peer", "mdns"],
             &["board"],
             &["threads"],
             &["engine"],
-            &["requests"],
-            &["trust"],
+            &["membership"],
+            &["health"],
+            &["certificates"],
             &["join"],
             &["access"],
-            &["startup"],
+            &["member"],
+            &["startup", "recipes"],
         ],
     ),
+    ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     ("edge", &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns"]]),
+    // `server/web` has only the files of the web UI, and no Rust code.
     ("server", &[&["http"], &["api"], &["config"], &["run"]]),
     (
         "server/api",
@@ -61,7 +59,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["devices"],
             &["monitoring"],
             &["overview"],
-            &["page"],
+            &["web_ui"],
         ],
     ),
 ];
@@ -79,6 +77,26 @@ fn layers_import_only_what_is_below_them() {
         violations.extend(upward.map(|(from, to)| format!("src/{folder}/{from} imports {to}")));
     }
     assert!(violations.is_empty(), "move these down a layer, or pass them in: {violations:#?}");
+}
+
+/// `cli` is not in `LAYERS`, because its modules import each other through aliases in `lib.rs`.
+#[test]
+fn cli_output_does_not_import_commands() {
+    let root = fs::read_to_string(src().join("cli/lib.rs")).expect("the crate root is readable");
+    let mut forbidden = vec!["commands".to_owned()];
+    for mut path in imports(&root.replace("self::", "crate::"), &module(&src().join("cli/lib.rs")))
+    {
+        if path.get(1).is_some_and(|name| name == "commands") {
+            forbidden.extend(path.pop());
+        }
+    }
+
+    let mut edges = edges("cli");
+    edges.retain(|(from, _)| from == "output");
+    assert!(!edges.is_empty(), "found no imports in src/cli/output");
+
+    edges.retain(|(_, to)| forbidden.contains(to));
+    assert!(edges.is_empty(), "move these out of src/cli/commands, or pass them in: {edges:#?}");
 }
 
 #[test]

@@ -5,17 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::{
-    AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
+    AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, ReservePurpose, Revision, TxnOp,
+    TxnRequest,
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
-use solder_control::device::ReservePurpose;
 use solder_core::store::RevRecord;
 
-use super::engine::core::Core;
-use super::requests::hidden_keys::expect_txn;
-use super::requests::identity::names;
 use super::{Member, OwnLease, WatchId, WatchStream, changes_after};
+use crate::engine::internal_keys::expect_txn;
 
 /// The id of the single watch on a stream returned by `Cluster::follow`.
 const WATCH_ID: WatchId = WatchId(0);
@@ -31,6 +29,15 @@ pub struct Committed {
     pub succeeded: bool,
 }
 
+/// A member that has run at least once.
+#[derive(Clone, Debug)]
+pub struct StartedMember {
+    pub id: NodeId,
+    pub name: String,
+    /// The random ID of its data directory.
+    pub incarnation: u64,
+}
+
 impl Cluster {
     pub fn new(member: &Member) -> Cluster {
         Cluster(member.clone())
@@ -42,40 +49,40 @@ impl Cluster {
 
     /// A counter that increases each time this member starts.
     pub fn start_number(&self) -> u64 {
-        self.0.engine.identity.starts.last().number
+        self.0.engine.identity().starts.last().number
     }
 
     /// The random ID of this member's data directory.
     pub fn incarnation(&self) -> u64 {
-        self.0.engine.identity.incarnation
+        self.0.engine.identity().incarnation
     }
 
     /// Returns whether all device state saved from this data directory carries its incarnation.
     pub fn has_always_stamped(&self) -> bool {
-        self.0.engine.identity.has_always_stamped
+        self.0.engine.identity().has_always_stamped
     }
 
-    /// The ID, name and incarnation of each member that has started in this cluster.
-    pub fn started_members(&self) -> Vec<(NodeId, String, u64)> {
-        self.0.engine.with_core(|core| {
-            let rows =
-                core.membership().members().filter_map(|id| Some((id, core.member_table.row(id)?)));
-            let started = rows.filter(|(_, row)| row.has_served());
-            started.map(|(id, row)| (id, row.name.clone(), row.incarnation)).collect()
-        })
+    /// The members that have started in this cluster.
+    pub fn started_members(&self) -> Vec<StartedMember> {
+        let table = self.0.engine.member_table();
+        let started = |id| {
+            let row = table.row(id).filter(|row| row.has_served())?;
+            Some(StartedMember { id, name: row.name.clone(), incarnation: row.incarnation })
+        };
+        self.0.engine.membership().members().filter_map(started).collect()
     }
 
     /// Waits, with a timeout, until other members can find this member in `started_members`.
     pub async fn wait_listed_as_started(&self) {
-        let is_listed =
-            |core: &mut Core| core.member_table.row(core.id()).is_some_and(|row| row.has_served());
         let engine = &self.0.engine;
-        if engine.with_core(|core| is_listed(core) || core.membership().members().eq([core.id()])) {
+        let is_listed =
+            || engine.member_table().row(engine.id()).is_some_and(|row| row.has_served());
+        if is_listed() || engine.is_alone() {
             return;
         }
 
         // The engine would propose this only at its next tick, which also retries after a failure.
-        if let Some(update) = engine.with_core(|core| core.next_member_update()) {
+        if let Some(update) = engine.next_member_update() {
             let _ = engine.propose(&update).await;
         }
         engine.wait_with_timeout(engine.request_timeout(), is_listed).await;
@@ -89,7 +96,7 @@ impl Cluster {
     /// `startup::board_name`.
     pub fn host_alias(&self) -> Option<String> {
         let before = self.0.engine.saved_identity(|identity| identity.host_name.clone())?;
-        self.0.engine.options.host_name.clone().filter(|now| *now != before)
+        self.0.engine.options().naming.host_name.clone().filter(|now| *now != before)
     }
 
     /// The board's previous name, if its device keys may not have been moved to the new name yet.
@@ -117,8 +124,12 @@ impl Cluster {
 
     /// Waits until the members or their names differ from `known`. Checks once per tick.
     pub async fn members_changed(&self, known: &BTreeMap<NodeId, String>) {
-        let has_changed =
-            |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
+        let has_changed = || {
+            let table = self.0.engine.member_table();
+            let membership = self.0.engine.membership();
+            let current = membership.members().map(|id| (id, table.name(id)));
+            !current.eq(known.iter().map(|(id, name)| (*id, name.as_str())))
+        };
         self.0.engine.wait_on_ticks(has_changed).await;
     }
 
@@ -131,7 +142,7 @@ impl Cluster {
     /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader
     /// (`had_leader` is false).
     pub async fn wait_leader_changed(&self, had_leader: bool) {
-        self.0.engine.wait_until(|core| core.leader().is_some() != had_leader).await;
+        self.0.engine.wait_until(|| self.0.engine.has_leader() != had_leader).await;
     }
 
     pub fn is_current(&self) -> bool {
@@ -140,17 +151,17 @@ impl Cluster {
 
     /// Waits until `is_current` returns `wanted`.
     pub async fn wait_current(&self, wanted: bool) {
-        self.0.engine.wait_until(|core| core.is_current() == wanted).await;
+        self.0.engine.wait_until(|| self.is_current() == wanted).await;
     }
 
     /// The most severe alarm that this member has applied.
     pub fn alarm(&self) -> Option<AlarmKind> {
-        self.0.engine.with_core(|core| core.worst_alarm())
+        self.0.engine.worst_alarm()
     }
 
     /// Waits until `alarm` differs from `known`.
     pub async fn alarm_changed(&self, known: Option<AlarmKind>) {
-        self.0.engine.wait_until(|core| core.worst_alarm() != known).await;
+        self.0.engine.wait_until(|| self.alarm() != known).await;
     }
 
     pub fn report(&self, condition: Condition) {
@@ -166,12 +177,12 @@ impl Cluster {
     }
 
     pub async fn read_hidden(&self, range: KeyRange) -> Result<Vec<RevRecord>, Error> {
-        self.0.read_hidden(range).await
+        self.0.engine.read_hidden(range).await
     }
 
     /// Applies the operations atomically. They may change keys that are hidden from clients.
     pub async fn write_hidden(&self, operations: Vec<TxnOp>) -> Result<(), Error> {
-        self.0.internal_txn(Vec::new(), operations).await.map(drop)
+        self.0.engine.internal_write(operations).await
     }
 
     pub async fn wait_replayed(&self) {
@@ -233,7 +244,7 @@ impl Cluster {
 
     /// Asks the leader whether a lease has at least a second left.
     pub async fn is_lease_alive(&self, lease: LeaseId) -> Result<bool, Error> {
-        Ok(self.0.leases().remaining_s(lease).await? > 0)
+        Ok(self.0.engine.lease_remaining_s(lease).await? > 0)
     }
 
     /// Renews a lease, or grants a new one.

@@ -1,95 +1,147 @@
-//! A running cluster member: connects the `replica` state machine to the WAL, the store, the clock
-//! and watchers.
+//! `Member`, the handle to a running cluster member. It combines the engine with the modules around
+//! it, and serves the requests of clients.
 //!
-//! ```text
-//!    main thread                                      wal thread      append, sync
-//!   +------------------------------------------+ ---> store thread    apply, read
-//!   | API   --> Member --> engine --> Replica  |      flush thread    LMDB
-//!   |             ^          |  lessor, hub    | <--- reports from all threads, in one inbox
-//!   +-------------|----------+-----------------+
-//!                responses
-//! ```
+//! `Member` itself has the KV and watch calls and the member's identity. Every other call belongs
+//! to one area, such as `member.auth()`. `start` shows how the parts are connected.
 //!
-//! | layer, from the top | contents |
-//! |---|---|
-//! | `startup` | opening a data directory; offline restore, defragment and force-new-cluster |
-//! | `access` | access tokens for other machines and phones |
-//! | `join` | how boards become members, and how members find each other |
-//! | `trust` | the CA key, key renewal, HTTPS certificates |
-//! | `requests` | handlers for requests from clients and other members |
-//! | `engine` | the main thread's event loop and the member's state |
-//! | `threads` | the WAL, store and flush threads, and the jobs and reports they exchange with the engine |
-//! | `board` | this board's options, data directory, hardware id and addresses |
-//!
-//! A layer imports only those below it: see `tests/project/layers.rs`.
-//!
-//! Invariants:
-//!
-//! - A write is acknowledged only after the WAL has synced it. After a failed sync, nothing is
-//!   acknowledged.
-//! - The main thread does not wait for the disk.
-//! - `Options` bounds memory use, regardless of what clients do.
-//!
-//! Sockets, HTTP and permission checks live in other modules.
+//! Sockets, HTTP and permission checks live in other crates.
 
-mod access;
-mod board;
+mod auto_compaction;
+mod client_urls;
 mod cluster;
-mod engine;
-pub mod join;
+mod compactor;
+mod hidden_keys;
+mod identity;
+mod kv;
+mod leases;
+mod local_reads;
+mod maintenance;
 mod own_lease;
-mod requests;
-mod startup;
-mod threads;
-mod trust;
+mod role_times;
+mod start;
+
+use std::cell::Cell;
+use std::rc::Rc;
 
 pub use solder_base::types::ClusterRow as ClusterSettings;
 pub use solder_core::snapshot::SnapshotScope;
 
-pub use self::access::tokens::{AccessTokenInfo, AccessUrl, NewAccessToken};
-pub use self::board::addresses::*;
-pub use self::board::data_dir::{
-    DataDir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name, tls_dir,
-};
-pub use self::board::hardware::Hardware;
-pub use self::board::open_error::OpenError;
-pub use self::board::options::*;
-pub use self::board::secret::random_secret;
-pub use self::board::{file, swap};
-pub use self::cluster::{Cluster, Committed};
-pub use self::engine::client_urls::client_urls;
-pub use self::engine::core::PING_INTERVAL;
-pub use self::engine::core::trace::Trace;
-pub use self::engine::event_loop::FatalError;
-pub use self::engine::handle::{Applied, Header, Member, MemberInfo};
-pub use self::engine::logins::Login;
-pub use self::engine::metrics::{DiskLatency, MemberMetrics};
-pub use self::engine::opened::OpenedMember;
-pub use self::engine::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
-pub use self::join::cluster::invitations::{InvitationInfo, InvitationOptions, NewInvitation};
-pub use self::join::cluster::tokens::JoinRole;
+pub use self::client_urls::client_urls;
+pub use self::cluster::{Cluster, Committed, StartedMember};
+pub use self::kv::Header;
+pub use self::leases::{LeaseHandle, TimeToLive};
+pub use self::local_reads::{changes_after, into_events};
+pub use self::maintenance::{MaintenanceHandle, SnapshotReader, Status};
 pub use self::own_lease::{LeaseOutcome, OwnLease};
-pub use self::requests::console::{
-    SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console,
+use crate::access::Access;
+use crate::certificates::Certificates;
+use crate::engine::Engine;
+pub use crate::engine::member_table::MemberInfo;
+pub use crate::engine::opened::OpenedMember;
+pub use crate::engine::{
+    Applied, DiskLatency, FatalError, MemberMetrics, PING_INTERVAL, RangeReader, SharedEvent,
+    Trace, WatchEvent, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
 };
-pub use self::requests::health::DiskUsage;
-pub use self::requests::leases::TimeToLive;
-pub use self::requests::local_reads::{changes_after, into_events};
-pub use self::requests::maintenance::{SnapshotReader, Status};
-pub use self::requests::members::is_peer_url;
-pub use self::requests::range::RangeReader;
-pub use self::requests::settings::{ClusterSettingsChange, MemberRole};
-pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
-pub use self::startup::bootstrap::{check_founding, find_own_member};
-pub use self::startup::cluster_identity::{BackupRelation, ClusterSummary};
-pub use self::startup::defragment::defragment;
-pub use self::startup::force_new_cluster::recover;
-pub use self::startup::inherited::{InheritedTokens, Predecessor};
-pub use self::startup::open::open;
-#[cfg(feature = "testing")]
-pub use self::startup::open::open_on;
-pub use self::startup::restore::{RestoreConfig, restore};
-pub use self::startup::unused_store::{StoreUse, find_store_use};
-pub use self::threads::liveness::Liveness;
-pub use self::trust::InviteError;
+use crate::health::Health;
+use crate::join::Joining;
+pub use crate::membership::{ClusterSettingsChange, MemberRole, MembershipHandle, is_peer_url};
 pub use crate::peer::{CaBackup, PeerMetrics};
+pub use crate::threads::defragment::DefragmentError;
+pub use crate::threads::liveness::Liveness;
+
+/// A handle to a running member. It is cheap to clone and cannot leave the main thread.
+#[derive(Clone)]
+pub struct Member {
+    engine: Rc<Engine>,
+    modules: Rc<Modules>,
+    /// The auth revision at which the client's writes through this handle were authorized. `None`
+    /// for the cluster's internal handles.
+    auth_revision: Cell<Option<u64>>,
+}
+
+/// The modules around the engine. Each uses only the engine and the modules listed before it.
+struct Modules {
+    health: Rc<Health>,
+    certificates: Rc<Certificates>,
+    joining: Rc<Joining>,
+    access: Access,
+}
+
+impl Member {
+    /// Users, logins and access tokens.
+    pub fn auth(&self) -> &Access {
+        &self.modules.access
+    }
+
+    /// This member's keys and certificates, and the cluster's CA.
+    pub fn certificates(&self) -> &Certificates {
+        &self.modules.certificates
+    }
+
+    /// Metrics, and the conditions (problems) of this member and its cluster.
+    pub fn health(&self) -> &Health {
+        &self.modules.health
+    }
+
+    /// Invitations, and how boards found a cluster, join it, move and replace each other.
+    pub fn joining(&self) -> &Joining {
+        &self.modules.joining
+    }
+
+    /// The list of members, changes to it, and the cluster settings.
+    pub fn membership(&self) -> MembershipHandle<'_> {
+        MembershipHandle::new(&self.engine, self.auth_revision.get())
+    }
+
+    /// Lease requests.
+    pub fn leases(&self) -> LeaseHandle<'_> {
+        LeaseHandle { member: self }
+    }
+
+    /// Snapshots, defragmentation, alarms, hashes, status and leadership transfer.
+    pub fn maintenance(&self) -> MaintenanceHandle<'_> {
+        MaintenanceHandle { member: self }
+    }
+
+    /// A handle for one client's requests. Its writes are rejected until `authorize` is called.
+    pub fn for_client(&self) -> Member {
+        Member { auth_revision: Cell::new(Some(0)), ..self.clone() }
+    }
+
+    /// Allows this handle's writes while the auth revision equals `auth_revision`. `None` allows
+    /// them at any revision.
+    pub fn authorize(&self, auth_revision: Option<u64>) {
+        self.auth_revision.set(auth_revision);
+    }
+
+    /// Starts the trace of a request. Returns `None` if too many requests are being traced.
+    pub fn start_trace(&self) -> Option<Trace> {
+        Trace::start(&self.engine)
+    }
+
+    /// Runs `future` on this thread, with few wake-ups while the member is idle. Each poll of
+    /// `future` must poll the future that runs this member.
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.engine.block_on(future)
+    }
+
+    /// Waits until this member can serve.
+    pub async fn ready(&self) {
+        while self.read_barrier().await.is_err() {
+            self.engine.wait_for_leader().await;
+        }
+    }
+
+    /// Waits until all entries that were known to be committed before this member started are
+    /// applied. Reads wait for this automatically.
+    pub async fn wait_replayed(&self) {
+        self.engine.wait_replayed().await;
+    }
+
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending
+    /// changes to the database. The member's future then completes.
+    pub async fn stop(&self) {
+        self.auth().checkpoint_token_leases().await;
+        self.engine.stop().await;
+    }
+}

@@ -1,0 +1,193 @@
+//! Expires access tokens. A token ends at the earliest of these limits, and no correction of a
+//! clock moves any of them closer:
+//!
+//! | limit                       | checked by                      | does not count              |
+//! |-----------------------------|---------------------------------|-----------------------------|
+//! | its lease                   | the leader                      | time without a leader       |
+//! | an uptime                   | the issuing board               | anything after its reboot   |
+//! | its TTL since it was loaded | every board                     | time before a restart       |
+//! | a date                      | boards with a confirmed clock   | time before it has the date |
+//!
+//! A token gets its date from the first board that has a confirmed clock. Any board that finds a
+//! token expired deletes it. That needs a quorum, so the board first records the token on its disk:
+//!
+//! ```text
+//!   data-dir/tls/expired-tokens     the SHA-256 of one secret per line, in hexadecimal
+//! ```
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::time::Duration;
+
+use async_io::Timer;
+use solder_base::signal::within;
+use solder_base::system::{if_exists, write_atomic};
+use solder_base::types::{CompareValue, Error, from_hex, hex, scaled_timeout};
+
+use super::Access;
+use super::browser_login::delete_browser_ops;
+use super::token_cache::{BOARD_PREFIX, CachedToken};
+use crate::clock;
+use crate::engine::internal_keys::{compare, delete_key, put};
+use crate::threads::token_feed::ACCESS_PREFIX;
+
+const EXPIRED_FILE: &str = "expired-tokens";
+
+/// How often to check whether the clock has been confirmed, and to retry a failed write.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Followers wait a random time before they write, so that usually only one board does.
+const FOLLOWER_DELAY_MS: std::ops::Range<u64> = 500..3000;
+
+impl Access {
+    /// Background task that dates and deletes access tokens.
+    pub(super) async fn expire_tokens(&self) {
+        // These two steps block, so that they finish before the first request is served.
+        self.load_expired();
+        clock::confirm_locally();
+
+        loop {
+            self.waiters
+                .wait_until(|| {
+                    self.cache.borrow().tokens().iter().any(|(name, token)| expires(name, token))
+                })
+                .await;
+            let count = self.cache.borrow().tokens().len();
+
+            self.record_expired().await;
+            clock::confirm_with_backoff().await;
+            if let Err(error) = self.update_tokens().await {
+                log::debug!("cannot update the expiry of access tokens yet: {error}");
+            }
+            self.record_expired().await;
+
+            let pause = self
+                .expiring_tokens()
+                .iter()
+                .filter_map(|(_, token)| token.remaining())
+                .filter(|remaining| !remaining.is_zero())
+                .fold(scaled_timeout(CHECK_INTERVAL), Duration::min);
+            within(pause, self.waiters.wait_until(|| self.cache.borrow().tokens().len() != count))
+                .await;
+        }
+    }
+
+    fn expiring_tokens(&self) -> Vec<(String, CachedToken)> {
+        let cache = self.cache.borrow();
+        let expiring = cache.tokens().iter().filter(|(name, token)| expires(name, token));
+        expiring.map(|(name, token)| (name.clone(), token.clone())).collect()
+    }
+
+    /// Rejects the tokens with these hashes from now on. Returns whether any hash is new.
+    fn mark_expired(&self, hashes: Vec<[u8; 32]>) -> bool {
+        let has_changed = self.cache.borrow_mut().mark_expired(hashes);
+        if has_changed {
+            self.waiters.wake_all();
+        }
+        has_changed
+    }
+
+    fn load_expired(&self) {
+        let path = self.engine.tls_dir().join(EXPIRED_FILE);
+        match if_exists(fs::read_to_string(&path)) {
+            Ok(text) => {
+                let hashes = text.unwrap_or_default().lines().filter_map(from_hex).collect();
+                self.mark_expired(hashes);
+            }
+            Err(error) => log::warn!("cannot read {}: {error}", path.display()),
+        }
+    }
+
+    /// Makes the expiry of tokens final on this board, whatever its clock shows later.
+    async fn record_expired(&self) {
+        let tokens = self.expiring_tokens().into_iter().map(|(_, token)| token);
+        let hashes =
+            tokens.filter(CachedToken::is_expired).map(|token| token.access.hash).collect();
+        if !self.mark_expired(hashes) {
+            return;
+        }
+
+        let text: String = self.cache.borrow().expired().map(|hash| hex(hash) + "\n").collect();
+        let dir = self.engine.tls_dir();
+        let saved = smol::unblock(move || {
+            DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+            write_atomic(&dir.join(EXPIRED_FILE), &text)
+        });
+        if let Err(error) = saved.await {
+            log::warn!("cannot save the list of expired access tokens: {error}");
+        }
+    }
+
+    async fn update_tokens(&self) -> Result<(), Error> {
+        let has_work = self
+            .expiring_tokens()
+            .iter()
+            .any(|(_, token)| token.is_expired() || token.needs_date());
+        if !has_work || !self.engine.has_leader() {
+            return Ok(());
+        }
+        if !self.engine.is_leader() {
+            Timer::after(Duration::from_millis(fastrand::u64(FOLLOWER_DELAY_MS))).await;
+        }
+
+        // Deletions come first, because a full store rejects the other writes.
+        for (name, token) in self.expiring_tokens() {
+            if token.is_expired() {
+                self.delete_expired(&name, token).await?;
+            }
+        }
+        for (name, token) in self.expiring_tokens() {
+            if token.needs_date() {
+                self.store_date(&name, token).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_expired(&self, name: &str, token: CachedToken) -> Result<(), Error> {
+        // The name may belong to a new token by now.
+        let key = format!("{ACCESS_PREFIX}{name}");
+        let unchanged = compare(&key, CompareValue::Value(token.stored));
+        let code_lease = self.code_lease(name);
+        let [browser, code] = delete_browser_ops(name);
+
+        if self.engine.internal_txn(vec![unchanged], vec![delete_key(&key), browser, code]).await? {
+            self.discard_lease(token.lease).await;
+            self.discard_lease(code_lease).await;
+            log::info!("the access token {name} has expired");
+        }
+        Ok(())
+    }
+
+    async fn store_date(&self, name: &str, token: CachedToken) -> Result<(), Error> {
+        let remaining_s = match token.record.exact_deadline() {
+            Some(deadline) => deadline.saturating_sub(clock::uptime()).as_secs(),
+            None => self.token_remaining_s(&token).await?.try_into().unwrap_or(0),
+        };
+        if remaining_s == 0 || token.is_expired() {
+            return Ok(());
+        }
+
+        // The remaining time is rounded down.
+        let value = token.record.with_date(Duration::from_secs(remaining_s + 1)).encode();
+        let key = format!("{ACCESS_PREFIX}{name}");
+        let unchanged = compare(&key, CompareValue::Value(token.stored));
+        self.engine
+            .internal_txn(vec![unchanged], vec![put(key, value, token.lease)])
+            .await
+            .map(drop)
+    }
+
+    /// The time until the earliest limit of a token that has a lease.
+    pub(super) async fn token_remaining_s(&self, token: &CachedToken) -> Result<i64, Error> {
+        let lease_s = self.engine.lease_remaining_s(token.lease).await?;
+        let local_s =
+            token.remaining().and_then(|remaining| i64::try_from(remaining.as_secs()).ok());
+        Ok(local_s.map_or(lease_s, |local_s| local_s.min(lease_s)))
+    }
+}
+
+/// Returns whether this is a client's token with a limited lifetime.
+fn expires(name: &str, token: &CachedToken) -> bool {
+    !name.starts_with(BOARD_PREFIX) && !token.lease.is_none()
+}

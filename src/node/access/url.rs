@@ -1,0 +1,123 @@
+//! Parses the URL of an access token. `tokens` describes the format.
+
+use solder_base::types::from_hex;
+
+use super::BOARD_PREFIX;
+use crate::auth::{Credential, Secret};
+
+pub(super) const NAME_BYTES_MAX: usize = 64;
+
+/// What is wrong with a URL. The message also says how to get a valid URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid access token URL: {}. Copy the whole line that `solder access new NAME` prints",
+    self.reason()
+)]
+pub enum AccessUrlError {
+    Invitation,
+    NotHttps,
+    MissingFragment,
+    MissingPath,
+    IncompleteSecret,
+    IncompletePin,
+    MissingHostOrName,
+}
+
+impl AccessUrlError {
+    fn reason(&self) -> &'static str {
+        match self {
+            AccessUrlError::Invitation => "it is an invitation, which is for `sudo solder join`",
+            AccessUrlError::NotHttps => "it does not begin with https://",
+            AccessUrlError::MissingFragment => "the part from # on is missing",
+            AccessUrlError::MissingPath => "it does not contain /access/",
+            AccessUrlError::IncompleteSecret => "its secret is incomplete",
+            AccessUrlError::IncompletePin => "its end is missing",
+            AccessUrlError::MissingHostOrName => "the host or the token name is missing",
+        }
+    }
+}
+
+/// The parts of an access token's URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessUrl {
+    /// `host:port` of boards.
+    pub hosts: Vec<String>,
+    pub credential: Credential,
+    pub pin: [u8; 32],
+}
+
+impl AccessUrl {
+    pub fn parse(text: &str) -> Result<AccessUrl, AccessUrlError> {
+        let url = solder_base::input::clean_url(text);
+        if url.contains("/join/") {
+            return Err(AccessUrlError::Invitation);
+        }
+
+        let rest = url.strip_prefix("https://").ok_or(AccessUrlError::NotHttps)?;
+        let (location, secrets) = rest.split_once('#').ok_or(AccessUrlError::MissingFragment)?;
+        let (hosts, name) = location.split_once("/access/").ok_or(AccessUrlError::MissingPath)?;
+
+        let (secret, pin) = secrets.split_once('.').ok_or(AccessUrlError::IncompletePin)?;
+        let secret = from_hex(secret).ok_or(AccessUrlError::IncompleteSecret)?;
+        let pin = from_hex(pin).ok_or(AccessUrlError::IncompletePin)?;
+
+        let hosts: Vec<_> =
+            hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
+        if hosts.is_empty() || !is_valid_name(name.strip_prefix(BOARD_PREFIX).unwrap_or(name)) {
+            return Err(AccessUrlError::MissingHostOrName);
+        }
+
+        let credential = Credential { name: name.to_owned(), secret: Secret(secret) };
+        Ok(AccessUrl { hosts, credential, pin })
+    }
+}
+
+/// Restricts the name to characters that are safe in a URL, a bearer token and a key.
+pub(super) fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names() {
+        for good in ["laptop", "my.phone-2_b", &"a".repeat(64)] {
+            assert!(is_valid_name(good), "{good}");
+        }
+        for bad in ["", "a b", "a/b", "a:b", "läptop", &"a".repeat(65)] {
+            assert!(!is_valid_name(bad), "{bad}");
+        }
+    }
+
+    #[test]
+    fn urls_as_people_paste_them() {
+        let (secret, pin) = ("0f".repeat(16), "a0".repeat(32));
+        let url = format!("https://10.0.0.5:2379,[fd00::5]:2379/access/laptop#{secret}.{pin}");
+        let parsed = AccessUrl::parse(&url).expect("a good one");
+        assert_eq!(parsed.hosts, ["10.0.0.5:2379", "[fd00::5]:2379"]);
+        assert_eq!(
+            (parsed.credential.to_token(), parsed.pin),
+            (format!("laptop.{secret}"), [0xa0; 32])
+        );
+        for typed in [format!(" <{url}>\n"), url.replace('#', "%23"), format!("\"{url}\".")] {
+            assert_eq!(AccessUrl::parse(&typed), Ok(parsed.clone()), "{typed}");
+        }
+        for (typed, reason) in [
+            (url.replace("https", "http"), "https://"),
+            (url.split('#').next().unwrap_or_default().into(), "from # on"),
+            (url[..url.len() - 1].to_owned(), "end is missing"),
+            (url.replace("/access/", "/join/"), "invitation"),
+            (url.replace("laptop", ""), "token name is missing"),
+            ("laptop".into(), "https://"),
+        ] {
+            let error = AccessUrl::parse(&typed).expect_err(&typed).to_string();
+            assert!(
+                error.contains(reason) && error.contains("solder access new"),
+                "{typed}: {error}"
+            );
+        }
+    }
+}

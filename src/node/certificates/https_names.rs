@@ -1,0 +1,103 @@
+//! Chooses the names and addresses for a board's HTTPS certificate.
+//!
+//! Every version signs at most `NAMES_MAX` names, and limits a request and a certificate between
+//! two boards to 1 KiB each. A board that has more names leaves out the least useful names.
+
+use std::net::IpAddr;
+
+use rustls::pki_types::ServerName;
+
+use crate::board::addresses::distinct;
+use crate::peer::HttpsCertRequest;
+
+/// The loopback names, which every certificate includes.
+const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
+
+/// What remains of a frame for the names in a request, next to the key and the time.
+const REQUEST_NAME_BYTES_MAX: usize = 900;
+
+/// What remains of a frame for the names in a certificate, next to the other fields.
+const CERTIFICATE_NAME_BYTES_MAX: usize = 500;
+
+/// Returns the valid names, the most useful first. `addresses` must be in that order too.
+pub(super) fn by_usefulness(host: &str, member: &str, addresses: &[IpAddr]) -> Vec<String> {
+    let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
+    let mut addresses = addresses.iter().map(IpAddr::to_string);
+
+    let mut names = vec![short(host), format!("{}.local", short(host))];
+    names.extend(addresses.next());
+    names.extend(LOOPBACK_NAMES.map(str::to_owned));
+    names.extend([host.to_ascii_lowercase(), short(member), format!("{}.local", short(member))]);
+    names.extend(addresses);
+
+    let mut names =
+        distinct(names.into_iter().filter(|name| ServerName::try_from(name.as_str()).is_ok()));
+    names.truncate(HttpsCertRequest::NAMES_MAX);
+    names
+}
+
+/// Keeps the names for which another board can receive the request and return the certificate.
+pub(super) fn fit_into_frame(names: Vec<String>) -> Vec<String> {
+    let mut request_bytes = 0;
+    // The first name is also the certificate's subject.
+    let mut certificate_bytes = names.first().map_or(0, String::len);
+
+    let mut kept = Vec::new();
+    for name in names {
+        // Both encodings put up to two bytes before a name of this length.
+        let in_request = 2 + name.len();
+        let in_certificate = 2 + match name.parse() {
+            Ok(IpAddr::V4(_)) => 4,
+            Ok(IpAddr::V6(_)) => 16,
+            Err(_) => name.len(),
+        };
+        if request_bytes + in_request <= REQUEST_NAME_BYTES_MAX
+            && certificate_bytes + in_certificate <= CERTIFICATE_NAME_BYTES_MAX
+        {
+            request_bytes += in_request;
+            certificate_bytes += in_certificate;
+            kept.push(name);
+        }
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::{Frame, HttpsIdentity, TlsIdentity};
+
+    /// The limit in all released versions.
+    const FRAME_BYTES_MAX: u32 = 1024;
+
+    /// Dates after 2049 have a longer encoding.
+    const NOW_S: u64 = 3_000_000_000;
+
+    #[test]
+    fn any_version_can_sign_the_chosen_names() {
+        let dir = tempfile::TempDir::new().unwrap();
+        let mut voter = TlsIdentity::open_or_create(dir.path()).unwrap();
+        voter.found_cluster().unwrap();
+        let https = HttpsIdentity::open(dir.path()).unwrap();
+
+        for prefix in ["192.168.100.", "fd00::", "fd00:1111:2222:3333:4444:5555:6666:7"] {
+            let addresses: Vec<IpAddr> =
+                (100..200).map(|n| format!("{prefix}{n}").parse().unwrap()).collect();
+            for length in 1..=60 {
+                let host = format!("{}.lan", "h".repeat(length));
+                let names = fit_into_frame(by_usefulness(&host, &"m".repeat(length), &addresses));
+                for needed in
+                    [host, addresses[0].to_string(), addresses[1].to_string(), "localhost".into()]
+                {
+                    assert!(names.contains(&needed), "{needed} is not in {names:?}");
+                }
+
+                let request = https.request(names, NOW_S);
+                let certificate = voter.issue_https_certificate(&request).unwrap();
+                for frame in [Frame::CertifyListener(request), Frame::Certificate(certificate)] {
+                    frame.encode(&mut Vec::new(), FRAME_BYTES_MAX).unwrap();
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! Renewal of this member's TLS key.
+//!
+//! ```text
+//!   a quorum responds  --> create a new key --> get it signed with the CA key, locally or by another voter
+//!                      --> it replaces the old key on disk; new connections use it from now on
+//!                      --> Identify: the member table has the new key, and the old one is revoked
+//! ```
+//!
+//! A renewal that is interrupted before the new key is installed changes nothing. After that point
+//! it always completes. A peer that does not know the new key yet accepts it because the old key
+//! signed it (`peer`), and `resume_renewal` retries until the member table is updated.
+//!
+//! To renew another member's key, a member writes an empty row under `renewal_key`. That member
+//! renews its key and deletes the row, or writes the reason for a failure into it. `Identify` is
+//! the command that stores a member's key hash and hardware id in the member table.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use async_io::Timer;
+use solder_base::types::{Bytes, Command, Error, Forming, LeaseId, NodeId, crash_point, hex};
+
+use super::{CertificateError, Certificates};
+use crate::engine::internal_keys::{delete_key, put};
+use crate::peer::{StagedKey, TlsIdentity};
+use crate::threads::token_feed::{ACCESS_PREFIX, TokenRow};
+
+/// The name prefix of key renewal requests, followed by the id of the member that must renew its
+/// key. The requests are stored among the access tokens because every member sees changes there
+/// immediately. Version 0.1 skips these rows.
+///
+/// ```text
+///   /_solder/access/~renew.8e9e05c52164694d      empty, or why that member has not renewed its key
+/// ```
+const RENEWAL_PREFIX: &str = "~renew.";
+
+/// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Why a member's key was not renewed.
+#[derive(Debug, thiserror::Error)]
+pub enum RenewalError {
+    #[error(
+        "this member has no key to renew. Either its peers do not use TLS, or it uses \
+         --peer-cert-file and --peer-key-file. You can replace those files while the member runs"
+    )]
+    NoKey,
+    #[error("the cluster is still forming. Renew keys after all its boards have joined")]
+    StillForming,
+    /// The other member has failed, and has sent this reason.
+    #[error("{0}")]
+    Remote(String),
+    #[error(
+        "{name} did not renew its key within {} s. The board is offline, is unreachable, or runs \
+         an older version. Run `solder member renew-key` on that board",
+        RENEWAL_TIMEOUT.as_secs()
+    )]
+    NoResponse { name: String },
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    /// A request to the cluster has failed.
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+/// A new key that is signed but not installed yet.
+struct CertifiedKey {
+    current: TlsIdentity,
+    next: StagedKey,
+    certificate: Bytes,
+}
+
+impl Certificates {
+    /// Makes a new key for this member. Returns its SHA-256 once the member table has it.
+    pub async fn renew_key(&self) -> Result<Bytes, RenewalError> {
+        let key_guard = self.lock_keys().await;
+        self.check_renewal()?;
+        // A member that was removed, or cannot reach the others, fails here, before anything has
+        // changed.
+        self.engine.read_barrier().await?;
+
+        let dir = self.engine.tls_dir();
+        let started = smol::unblock(move || {
+            TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard))
+        });
+        let ((current, next), key_guard) = started.await.map_err(CertificateError::Identity)?;
+        let CertifiedKey { mut current, next, certificate } =
+            self.certify_key(current, next).await?;
+
+        // The thread finishes even if the client disconnects.
+        let renewed = self.renewed_tls.clone();
+        let saved = smol::unblock(move || {
+            current.finish_renewal(next, &certificate)?;
+            *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(current);
+            Ok::<_, CertificateError>(key_guard)
+        });
+        let _key_guard = saved.await?;
+
+        self.install_renewed_key();
+        self.publish_key().await?;
+        crash_point("renewal: told");
+        Ok(self.own_key().unwrap_or_default())
+    }
+
+    /// Asks the member `id` to renew its key, and returns the SHA-256 of the new key.
+    pub async fn renew_member_key(&self, id: NodeId) -> Result<Bytes, RenewalError> {
+        if id == self.engine.id() {
+            return self.renew_key().await;
+        }
+
+        let listed_key = || self.engine.member_table().row(id).map(|row| row.key.clone());
+        let before = listed_key().ok_or(Error::MemberNotFound)?;
+        let row = renewal_key(id);
+        self.engine.internal_write(vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
+
+        let refusal = || self.renewal_request(id).filter(|why| !why.is_empty());
+        let is_finished = || listed_key().as_ref() != Some(&before) || refusal().is_some();
+        self.engine.wait_with_timeout(RENEWAL_TIMEOUT, is_finished).await;
+        let key = listed_key();
+        let why = refusal();
+
+        // Delete the request, so that an offline member does not act on it when it returns much
+        // later.
+        self.engine.internal_write(vec![delete_key(&row)]).await?;
+        match (key, why) {
+            (Some(key), _) if key != before => Ok(key),
+            (_, Some(why)) => Err(RenewalError::Remote(String::from_utf8_lossy(&why).into_owned())),
+            _ => Err(RenewalError::NoResponse {
+                name: self.engine.member_table().name(id).to_owned(),
+            }),
+        }
+    }
+
+    /// Background task that renews the key when another member requests it.
+    pub(super) async fn renew_on_request(&self) {
+        let me = self.engine.id();
+        loop {
+            let is_requested = || self.renewal_request(me).is_some_and(|why| why.is_empty());
+            self.renewal_waiters.wait_until(is_requested).await;
+
+            let result = match self.renew_key().await {
+                Ok(_) => self.engine.internal_write(vec![delete_key(&renewal_key(me))]).await,
+                Err(error) => {
+                    let why = error.to_string();
+                    log::warn!("cannot renew this board's key as another board requested: {why}");
+                    let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
+                    self.engine.internal_write(vec![why]).await
+                }
+            };
+            if let Err(error) = result {
+                log::debug!("cannot report the result of the key renewal yet: {error}");
+                Timer::after(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Returns `Some` if `member` has been asked to renew its key. The value is empty, or says why
+    /// it has not renewed.
+    fn renewal_request(&self, member: NodeId) -> Option<Bytes> {
+        self.renewals.borrow().get(&member.to_string()).cloned()
+    }
+
+    fn check_renewal(&self) -> Result<(), RenewalError> {
+        if !self.has_certificate() {
+            return Err(RenewalError::NoKey);
+        }
+        if self.engine.cluster_settings().forming != Forming::Done {
+            return Err(RenewalError::StillForming);
+        }
+
+        // Only the kind of command matters for this check, so the key is empty.
+        let command = self.identify_command(Bytes::new());
+        let is_supported = self.engine.is_supported_by_all(&command);
+        if is_supported { Ok(()) } else { Err(Error::NotCapable.into()) }
+    }
+
+    /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
+    async fn certify_key(
+        &self,
+        current: TlsIdentity,
+        next: StagedKey,
+    ) -> Result<CertifiedKey, CertificateError> {
+        if !current.has_ca_key() {
+            let request =
+                self.engine.with_peers(|peers| peers.request_certificate(next.public_key()))?;
+            let certificate = request.await?;
+            return Ok(CertifiedKey { current, next, certificate });
+        }
+
+        let me = self.engine.id();
+        let signed = smol::unblock(move || {
+            let certificate = current.issue_certificate(&next.public_key(), me)?;
+            Ok(CertifiedKey { current, next, certificate })
+        });
+        signed.await
+    }
+
+    /// Finishes an interrupted renewal.
+    pub(super) async fn resume_renewal(&self) {
+        let Some(_key_guard) = self.key_lock.try_lock_arc() else { return };
+        self.install_renewed_key();
+        if self.engine.has_leader()
+            && let Err(error) = self.publish_key().await
+        {
+            log::debug!("cannot register this board's key with the cluster yet: {error}");
+        }
+    }
+
+    /// Puts this board's key into the member table.
+    async fn publish_key(&self) -> Result<(), Error> {
+        let me = self.engine.id();
+        let Some(key) = self.own_key() else { return Ok(()) };
+        let listed = self.engine.member_table().row(me).map(|row| row.key.clone());
+        let Some(old) = listed.filter(|listed| *listed != key) else { return Ok(()) };
+        self.engine.propose(&self.identify_command(key.clone())).await?;
+        let hash = hex(&key);
+        if old.is_empty() {
+            log::info!("this board's TLS key is registered with the cluster: SHA-256 {hash}")
+        } else {
+            log::info!("TLS key renewed, old key revoked: new SHA-256 {hash}")
+        }
+        Ok(())
+    }
+
+    /// Builds the command that registers `key`. If the member's row already has a key, its hardware ID
+    /// is kept as it is. An ID that was cleared because another board has the same one must not be
+    /// restored.
+    pub(crate) fn identify_command(&self, key: Bytes) -> Command {
+        let me = self.engine.id();
+        let stored =
+            self.engine.member_row(me).filter(|row| !row.key.is_empty()).map(|row| row.board);
+        let options = self.engine.options();
+        let detect =
+            || Some(options.hardware.fingerprint(options.membership.peer_network.as_ref()?.port()));
+        let board = stored.or_else(detect).unwrap_or_default();
+        Command::Identify { member: me, key, board }
+    }
+
+    /// Starts using a renewed key that another thread has written to disk.
+    fn install_renewed_key(&self) {
+        let renewed = self.renewed_tls.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(tls) = renewed {
+            self.set_board_tls(tls);
+        }
+    }
+
+    /// Returns the key hash that belongs in the member table, or `None` if this board has no
+    /// certified key.
+    fn own_key(&self) -> Option<Bytes> {
+        self.board_tls
+            .borrow()
+            .as_ref()
+            .filter(|tls| tls.has_certificate())
+            .map(TlsIdentity::key_hash)
+    }
+}
+
+fn renewal_key(member: NodeId) -> String {
+    format!("{ACCESS_PREFIX}{RENEWAL_PREFIX}{member}")
+}
+
+/// Picks the renewal requests from the rows under `ACCESS_PREFIX`, and returns them by member id.
+pub(super) fn read_requests(rows: &[TokenRow]) -> BTreeMap<String, Bytes> {
+    let requests = rows.iter().filter_map(|row| {
+        let member = row.name.strip_prefix(RENEWAL_PREFIX)?;
+        Some((member.to_owned(), row.value.clone()))
+    });
+    requests.collect()
+}

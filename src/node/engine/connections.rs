@@ -1,0 +1,57 @@
+//! Reports the state of the connections to the other members.
+
+use std::time::Duration;
+
+use solder_base::types::{NodeId, scaled_timeout};
+
+use super::Engine;
+use crate::peer::{PeerMetrics, PeerReachability, Peers};
+
+#[derive(Debug, thiserror::Error)]
+#[error("this member has no peers, or is stopping")]
+pub struct NoPeers;
+
+impl Engine {
+    /// Calls `action` with the peer connections.
+    pub(crate) fn with_peers<T>(&self, action: impl FnOnce(&Peers) -> T) -> Result<T, NoPeers> {
+        self.peers.borrow().as_ref().map(action).ok_or(NoPeers)
+    }
+
+    /// Has every other voter been connected for a while?
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.voters().into_iter().all(|id| id == self.id() || self.is_stably_connected(id))
+    }
+
+    /// Returns whether the connection to `id` has been up for etcd's health interval. A newer
+    /// connection may drop again.
+    pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {
+        const STEADY: Duration = Duration::from_secs(5);
+        let is_steady = |time: Duration| time >= scaled_timeout(STEADY);
+        self.peer_metrics()
+            .iter()
+            .any(|peer| peer.id == id && peer.active_for.is_some_and(is_steady))
+    }
+
+    /// Like `is_stably_connected`, but also counts a connection that was only just established.
+    pub(crate) fn is_reachable(&self, id: NodeId) -> bool {
+        self.reachable_peers().contains(&id)
+    }
+
+    /// The members that have an active connection with this member.
+    pub(crate) fn reachable_peers(&self) -> Vec<NodeId> {
+        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
+    }
+
+    pub(crate) fn peer_metrics(&self) -> Vec<PeerMetrics> {
+        self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::metrics)
+    }
+
+    pub(crate) fn peer_links(&self) -> Vec<PeerReachability> {
+        self.peers.borrow().as_ref().map_or_else(Vec::new, Peers::reachability)
+    }
+
+    /// Describes an unreachable peer: the address tried, the error and the duration.
+    pub(crate) fn describe_unreachable(&self, link: &PeerReachability) -> String {
+        self.core().describe_unreachable(link)
+    }
+}

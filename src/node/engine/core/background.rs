@@ -1,0 +1,96 @@
+//! The core's background work: lease expiry and catching up slow watchers. See also `alarms`.
+//!
+//! The *lessor* tracks leases, and expires them only while it is *promoted*, which it is on the
+//! leader. This file also records when each revision was created.
+
+use std::time::Instant;
+
+use solder_base::types::{Command, Outcome, Revision};
+use solder_core::replica::{Event, RequestResult};
+
+use super::{Core, RequestWaiter, command_name};
+use crate::engine::revision_times::Freshness;
+use crate::engine::{EngineRequest, Proposer};
+use crate::threads::oneshot::{ResultSlot, Slot};
+use crate::threads::store_thread::StoreJob;
+use crate::threads::watch_feed::ScanQuery;
+
+impl Core {
+    /// Keeps the lessor promoted while this member is a serving leader, and proposes its due
+    /// commands, such as revoking expired leases.
+    pub(super) fn drive_leases(&mut self) {
+        let term = self.leader_term();
+        // The lessor is promoted only after a linearizable read has confirmed this member's
+        // leadership.
+        if self.leases.set_leader_term(term) {
+            self.submit_read(RequestWaiter::LeaseBarrier);
+        }
+        for command in self.leases.due_commands() {
+            self.propose_lease(command, None);
+        }
+    }
+
+    pub(super) fn propose_lease(&mut self, command: Command, slot: Option<ResultSlot<()>>) {
+        assert!(
+            self.is_supported_by_all(&command),
+            "proposed {command:?}, which a member does not support"
+        );
+        let data = command.encode();
+        self.submit(RequestWaiter::Lease(command, slot), |request| Event::Propose {
+            request,
+            data,
+        });
+    }
+
+    pub(super) fn handle_lease_result(
+        &mut self,
+        command: &Command,
+        slot: Option<ResultSlot<()>>,
+        answer: RequestResult,
+    ) {
+        // The flag says whether the command reached the log. If it did, the lessor waits longer
+        // before it retries.
+        match &answer {
+            RequestResult::Refused(_) => self.leases.on_rejected(command, false),
+            RequestResult::Applied(Outcome::Rejected(_)) => self.leases.on_rejected(command, true),
+            _ => {}
+        }
+        let result = self.to_result(answer).map(drop);
+        slot.into_iter().for_each(|slot| slot.put(result.clone()));
+    }
+
+    pub(super) fn drive_watches(&mut self) {
+        if let Some(scan) = self.watches.turn(self.leases.now()) {
+            self.outbox.to_store.push(StoreJob::Query(Box::new(ScanQuery(scan))));
+        }
+    }
+
+    pub(super) fn record_revision_time(&mut self, now: Instant) {
+        let is_behind = self.leader().is_none()
+            || self.replica.node().is_catching_up()
+            || !self.storage.store_has_space
+            || self.storage.progress.applied.next() < self.storage.progress.replay_until;
+        let freshness = match () {
+            () if is_behind => Freshness::Behind,
+            () if self.is_leader() => Freshness::Leader,
+            () => Freshness::Follower,
+        };
+        self.storage.revision_times.tick(now, self.metrics.revision, freshness);
+    }
+
+    pub(crate) fn revision_time(&mut self, revision: Revision) -> Option<Instant> {
+        // The revision may be newer than the last tick.
+        self.record_revision_time(Instant::now());
+        self.storage.revision_times.time_of(revision)
+    }
+
+    /// Proposes a command for which no client waits.
+    pub(super) fn propose_internal(&mut self, command: &Command) {
+        assert!(
+            self.is_supported_by_all(command),
+            "proposed {command:?}, which a member does not support"
+        );
+        let proposer = Proposer::new(command_name(command), Slot::new());
+        self.handle_request(EngineRequest::Propose(command.encode(), proposer));
+    }
+}

@@ -1,0 +1,359 @@
+//! `Core`: the engine's state, and the work of one turn of the event loop. It feeds events to the
+//! replica, queues the replica's effects for the threads, and delivers its results to the waiting
+//! requests.
+//!
+//! This file is the outline of a turn. `requests` tracks the requests in progress, `storage`
+//! handles the threads' reports, and `peers` the events from peers. The other files hold the work
+//! that no request triggers.
+//!
+//! The *replica* is the Raft state machine, and does no I/O. The WAL thread writes the log. The
+//! store thread applies entries in memory, where they are *pending changes* until a *flush* writes
+//! them to the database. The *lessor* tracks lease expiry. A *pin* keeps compaction from removing
+//! history that a response still has to read.
+
+mod admission;
+mod alarms;
+pub(crate) mod autopilot;
+mod background;
+mod connectivity;
+mod corruption;
+pub(super) mod names;
+mod peers;
+mod progress;
+mod publish;
+mod requests;
+mod stages;
+mod storage;
+#[cfg(test)]
+mod tests;
+pub(crate) mod trace;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::{Duration, Instant};
+
+use solder_base::types::{ClusterId, MemberRow, Membership, NodeId, Term};
+use solder_core::raft::{Notice, Role};
+use solder_core::replica::{Append, Effect, Event, PeerMessage, Replica};
+use solder_core::store::Store;
+
+use self::alarms::AlarmState;
+use self::autopilot::AutopilotState;
+pub(super) use self::names::command_name;
+use self::peers::PeerState;
+use self::requests::{RequestWaiter, Requests};
+use self::stages::Stage;
+use self::storage::{LogProgress, StorageState};
+use super::leases::Leases;
+use super::member_table::MemberTable;
+use super::metrics::MemberMetrics;
+use super::watches::Watches;
+use super::{EngineEvent, EngineRequest, FatalError};
+use crate::board::data_dir::Identity;
+use crate::board::options::Options;
+use crate::peer::PeerEvent;
+use crate::threads::reports::ThreadReport;
+use crate::threads::store_thread::StoreJob;
+use crate::threads::wal_thread::WalJob;
+
+/// The state that changes from turn to turn.
+pub(super) struct Core {
+    pub(super) replica: Replica,
+    identity: Identity,
+    /// The options, updated with the current name, client URLs and timeouts.
+    pub(super) options: Options,
+    pub(super) member_table: MemberTable,
+    /// See `role_times::ROLE_TIME_PREFIX`.
+    pub(super) role_time_corrections: BTreeMap<u64, u64>,
+    pub(super) watches: Watches,
+    pub(super) leases: Leases,
+    requests: Requests,
+    pub(super) storage: StorageState,
+    peers: PeerState,
+    autopilot: AutopilotState,
+    pub(super) alarms: AlarmState,
+    pub(super) metrics: MemberMetrics,
+    pub(super) inbox: EngineInput,
+    pub(super) outbox: Outbox,
+}
+
+/// Input that has arrived since the previous turn.
+#[derive(Default)]
+pub(crate) struct EngineInput {
+    pub(crate) reports: Vec<ThreadReport>,
+    pub(super) peer_events: Vec<PeerEvent>,
+}
+
+/// Jobs and messages to dispatch at the end of the turn.
+#[derive(Default)]
+pub(crate) struct Outbox {
+    pub(super) to_wal: Vec<WalJob>,
+    pub(super) to_store: Vec<StoreJob>,
+    pub(super) to_peers: Vec<PeerMessage>,
+    pub(super) events: VecDeque<EngineEvent>,
+}
+
+/// How often an idle thread is pinged, so that the watchdog can tell that it is alive.
+pub const PING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A cluster with one voter need not wait for an election timeout: no other member can be elected.
+pub(super) fn begin_first_election(replica: &mut Replica, options: &Options) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    let voters = &replica.node().membership().voters;
+    if voters.len() == 1 && voters.contains(&replica.node().id()) {
+        let ticks_max = 2 * options.ticks(options.timing.election);
+        for _ in 0..ticks_max {
+            if replica.node().role() != Role::Follower {
+                break;
+            }
+            effects.extend(replica.handle(Event::Tick));
+        }
+    }
+    effects
+}
+
+/// Returns whether `interval` has elapsed since `last`, or `last` is `None`.
+fn is_due(last: Option<Instant>, interval: Duration, now: Instant) -> bool {
+    last.is_none_or(|at| now.saturating_duration_since(at) >= interval)
+}
+
+impl Core {
+    pub(super) fn new(
+        replica: Replica,
+        store: &Store,
+        member_table: MemberTable,
+        leases: Leases,
+        identity: &Identity,
+        options: &Options,
+    ) -> Core {
+        let usage = store.usage();
+        let now = Instant::now();
+        let metrics = MemberMetrics {
+            revision: store.revision(),
+            compacted: store.compacted(),
+            db_file_bytes: usage.file_bytes,
+            db_used_bytes: usage.used_bytes,
+            quota_bytes: options.storage.quota_bytes,
+            ..MemberMetrics::default()
+        };
+        let node = replica.node();
+
+        Core {
+            identity: identity.clone(),
+            options: options.clone(),
+            member_table,
+            role_time_corrections: BTreeMap::new(),
+            watches: Watches::new(store.revision(), store.compacted()),
+            leases,
+            requests: Requests::default(),
+            storage: StorageState::new(node, store, options.storage.quota_bytes, now),
+            peers: PeerState::new(node.membership().clone(), now),
+            autopilot: AutopilotState::new(node.membership().voters.contains(&node.id())),
+            alarms: AlarmState::new(store.alarms().collect()),
+            metrics,
+            inbox: EngineInput::default(),
+            outbox: Outbox::default(),
+            replica,
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.requests.waiting.is_empty() && self.requests.deferred.is_empty()
+    }
+
+    /// The id of this member.
+    pub(crate) fn id(&self) -> NodeId {
+        self.identity.member
+    }
+
+    pub(super) fn own_cluster_ids(&self) -> [ClusterId; 2] {
+        [self.identity.cluster, ClusterId(self.member_table.cluster.follows)]
+    }
+
+    pub(crate) fn own_row(&self) -> Option<&MemberRow> {
+        self.member_table.row(self.id())
+    }
+
+    /// The membership according to the Raft log, including changes that are not committed yet.
+    pub(crate) fn membership(&self) -> &Membership {
+        self.replica.node().membership()
+    }
+
+    /// Is this the only member?
+    pub(crate) fn is_alone(&self) -> bool {
+        self.membership().members().eq([self.id()])
+    }
+
+    pub(super) fn has_others(&self) -> bool {
+        self.membership().members().any(|id| id != self.id())
+    }
+
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.membership().voters.iter().copied().collect()
+    }
+
+    pub(crate) fn is_voter(&self, id: NodeId) -> bool {
+        self.membership().voters.contains(&id)
+    }
+
+    pub(crate) fn is_learner(&self, id: NodeId) -> bool {
+        self.membership().learners.contains(&id)
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.replica.node().leader()
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.replica.node().role() == Role::Leader
+    }
+
+    /// Handles everything that has arrived since the previous turn: the tick, peer events, thread
+    /// reports and requests, in that order. The resulting jobs and messages are left in `outbox`.
+    pub(crate) fn turn(
+        &mut self,
+        ticked: bool,
+        requests: Vec<EngineRequest>,
+    ) -> Result<(), FatalError> {
+        if ticked {
+            self.tick();
+        }
+
+        self.handle_peer_events()?;
+        self.exit_if_removed()?;
+
+        let mut reports = mem::take(&mut self.inbox.reports);
+        for report in reports.drain(..) {
+            self.handle_report(report)?;
+        }
+        self.inbox.reports = reports;
+
+        for request in requests {
+            self.handle_request(request);
+        }
+
+        self.drive_leases();
+        self.drive_watches();
+        self.send_durable_index();
+        Ok(())
+    }
+
+    fn leader_term(&self) -> Option<Term> {
+        self.is_leader().then(|| self.replica.node().term())
+    }
+
+    /// When the next timer of leases or watches is due.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let (lease, watch) = (self.leases.lessor.deadline(), self.watches.hub.deadline());
+        lease.into_iter().chain(watch).min().map(|moment| self.leases.to_instant(moment))
+    }
+
+    /// Advances Raft's clock, rejects deferred writes that have timed out, and runs the periodic
+    /// checks.
+    fn tick(&mut self) {
+        let now = Instant::now();
+
+        self.step(Event::Corrupt(self.alarms.is_corrupt));
+        self.step(Event::Tick);
+        self.expire_deferred(now);
+
+        if is_due(Some(self.storage.last_ping), PING_INTERVAL, now) {
+            self.storage.last_ping = now;
+            // A proposal to change an alarm may have been lost: allow another.
+            self.alarms.is_proposed = false;
+            self.outbox.to_wal.push(WalJob::Ping);
+            self.outbox.to_store.push(StoreJob::Ping);
+        }
+
+        self.check_wal_space(now);
+
+        self.maybe_propose_alarm();
+        self.record_revision_time(now);
+        self.run_autopilot(now);
+        self.publish_updates(now);
+        self.end_connection_test(now);
+        self.record_online(now);
+        self.outbox.events.push_back(EngineEvent::Tick(now));
+    }
+
+    /// Feeds one event to the replica, executes its effects, and records a change of leader.
+    pub(super) fn step(&mut self, event: Event) {
+        let stage = Stage::ended_by(&event);
+        self.requests.timings.ending = stage;
+        let effects = self.replica.handle(event);
+        for trace in &self.requests.traces {
+            trace.borrow_mut().observe(self, &effects, stage);
+        }
+        for effect in effects {
+            self.execute(effect);
+        }
+
+        let leader = self.leader();
+        if leader != self.peers.known_leader {
+            self.peers.known_leader = leader;
+            self.requests.timings.resumed = Some((Instant::now(), Stage::Election));
+            self.peers.table_dirty = true;
+            self.metrics.leader_changes += u64::from(leader.is_some());
+        }
+    }
+
+    /// The final jobs for the WAL thread at shutdown.
+    pub(super) fn final_wal_jobs(&mut self) -> Vec<WalJob> {
+        let commit_index_write = self.replica.shutdown();
+        commit_index_write.into_iter().for_each(|effect| self.execute(effect));
+        mem::take(&mut self.outbox.to_wal)
+    }
+
+    pub(super) fn execute(&mut self, effect: Effect) {
+        match effect {
+            Effect::Send(message) => self.outbox.to_peers.push(message),
+            Effect::Append(append) => {
+                self.record_demotion(&append);
+                let members = self.replica.node().membership();
+                if *members != self.peers.members {
+                    self.peers.table_dirty = true;
+                    self.peers.members.clone_from(members);
+                    self.outbox.events.push_back(EngineEvent::MembersChanged);
+                    self.outbox.to_wal.push(WalJob::Members(members.clone()));
+                }
+                append.entries.iter().for_each(|entry| self.member_table.on_appended(entry));
+                self.outbox.to_wal.push(WalJob::Append(append));
+            }
+            Effect::Apply(entries) => {
+                self.requests.timings.commit = self.requests.timings.ending;
+                let durable = self.replica.node().durable();
+                self.storage.progress.durable_sent = durable;
+                self.outbox.to_store.push(StoreJob::Apply {
+                    entries,
+                    durable,
+                    queued_at: Instant::now(),
+                });
+            }
+            Effect::Transfer(job) => {
+                self.storage.transfers.on_job(&job, self.metrics.revision);
+                self.outbox.to_store.push(StoreJob::Transfer(job));
+            }
+            Effect::Respond { request, answer } => self.complete_request(request, answer),
+            Effect::Notify(notice) => {
+                self.storage.rollback_repaired |= matches!(notice, Notice::StorageIsWhole { .. });
+                self.outbox.events.push_back(EngineEvent::Notice(notice));
+            }
+        }
+    }
+
+    pub(crate) fn metrics(&self) -> MemberMetrics {
+        let (node, hub) = (self.replica.node(), &self.watches.hub);
+        MemberMetrics {
+            watchers: hub.watchers() as u64,
+            slow_watchers: hub.slow_watchers() as u64,
+            watch_streams: hub.streams() as u64,
+            pending_events: hub.held_events() as u64,
+            has_leader: node.leader().is_some(),
+            is_leader: self.is_leader(),
+            proposals_committed: node.commit().0,
+            proposals_pending: (self.requests.waiting.len() + self.requests.deferred.len()) as u64,
+            pending_bytes: self.storage.quota.pending_bytes(),
+            ..self.metrics.clone()
+        }
+    }
+}

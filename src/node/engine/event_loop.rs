@@ -1,0 +1,206 @@
+//! The main thread's event loop. It feeds input to `Core` and dispatches the output.
+//!
+//! ```text
+//!   API ------ queue ---+                      +--> to_wal    one batch, one wakeup
+//!   threads -- inbox ---+--> Replica::handle --+--> to_store  one batch, one wakeup
+//!   clock ----- tick ---+                      +--> responses
+//! ```
+//!
+//! One iteration of the loop is called a turn. A turn handles all events that have arrived since
+//! the previous turn, and dispatches the resulting jobs at its end. Many concurrent requests
+//! therefore share one WAL sync and one store step.
+//!
+//! The loop does not wait for the disk. Its future is polled first whenever the main thread wakes.
+
+use std::future::poll_fn;
+use std::mem;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use async_io::Timer;
+use solder_core::replica::{Event, PeerMessage};
+
+use super::clock::TickClock;
+use super::{Core, Engine, EngineEvent, FatalError, Lifecycle};
+use crate::peer::PeerEvent;
+
+impl Engine {
+    /// Runs the member until it stops or fails.
+    pub(crate) async fn run(&self, on_event: impl Fn(&EngineEvent)) -> Result<(), FatalError> {
+        let mut timers = EngineTimers::new(Instant::now() + self.options.timing.heartbeat);
+
+        poll_fn(|context| {
+            self.wakeups.event_loop.borrow_mut().clone_from(context.waker());
+            if self.stage.get() == Lifecycle::Stopped {
+                return Poll::Ready(Ok(()));
+            }
+
+            // The events of a failed turn may explain the failure, so they are delivered too.
+            let result = self.turn(context, &mut timers);
+            self.deliver_events(&on_event);
+
+            match result {
+                Ok(()) => Poll::Pending,
+                Err(error) => Poll::Ready(Err(error)),
+            }
+        })
+        .await
+    }
+
+    /// Passes the pending events to `on_event`, which may call the engine.
+    pub(crate) fn deliver_events(&self, on_event: impl Fn(&EngineEvent)) {
+        while let Some(event) = self.with_core(|core| core.outbox.events.pop_front()) {
+            on_event(&event);
+        }
+    }
+
+    /// Collects the input, lets `Core` handle it, dispatches the output, and wakes waiting tasks.
+    fn turn(&self, context: &mut Context<'_>, timers: &mut EngineTimers) -> Result<(), FatalError> {
+        let mut core = self.core.borrow_mut();
+        let now = Instant::now();
+
+        // `Core::turn` delivers the last tick, and runs the periodic checks once.
+        let ticks = timers.clock.take_due(now, core.options.timing.heartbeat);
+        for _ in 1..ticks {
+            core.step(Event::Tick);
+        }
+        let ticked = ticks > 0;
+
+        self.workers.inbox.take(&mut core.inbox.reports, context.waker());
+        self.receive_from_peers(&mut core, context.waker());
+        let has_input = !core.inbox.reports.is_empty() || !core.inbox.peer_events.is_empty();
+        timers.record_input(&core, ticked);
+
+        core.turn(ticked, self.queue.take())?;
+        if ticked {
+            self.check_links(&mut core);
+        }
+        self.dispatch_output(&mut core);
+
+        let wake_at = timers.next_wake(&core, now);
+        let is_parked = self.wakeups.park_until.get().is_some();
+        self.wakeups.park_until.set(is_parked.then_some(wake_at));
+        timers.set_timer((!is_parked).then_some(wake_at), context);
+        drop(core);
+
+        if ticked || has_input {
+            self.wakeups.on_input.wake_all();
+        }
+        if ticked {
+            self.workers.liveness.engine.record_progress();
+            self.wakeups.on_tick.wake_all();
+        }
+        Ok(())
+    }
+
+    /// Shows the core the state of the peer connections, if it is time to check them.
+    fn check_links(&self, core: &mut Core) {
+        if core.is_link_check_due() {
+            core.record_connected(&self.reachable_peers());
+        }
+        if core.is_link_report_due() {
+            core.report_links(&self.peer_links());
+        }
+    }
+
+    fn dispatch_output(&self, core: &mut Core) {
+        self.send_to_peers(core);
+
+        if mem::take(&mut core.storage.rollback_repaired) {
+            self.dir.reset_starts(&mut self.saved_identity.borrow_mut());
+        }
+        if let Some(revision) = core.alarms.checksum_revision.take() {
+            self.checksum_revision.put(revision);
+        }
+
+        self.workers.threads.wal.send_all(&mut core.outbox.to_wal);
+        self.workers.threads.store.send_all(&mut core.outbox.to_store);
+    }
+
+    /// Moves peer events into the core's inbox, except those that `rpcs` consumes, which bypass the
+    /// core.
+    fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
+        if let Some(peers) = &*self.peers.borrow() {
+            peers.take_events(&mut core.inbox.peer_events, waker);
+            let mut rpcs = self.rpcs.borrow_mut();
+            core.inbox.peer_events.retain_mut(|event| !rpcs.try_consume(event));
+        }
+    }
+
+    /// Sends the queued messages, after giving the `peer` module the current Raft state and any new
+    /// member table.
+    fn send_to_peers(&self, core: &mut Core) {
+        let Some(peers) = &*self.peers.borrow() else {
+            // Raft tolerates lost messages.
+            core.outbox.to_peers.clear();
+            return;
+        };
+
+        let node = core.replica.node();
+        peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
+        peers.set_last_candidacy(node.last_candidacy());
+        if let Some(start) = node.term_start() {
+            peers.set_term_start(start);
+        }
+        if let Some(table) = core.take_peer_table() {
+            peers.set_members(table);
+        }
+
+        for message in core.outbox.to_peers.drain(..) {
+            peers.send(message);
+        }
+    }
+}
+
+/// The timers of the engine.
+struct EngineTimers {
+    clock: TickClock,
+    /// The state may have changed since the last tick, so the next tick must not be delayed.
+    needs_tick: bool,
+    /// The latest deadline that is independent of ticks: lease expiry or a watch progress
+    /// notification.
+    deadline: Option<Instant>,
+    timer: Timer,
+    timer_at: Option<Instant>,
+}
+
+impl EngineTimers {
+    fn new(first_tick: Instant) -> EngineTimers {
+        EngineTimers {
+            clock: TickClock::new(first_tick),
+            needs_tick: true,
+            deadline: None,
+            timer: Timer::never(),
+            timer_at: None,
+        }
+    }
+
+    /// Updates `needs_tick` from the input of a turn. Raft messages alone need no tick.
+    fn record_input(&mut self, core: &Core, ticked: bool) {
+        let is_raft =
+            |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
+
+        self.needs_tick &= !ticked;
+        self.needs_tick |=
+            !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
+    }
+
+    /// Returns when the next turn is due, after a turn that began at `now`.
+    fn next_wake(&mut self, core: &Core, now: Instant) -> Instant {
+        let idle_ticks =
+            if core.is_idle() && !self.needs_tick { core.replica.idle_ticks() } else { 0 };
+        let tick = self.clock.plan_sleep(idle_ticks, core.options.timing.heartbeat);
+        // A deadline that has outlasted its turn must not make the loop spin.
+        let handled = mem::replace(&mut self.deadline, core.deadline()).filter(|at| *at <= now);
+        self.deadline.filter(|at| Some(*at) != handled).map_or(tick, |at| at.min(tick))
+    }
+
+    fn set_timer(&mut self, at: Option<Instant>, context: &mut Context<'_>) {
+        if mem::replace(&mut self.timer_at, at) != at {
+            self.timer = at.map_or_else(Timer::never, Timer::at);
+        }
+        if std::pin::Pin::new(&mut self.timer).poll(context).is_ready() {
+            context.waker().wake_by_ref();
+        }
+    }
+}

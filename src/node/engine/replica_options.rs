@@ -1,0 +1,57 @@
+//! Derives the options of `replica` from the member's options.
+
+use std::time::Duration;
+
+use solder_base::types::NodeId;
+use solder_core::{raft, replica};
+
+use crate::board::options::Options;
+
+/// After this long without a write, the WAL gets a write that only records the commit index. The
+/// interval is long because each write wears the SD card.
+const COMMIT_MARK_DELAY: Duration = Duration::from_secs(60);
+
+/// How many copies of each entry a small board on Wi-Fi can send. Two voters then reach 144
+/// learners in two hops.
+const RELAY_FANOUT: usize = 8;
+
+/// Sending this many entries individually to 100 boards takes 4000 messages per tick, which is more
+/// than Wi-Fi can carry.
+const RELAY_BUSY_ENTRIES: u64 = 20;
+
+/// The check also keeps the connection between leader and learner open. It would close after 30 s
+/// without a message.
+const RELAY_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
+    let election_ticks = options.ticks(options.timing.election);
+    replica::Options {
+        raft: raft::Options {
+            id,
+            election_ticks,
+            heartbeat_ticks: 1,
+            append_bytes_max: 256 << 10,
+            window_bytes: 1 << 20,
+            uncommitted_bytes_max: options.limits.uncommitted_bytes_max,
+            tail_bytes_max: options.limits.tail_bytes_max,
+            lag_bytes_max: options.limits.uncommitted_bytes_max,
+            apply_bytes_max: options.limits.unapplied_bytes_max,
+            reads_max: options.limits.requests_max,
+            relay_fanout: RELAY_FANOUT,
+            relay_check_ticks: options.ticks(RELAY_CHECK_INTERVAL),
+            relay_busy_entries: RELAY_BUSY_ENTRIES,
+            bugs: options.bugs,
+        },
+        mark_idle_ticks: options.ticks(COMMIT_MARK_DELAY).into(),
+        request_timeout_ticks: options.ticks(options.timing.request_timeout).into(),
+        requests_max: options.limits.requests_max,
+        transfers_max: 2,
+        transfer_chunk_bytes: TRANSFER_CHUNK_BYTES,
+        transfer_resend_ticks: u64::from(election_ticks),
+        transfer_give_up_ticks: u64::from(election_ticks) * 60,
+    }
+}
+
+/// The chunk size for transferring the store to another member. Each side holds one chunk in
+/// memory.
+pub(crate) const TRANSFER_CHUNK_BYTES: u64 = 256 << 10;

@@ -1,0 +1,80 @@
+//! Reads and changes Solder's internal keys, which are hidden from clients.
+
+use std::rc::Rc;
+
+use solder_base::types::{
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
+    LeaseId, Outcome, PutRequest, RangeRequest, TxnOp, TxnOutcome, TxnRequest, from_hex,
+};
+use solder_core::store::{RangeCursor, RevRecord};
+
+use crate::engine::{Engine, RangeReader};
+
+impl Engine {
+    /// A linearizable read that includes keys that are hidden from clients.
+    pub(crate) async fn range_with_hidden(
+        self: &Rc<Self>,
+        request: RangeRequest,
+    ) -> Result<RangeReader, Error> {
+        let serializable = false;
+        RangeReader::begin(self, request, serializable, |at| Ok(RangeCursor::new(at))).await
+    }
+
+    /// Reads a whole range from the local store, including keys that are hidden from clients.
+    pub(crate) async fn read_hidden(
+        self: &Rc<Self>,
+        range: KeyRange,
+    ) -> Result<Vec<RevRecord>, Error> {
+        let request = RangeRequest { range, ..RangeRequest::default() };
+        let serializable = true;
+        let reader =
+            RangeReader::begin(self, request, serializable, |at| Ok(RangeCursor::new(at))).await?;
+        reader.collect_matching(|_| true).await
+    }
+
+    /// Applies `ops` if all comparisons hold, and returns whether they did.
+    pub(crate) async fn internal_txn(
+        &self,
+        compare: Vec<Compare>,
+        ops: Vec<TxnOp>,
+    ) -> Result<bool, Error> {
+        let txn = TxnRequest { compare, success: ops, failure: Vec::new() };
+        Ok(expect_txn(self.propose(&Command::Txn(txn)).await?.outcome).succeeded)
+    }
+
+    /// Applies `ops` unconditionally.
+    pub(crate) async fn internal_write(&self, ops: Vec<TxnOp>) -> Result<(), Error> {
+        self.internal_txn(Vec::new(), ops).await.map(drop)
+    }
+}
+
+pub(crate) fn compare(key: &str, value: CompareValue) -> Compare {
+    Compare { range: KeyRange::single(key.as_bytes()), result: CompareResult::Equal, value }
+}
+
+pub(crate) fn delete(range: KeyRange) -> TxnOp {
+    TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: false })
+}
+
+pub(crate) fn delete_key(key: &str) -> TxnOp {
+    delete(KeyRange::single(key.as_bytes()))
+}
+
+pub(crate) fn put(key: String, value: Bytes, lease: LeaseId) -> TxnOp {
+    TxnOp::Put(PutRequest { key: key.into_bytes().into(), value, lease, ..PutRequest::default() })
+}
+
+pub(crate) fn expect_txn(outcome: Outcome) -> TxnOutcome {
+    match outcome {
+        Outcome::Txn(txn) => txn,
+        outcome => unreachable!("a transaction led to {outcome:?}"),
+    }
+}
+
+/// Decodes a hex-encoded field of a stored value. Unlike `from_hex`, it accepts any length.
+pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
+    text.as_bytes()
+        .chunks(2)
+        .map(|pair| from_hex(str::from_utf8(pair).ok()?).map(|[byte]| byte))
+        .collect()
+}

@@ -1,0 +1,148 @@
+//! Requests to the leader's lessor, and the leader's handlers for them. They accept any lease,
+//! including those that are hidden from clients.
+//!
+//! The leader's lessor is promoted once a linearizable read in its own term succeeds. At that point
+//! all entries from earlier terms are applied, and the member is serving. The lessor's commands go
+//! through the Raft log like those of clients. The lessor is notified of rejected commands, and
+//! sees the other commands when they are applied.
+//!
+//! The *lessor* tracks the leases' deadlines, and only a *promoted* lessor renews or expires them.
+
+use std::time::Duration;
+
+use solder_base::types::{Command, Error, LeaseId};
+use solder_core::lease::Renewal;
+use solder_core::replica::{PeerRequest, PeerResponse};
+
+use crate::engine::{Engine, EngineRequest};
+
+impl Engine {
+    /// The TTL that a lease gets if `ttl_s` is requested.
+    pub(crate) fn granted_ttl_s(&self, ttl_s: i64) -> i64 {
+        self.core().leases.lessor.granted_ttl_s(ttl_s)
+    }
+
+    /// All leases that this member knows.
+    pub(crate) fn lease_ids(&self) -> Vec<LeaseId> {
+        self.core().leases.lessor.ids()
+    }
+
+    /// The remaining time and the granted TTL of a lease, according to this member's lessor.
+    pub(crate) fn local_time_to_live(&self, id: LeaseId) -> Option<(Duration, i64)> {
+        let leases = &self.core().leases;
+        leases.lessor.time_to_live(id, leases.now())
+    }
+
+    /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no
+    /// lease is granted.
+    pub(crate) async fn grant_internal_lease(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
+        if ttl_s == 0 {
+            return Ok((LeaseId::NONE, 0));
+        }
+        // Propose this internally. Client commands wait while a cluster is being founded, and a
+        // missing board may need this invitation to join.
+        let lease = LeaseId(fastrand::i64(1..));
+        let ttl_s = self.granted_ttl_s(ttl_s);
+        self.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
+        Ok((lease, ttl_s))
+    }
+
+    /// Renews a lease. Returns the granted TTL, or `None` if the lease does not exist.
+    pub(crate) async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        match self.call_lessor(PeerRequest::KeepAlive(id)).await? {
+            PeerResponse::KeptAlive(ttl_s) => Ok(ttl_s),
+            reply => Err(unexpected_reply(&reply)),
+        }
+    }
+
+    /// Asks the leader for the remaining and the granted TTL of a lease, in seconds.
+    pub(crate) async fn lease_time_left(&self, id: LeaseId) -> Result<Option<(i64, i64)>, Error> {
+        match self.call_lessor(PeerRequest::TimeLeft(id)).await? {
+            PeerResponse::TimeLeft(remaining) => Ok(remaining),
+            reply => Err(unexpected_reply(&reply)),
+        }
+    }
+
+    /// The remaining TTL of a lease, or 0 if the lease does not exist.
+    pub(crate) async fn lease_remaining_s(&self, id: LeaseId) -> Result<i64, Error> {
+        Ok(self.lease_time_left(id).await?.map_or(0, |(remaining_s, _)| remaining_s))
+    }
+
+    async fn call_lessor(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
+        if self.is_corrupt() {
+            return Err(Error::Corrupt);
+        }
+        self.call_leader(request).await
+    }
+
+    /// On the leader: the remaining and the granted TTL of a lease, in seconds.
+    pub(super) async fn time_left_as_leader(
+        &self,
+        id: LeaseId,
+    ) -> Result<Option<(i64, i64)>, Error> {
+        // As in etcd, the leader responds without contacting the other members.
+        if !self.is_leader() || !self.is_lessor_promoted() {
+            self.confirm_leadership().await?;
+        }
+
+        // A follower can apply a grant, and tell its client, before the leader has applied it.
+        let commit = self.raft().commit();
+        let is_known =
+            || self.raft().applied_index() >= commit || self.local_time_to_live(id).is_some();
+        self.with_request_timeout(self.wait_until(is_known)).await?;
+
+        let remaining = self.local_time_to_live(id);
+        Ok(remaining.map(|(remaining, granted_ttl_s)| (remaining.as_secs() as i64, granted_ttl_s)))
+    }
+
+    /// On the leader: renews a lease, and returns its TTL or `None` if it does not exist. If the
+    /// store holds a checkpoint with a shorter remaining time, the renewal counts only once that
+    /// checkpoint is reset. If the lease has expired but is not revoked yet, this waits for the
+    /// result and tries again.
+    pub(super) async fn keep_alive_as_leader(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        loop {
+            self.confirm_leadership().await?;
+            let renewal = self.with_core(|core| {
+                let now = core.leases.now();
+                core.leases.lessor.keep_alive(id, now)
+            });
+            match renewal {
+                Renewal::Renewed(ttl_s) => return Ok(Some(ttl_s)),
+                Renewal::NotFound => return Ok(None),
+                Renewal::NeedsCheckpoint(ttl_s, command) => {
+                    let recorded = self.request(|slot| EngineRequest::Lease(command, slot));
+                    return recorded.await.map(|()| Some(ttl_s));
+                }
+                Renewal::Expiring => {
+                    let is_gone = || {
+                        let leases = &self.core().leases;
+                        !leases.lessor.is_expiring(id, leases.now())
+                    };
+                    self.with_request_timeout(self.wait_until(is_gone)).await?;
+                }
+                Renewal::NotLeader => {}
+            }
+        }
+    }
+
+    /// Confirms that this member is the leader, then waits until its lessor is promoted.
+    pub(super) async fn confirm_leadership(&self) -> Result<(), Error> {
+        if !self.is_leader() {
+            return Err(Error::NotLeader);
+        }
+        self.read_barrier().await?;
+
+        let decided = self.wait_until(|| !self.is_leader() || self.is_lessor_promoted());
+        self.with_request_timeout(decided).await?;
+        if self.is_lessor_promoted() { Ok(()) } else { Err(Error::NotLeader) }
+    }
+
+    fn is_lessor_promoted(&self) -> bool {
+        self.core().leases.lessor.leader_term().is_some()
+    }
+}
+
+fn unexpected_reply(reply: &PeerResponse) -> Error {
+    log::error!("unexpected response from a member that runs another version: {reply:?}");
+    Error::NotLeader
+}

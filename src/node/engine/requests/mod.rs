@@ -1,0 +1,10 @@
+//! The requests that other tasks can make to the engine, as methods on `Engine`.
+
+pub(crate) mod internal_keys;
+mod key_checksum;
+mod leader_requests;
+mod lessor;
+mod proposals;
+mod queries;
+pub(super) mod range;
+pub(super) mod watches;

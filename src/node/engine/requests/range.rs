@@ -1,0 +1,374 @@
+//! Reads key ranges and hashes from the store in bounded slices.
+//!
+//! The initial query returns the first slice. If more slices follow, the reader pins the revision.
+//!
+//! A slice of more than a few KiB needs a share (a reservation) of the memory budget for responses.
+//! A slice with a large value is discarded and read again once the share is granted, so large
+//! values never sit in memory while they wait.
+//!
+//! A *pin* keeps compaction from removing the history that a reader still needs. An *outcome* is
+//! the result of an applied command. It refers to previous values by revision, and its `Applied`
+//! holds the pin for them.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use solder_base::budget::{Budget, BudgetPermit};
+use solder_base::signal::within;
+use solder_base::types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision};
+use solder_core::store::{
+    RangeCursor, RangeSlice, ReadError, RecordRef, RevRecord, RevisionHash, SliceLimits,
+};
+
+use crate::engine::Engine;
+use crate::threads::pins::HistoryPin;
+use crate::threads::store_thread::StoreThread;
+
+/// The size of a slice: small enough that applying never waits long for it, and that a thousand of
+/// them fit in memory.
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+
+/// A slice up to this size needs no share, so typical responses never wait behind large ones.
+const UNRESERVED_BYTES: u64 = 8 << 10;
+
+/// The memory that a response needs in addition to its slice, for one chunk of JSON output.
+const CHUNK_BYTES: u64 = 128 << 10;
+
+/// A slice above this size contains a value that is too large to hold in memory without a share.
+const EAGER_BYTES_MAX: u64 = 2 * SLICE_LIMITS.bytes;
+
+/// Only this many reads at a time may return a slice before they have a share for it.
+const EAGER_READS_MAX: usize = 16;
+
+/// The timeout for getting a share. No proxy or client waits longer for a response.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The maximum size of a range that is collected in memory. It is needed because any client can
+/// write under the prefixes that this board's agents read.
+const COLLECTED_BYTES_MAX: u64 = 8 << 20;
+
+/// A range that is being read, in slices of at most 64 KiB.
+pub struct RangeReader {
+    engine: Rc<Engine>,
+    range: RangeAt,
+    revision: Revision,
+    first: Option<RangeSlice>,
+    /// `None` after the last slice, after an error, or if a `next` future was dropped.
+    remaining: Option<Box<PinnedRangeCursor>>,
+    /// Keeps the pin after the last of several slices, so that the range can be read again while
+    /// the reader exists.
+    _finished: Option<Box<PinnedRangeCursor>>,
+    /// The memory share for the most recent slice, if that slice is large.
+    share: Option<BudgetPermit>,
+}
+
+/// The part that is still to be read. It is boxed, because it is large and most reads have none.
+struct PinnedRangeCursor {
+    cursor: RangeCursor,
+    pin: HistoryPin,
+}
+
+/// The result of reading a slice.
+struct SliceRead<T> {
+    bytes: u64,
+    /// `None` if the slice is too large to hold without a share. It must then be read again.
+    data: Option<T>,
+}
+
+/// The first slice, as it comes from the store. It is boxed, because each nested future would copy
+/// it.
+struct FirstSlice {
+    range: RangeAt,
+    revision: Revision,
+    slice: RangeSlice,
+    remaining: Option<Box<PinnedRangeCursor>>,
+}
+
+impl RangeReader {
+    /// Reads the first slice. A `serializable` read uses the local store without asking Raft.
+    /// `cursor` builds the cursor, and so decides whether Solder's internal keys are included.
+    pub(crate) async fn begin(
+        engine: &Rc<Engine>,
+        request: RangeRequest,
+        serializable: bool,
+        cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
+    ) -> Result<RangeReader, Error> {
+        let started_at = Instant::now();
+        // Copied because it may be read twice. It is cheap: a range is two reference counts.
+        let begin = |bytes_max: u64| {
+            let request = request.clone();
+            move |store_thread: &mut StoreThread| {
+                let at = store_thread.store().range_at(&request)?;
+                read_first(store_thread, at, cursor, bytes_max)
+            }
+        };
+        let first = begin(unreserved_limit(engine));
+        let initial = if serializable {
+            engine.query(first).await
+        } else {
+            engine.query_linearizable(first).await
+        };
+        log_if_slow(engine, started_at, &request.range);
+        // A second read needs no barrier, because the first read has already waited for the store
+        // to catch up.
+        RangeReader::new(engine, initial?, async || engine.query(begin(u64::MAX)).await).await
+    }
+
+    /// `reread` reads the first slice once more, however large it is.
+    async fn new(
+        engine: &Rc<Engine>,
+        mut initial: SliceRead<Box<FirstSlice>>,
+        reread: impl AsyncFnOnce() -> Result<SliceRead<Box<FirstSlice>>, Error>,
+    ) -> Result<RangeReader, Error> {
+        let share = reserve_response(engine, initial.bytes).await?;
+        if initial.data.is_none() {
+            initial = reread().await?;
+        }
+        let FirstSlice { range, revision, slice, remaining } =
+            *initial.data.expect("any size was allowed");
+        let engine = engine.clone();
+        Ok(RangeReader {
+            engine,
+            range,
+            revision,
+            first: Some(slice),
+            remaining,
+            _finished: None,
+            share,
+        })
+    }
+
+    /// The store's newest revision when the read began, for the response header.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// The range and revision being read.
+    #[cfg(feature = "grpc")]
+    pub fn range(&self) -> &RangeAt {
+        &self.range
+    }
+
+    /// Takes the most recent slice's memory share, for a response that still holds part of the
+    /// slice after the reader is dropped.
+    pub fn take_share(&mut self) -> Option<BudgetPermit> {
+        self.share.take()
+    }
+
+    /// Returns the next slice. The last slice has an `end`. Drop the previous slice and its share
+    /// before calling this.
+    ///
+    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. Fails with
+    /// `TooManyRequests` if other large responses hold the memory for too long. The reader is
+    /// unusable after an error, after the last slice, or after a call whose future was dropped.
+    pub async fn next(&mut self) -> Result<RangeSlice, Error> {
+        if let Some(slice) = self.first.take() {
+            return Ok(slice);
+        }
+        self.share = None;
+        // Return an error, so that the caller cannot mistake a partial result for a complete one.
+        let remaining = self.remaining.take().ok_or(Error::Timeout)?;
+        let read = |remaining, bytes_max| {
+            self.engine.query(move |store_thread| read_next(store_thread, remaining, bytes_max))
+        };
+        let (mut result, mut remaining) = read(remaining, unreserved_limit(&self.engine)).await?;
+        self.share = reserve_response(&self.engine, result.bytes).await?;
+        if result.data.is_none() {
+            (result, remaining) = read(remaining, u64::MAX).await?;
+        }
+        let slice = result.data.expect("any size was allowed");
+        (self.remaining, self._finished) =
+            if slice.end.is_none() { (Some(remaining), None) } else { (None, Some(remaining)) };
+        Ok(slice)
+    }
+
+    /// Reads all remaining slices, and collects what `select` returns for their rows.
+    pub async fn filter_map<T, C: Default + Extend<T>>(
+        mut self,
+        select: impl Fn(RecordRef<'_>) -> Option<T>,
+    ) -> Result<C, Error> {
+        let mut selected = C::default();
+        loop {
+            let slice = self.next().await?;
+            selected.extend(slice.rows.iter().filter_map(&select));
+            if slice.end.is_some() {
+                return Ok(selected);
+            }
+        }
+    }
+
+    /// Reads all remaining slices, and collects the rows with matching keys. Fails with
+    /// `RequestTooLarge` if they exceed `COLLECTED_BYTES_MAX`.
+    pub(crate) async fn collect_matching(
+        mut self,
+        matches: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<RevRecord>, Error> {
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        loop {
+            let slice = self.next().await?;
+            let matching = || slice.rows.iter().filter(|row| matches(row.key));
+            bytes += matching().map(|row| row.weight_bytes()).sum::<u64>();
+            if bytes > COLLECTED_BYTES_MAX {
+                log::warn!(
+                    "the keys starting at {:?} exceed this board's limit of {} MiB for one read. \
+                     Delete the keys that you do not need",
+                    self.range.request.range.key,
+                    COLLECTED_BYTES_MAX >> 20
+                );
+                return Err(Error::RequestTooLarge);
+            }
+
+            rows.extend(matching().map(RevRecord::from));
+            if slice.end.is_some() {
+                return Ok(rows);
+            }
+        }
+    }
+}
+
+/// The largest slice that a read may return before it has a share. Returning the slice immediately
+/// saves a second read, but under load hundreds of slices would sit in memory while they wait for
+/// their shares.
+fn unreserved_limit(engine: &Engine) -> u64 {
+    let is_busy =
+        engine.budgets.queries.used() >= EAGER_READS_MAX || engine.budgets.responses.has_waiters();
+    if is_busy { UNRESERVED_BYTES } else { EAGER_BYTES_MAX }
+}
+
+/// Reserves memory for a response of this size. Returns `None` if the response is too small to
+/// count.
+async fn reserve_response(engine: &Engine, bytes: u64) -> Result<Option<BudgetPermit>, Error> {
+    if bytes <= UNRESERVED_BYTES {
+        return Ok(None);
+    }
+    reserve(&engine.budgets.responses, bytes + CHUNK_BYTES).await.map(Some)
+}
+
+/// Waits for a share of a budget, for at most `RESERVE_TIMEOUT`.
+pub(super) async fn reserve(budget: &Rc<Budget>, bytes: u64) -> Result<BudgetPermit, Error> {
+    let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    within(RESERVE_TIMEOUT, budget.acquire(bytes)).await.ok_or(Error::TooManyRequests)
+}
+
+fn slice_bytes(slice: &RangeSlice) -> u64 {
+    slice.rows.iter().map(|row| row.weight_bytes()).sum()
+}
+
+fn read_first(
+    store_thread: &mut StoreThread,
+    range: RangeAt,
+    cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
+    bytes_max: u64,
+) -> Result<SliceRead<Box<FirstSlice>>, ReadError> {
+    let mut cursor = cursor(range.clone())?;
+    let revision = store_thread.store().revision();
+    let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
+    let bytes = slice_bytes(&slice);
+    if bytes > bytes_max {
+        return Ok(SliceRead { bytes, data: None });
+    }
+    let remaining = slice.end.is_none().then(|| {
+        let pin = store_thread.pin(revision_to_pin(cursor.at()));
+        Box::new(PinnedRangeCursor { cursor, pin })
+    });
+    Ok(SliceRead { bytes, data: Some(Box::new(FirstSlice { range, revision, slice, remaining })) })
+}
+
+/// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can
+/// be read again.
+fn read_next(
+    store_thread: &mut StoreThread,
+    mut remaining: Box<PinnedRangeCursor>,
+    bytes_max: u64,
+) -> Result<(SliceRead<RangeSlice>, Box<PinnedRangeCursor>), ReadError> {
+    store_thread.touch(&remaining.pin)?;
+    let mut cursor = remaining.cursor.clone();
+    let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
+    let bytes = slice_bytes(&slice);
+    if bytes > bytes_max {
+        return Ok((SliceRead { bytes, data: None }, remaining));
+    }
+    remaining.cursor = cursor;
+    Ok((SliceRead { bytes, data: Some(slice) }, remaining))
+}
+
+/// The revision to pin for a read at `at`. A read in the middle of a revision sees values that
+/// later changes in that revision replace, so the previous revision must stay readable.
+fn revision_to_pin(at: KeyRev) -> Revision {
+    if at == KeyRev::end_of(at.main) { at.main } else { Revision(at.main.0 - 1) }
+}
+
+fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
+    let took = started_at.elapsed();
+    if let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) {
+        let (key, end, took_ms) = (&range.key, &range.range_end, took.as_millis());
+        let stage = engine.core().slowest_read_stage(started_at);
+        log::warn!(
+            "slow request: range {key:?} to {end:?} took {took_ms} ms to return its first \
+            results. {stage}{suppressed}"
+        );
+    }
+}
+
+impl Engine {
+    /// Reads a range that an outcome refers to. Call it while the `Applied` exists.
+    pub(crate) async fn range_at(self: &Rc<Self>, at: RangeAt) -> Result<RangeReader, Error> {
+        let begin = |bytes_max: u64| {
+            let at = at.clone();
+            move |thread: &mut StoreThread| {
+                read_first(thread, at, RangeCursor::for_client, bytes_max)
+            }
+        };
+        let initial = self.query(begin(unreserved_limit(self))).await?;
+        RangeReader::new(self, initial, async || self.query(begin(u64::MAX)).await).await
+    }
+
+    /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned
+    /// with its memory share. Call it while the `Applied` exists.
+    pub(crate) async fn record(
+        self: &Rc<Self>,
+        at: KeyRev,
+    ) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
+        let read = |bytes_max: u64| {
+            self.query(move |store_thread| {
+                let found = store_thread.store().record(at)?;
+                let bytes = found.as_ref().map_or(0, RevRecord::weight_bytes);
+                Ok(SliceRead { bytes, data: (bytes <= bytes_max).then_some(found) })
+            })
+        };
+        let mut result = read(unreserved_limit(self)).await?;
+        let share = reserve_response(self, result.bytes).await?;
+        if result.data.is_none() {
+            result = read(u64::MAX).await?;
+        }
+        // If it is missing, the caller has dropped its `Applied`, or waited too long.
+        result.data.flatten().map(|found| (found, share)).ok_or(Error::Timeout)
+    }
+
+    /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is
+    /// pinned and read in slices.
+    pub(crate) async fn hash_kv(
+        self: &Rc<Self>,
+        revision: Revision,
+    ) -> Result<RevisionHash, Error> {
+        let begin = self.query_linearizable(move |store_thread| {
+            let cursor = store_thread.store().hash_at(revision)?;
+            let pin = store_thread.pin(cursor.pinned());
+            Ok((cursor, pin))
+        });
+        let (mut cursor, mut pin) = begin.await?;
+        loop {
+            let read_next = self.query(move |store_thread| {
+                store_thread.touch(&pin)?;
+                let hash = store_thread.store().hash(&mut cursor, SLICE_LIMITS)?;
+                Ok((cursor, pin, hash))
+            });
+            let hash;
+            (cursor, pin, hash) = read_next.await?;
+            if let Some(hash) = hash {
+                return Ok(hash);
+            }
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! `WatchStream`, through which a client's task creates watches and receives messages from the
+//! watch hub.
+//!
+//! The *hub* holds all watches of this member and queues their events. A *share* is a reservation
+//! in the memory budget for events. To respect that budget, a caller repeats `ready`,
+//! `reserve_next` and `take_with`. `next` and `take` reserve nothing.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+
+use solder_base::budget::BudgetPermit;
+#[cfg(feature = "grpc")]
+use solder_base::types::KeyRev;
+use solder_base::types::{Error, Revision};
+use solder_core::watch::{HubEvent, HubPayload, StreamId};
+pub use solder_core::watch::{WatchId, WatchRequest};
+#[cfg(feature = "grpc")]
+use solder_core::{store::RevRecord, watch::KeyInterest};
+
+use crate::engine::Engine;
+use crate::engine::watches::{WatchMessage, Watches};
+#[cfg(feature = "grpc")]
+use crate::threads::watch_feed::read_remaining;
+
+/// A message with fewer event bytes than this needs no share of the memory budget for events.
+const UNRESERVED_BYTES: u64 = 16 << 10;
+
+/// The watches of one connection. Dropping the stream cancels them.
+pub struct WatchStream {
+    engine: Rc<Engine>,
+    stream: StreamId,
+}
+
+impl WatchStream {
+    pub(crate) fn open(engine: &Rc<Engine>) -> WatchStream {
+        let stream = engine.with_core(|core| core.watches.hub.open_stream());
+        WatchStream { engine: engine.clone(), stream }
+    }
+
+    /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier
+    /// watch with that id must have been taken. A `start` of 0 means the next revision. Fails with
+    /// `PrivateKeys` if the whole range is hidden from clients.
+    pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
+        request.range.visible()?;
+        if request.progress_notify.is_some() {
+            // The first interval starts now, not at the engine's last turn.
+            self.engine.with_core(|core| core.watches.hub.advance(core.leases.now()));
+            self.engine.schedule_turn();
+        }
+        self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
+        Ok(())
+    }
+
+    /// Cancels a watch. Returns whether it existed.
+    pub fn cancel(&mut self, id: WatchId) -> bool {
+        self.with_watches(|watches| watches.hub.cancel(self.stream, id))
+    }
+
+    /// Requests a progress notification, which arrives once all watches on the stream have received
+    /// all events. The notification has the id `watch`, which must not be in use on this stream.
+    pub fn request_progress(&mut self, watch: WatchId) {
+        self.engine.with_core(|core| core.watches.hub.request_progress(self.stream, watch));
+    }
+
+    /// Returns the current revision if all watches have received all events up to it. Returns
+    /// `None` while messages are waiting, so call it again after taking each message.
+    pub fn synced(&self) -> Option<Revision> {
+        self.engine.with_core(|core| core.watches.hub.synced_revision(self.stream))
+    }
+
+    /// Returns once there may be a message. Cancel-safe. History is read only for streams that are
+    /// being polled here, so a caller should drop the future while it does other work.
+    ///
+    /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
+    pub async fn ready(&mut self) -> Result<(), Error> {
+        let guard = WaitingGuard(self);
+        poll_fn(|context| match guard.0.engine.is_corrupt() {
+            true => Poll::Ready(Err(Error::Corrupt)),
+            false => guard.0.with_watches(|watches| watches.poll(guard.0.stream, context)).map(Ok),
+        })
+        .await
+    }
+
+    /// The next message, if there is one now.
+    pub fn take(&mut self) -> Option<WatchMessage> {
+        self.with_watches(|watches| watches.hub.next_message(self.stream))
+    }
+
+    /// Returns true if `share` covers the next message. Otherwise waits for a large enough share
+    /// and returns false. Call it after `ready`, and repeat until it returns true before calling
+    /// `take_with`, because the next message can change during the wait.
+    pub async fn reserve_next(&self, share: &mut Option<BudgetPermit>) -> bool {
+        let (held, needed) = (share.as_ref().map_or(0, BudgetPermit::bytes), self.needed_bytes());
+        if needed <= held {
+            return true;
+        }
+        // A task that holds a share must not wait for another one.
+        *share = None;
+        *share = Some(self.engine.budgets.events.acquire(needed).await);
+        false
+    }
+
+    /// Returns whether the next message is large enough that it should wait while clients have a
+    /// backlog to read.
+    pub fn is_next_large(&self) -> bool {
+        let events = self.engine.with_core(|core| core.watches.hub.peek(self.stream));
+        events.iter().map(HubEvent::weight_bytes).sum::<u64>() > UNRESERVED_BYTES / 8
+    }
+
+    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one
+    /// slice is in memory at a time.
+    #[cfg(feature = "grpc")]
+    pub async fn measure_remaining(
+        &self,
+        watch: &WatchRequest,
+        last: KeyRev,
+        size: fn(&RevRecord, Option<&RevRecord>) -> usize,
+    ) -> Result<u64, Error> {
+        let (mut from, mut bytes) = (KeyRev { sub: last.sub + 1, ..last }, 0);
+        while from.main == last.main {
+            // Hundreds of watchers must not fill the store's queue.
+            let (_permit, watch) =
+                (self.engine.budgets.measurements.acquire(1).await, watch.clone());
+            let measure = self.engine.query(move |store_thread| {
+                let range = Some(watch.range.clone());
+                let interest =
+                    KeyInterest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
+                let (mut events, next) = read_remaining(store_thread.store(), &interest, from)?;
+                events.retain(|event| {
+                    let record = &event.record;
+                    let is_filtered = if record.tombstone { watch.no_delete } else { watch.no_put };
+                    record.rev.main == last.main
+                        && watch.range.contains(&record.key)
+                        && !is_filtered
+                });
+                let sizes =
+                    events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64);
+                Ok((next, sizes.sum::<u64>()))
+            });
+            let (next, more) = measure.await?;
+            (from, bytes) = (next, bytes + more);
+        }
+        Ok(bytes)
+    }
+
+    /// The memory to reserve for the next message. Excludes events that another watcher has already
+    /// reserved memory for.
+    fn needed_bytes(&self) -> usize {
+        let bytes = self.engine.with_core(|core| {
+            let hub = &mut core.watches.hub;
+            if hub.held_bytes() < UNRESERVED_BYTES {
+                return 0;
+            }
+            let events = hub.peek(self.stream);
+            events.iter().filter(|event| !event.has_reservation()).map(HubEvent::weight_bytes).sum()
+        });
+        if bytes < UNRESERVED_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
+    }
+
+    /// Like `take`, but attaches the memory share to the message's events.
+    pub fn take_with(&mut self, share: &mut Option<BudgetPermit>) -> Option<WatchMessage> {
+        let message = self.take()?;
+        if let Some(share) = share.take()
+            && let HubPayload::Events(events) | HubPayload::Fragment(events) = &message.payload
+        {
+            let share = Rc::new(share);
+            events.iter().for_each(|event| event.attach_reservation(&share));
+        }
+        Some(message)
+    }
+
+    /// The next message. Cancel-safe: nothing is lost if the future is dropped. Errors: as for
+    /// `ready`.
+    pub async fn next(&mut self) -> Result<WatchMessage, Error> {
+        loop {
+            self.ready().await?;
+            if let Some(message) = self.take() {
+                return Ok(message);
+            }
+        }
+    }
+
+    /// Calls `action`, and wakes the engine if the hub now needs to read history.
+    fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> T {
+        let (result, has_scan) =
+            self.engine.with_core(|core| (action(&mut core.watches), core.watches.hub.has_scan()));
+        if has_scan {
+            self.engine.schedule_turn();
+        }
+        result
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.with_watches(|watches| {
+            watches.stop_waiting(self.stream);
+            watches.hub.close_stream(self.stream);
+        });
+    }
+}
+
+/// A guard that marks the stream as no longer waiting for a message when it is dropped.
+struct WaitingGuard<'a>(&'a WatchStream);
+
+impl Drop for WaitingGuard<'_> {
+    fn drop(&mut self) {
+        self.0.engine.with_core(|core| core.watches.stop_waiting(self.0.stream));
+    }
+}

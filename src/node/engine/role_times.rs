@@ -1,0 +1,95 @@
+//! The times at which members got their roles. They are only for display.
+//!
+//! A member's row has the time by the clock of the board that proposed the role, and no command can
+//! change it. So that board remembers its timestamps, and publishes a correction if its clock is
+//! set later (see `member::role_times`).
+
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use smol::channel::{Receiver, Sender, bounded};
+use solder_base::types::NodeId;
+
+use super::Engine;
+use crate::clock::{self, BootInstant};
+use crate::threads::token_feed::TokenRow;
+
+/// The name prefix of corrections to the times of role changes. Older versions skip these rows.
+///
+/// ```text
+///   /_solder/access/~since.1798300000      1798559200, the time that the rows with 1798300000 mean
+/// ```
+pub(crate) const ROLE_TIME_PREFIX: &str = "~since.";
+
+/// Enough for a hundred boards that each join and are promoted.
+const STAMPS_MAX: usize = 256;
+
+/// Belongs to the process, because a founder takes its timestamp before it has an engine.
+static STAMPS: Mutex<Vec<RoleStamp>> = Mutex::new(Vec::new());
+
+/// Wakes `wait_for_stamps`.
+static ISSUED: LazyLock<(Sender<()>, Receiver<()>)> = LazyLock::new(|| bounded(1));
+
+/// A timestamp that this board has issued.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RoleStamp {
+    /// The Unix time in the member's row.
+    pub(crate) issued_s: u64,
+    /// The Unix time after the latest correction.
+    pub(crate) published_s: u64,
+    pub(crate) at: BootInstant,
+}
+
+impl RoleStamp {
+    /// The Unix time by the current clock, if it differs from the published time.
+    pub(crate) fn correction_s(&self) -> Option<u64> {
+        let current_s = clock::booted_at_s() + self.at.uptime()?.as_secs();
+        clock::is_step(self.published_s, current_s).then_some(current_s)
+    }
+}
+
+pub(crate) fn stamps() -> MutexGuard<'static, Vec<RoleStamp>> {
+    STAMPS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns once this board has a timestamp. Most boards never issue any.
+pub(crate) async fn wait_for_stamps() {
+    while stamps().is_empty() {
+        ISSUED.1.recv().await.expect("a static channel stays open");
+    }
+}
+
+/// Returns the Unix time for a role that begins now.
+pub(crate) fn issue_stamp() -> u64 {
+    let now_s = clock::unix_time().as_secs();
+    let mut stamps = stamps();
+    stamps.retain(|stamp| stamp.issued_s != now_s);
+    if stamps.len() >= STAMPS_MAX {
+        stamps.remove(0);
+    }
+    stamps.push(RoleStamp {
+        issued_s: now_s,
+        published_s: now_s,
+        at: BootInstant::after(Duration::ZERO),
+    });
+
+    // If the channel is full, a wake-up is already pending.
+    let _ = ISSUED.0.try_send(());
+    now_s
+}
+
+/// Decodes a row under `ROLE_TIME_PREFIX` into the issued time and the corrected time.
+pub(super) fn parse_correction(row: &TokenRow) -> Option<(u64, u64)> {
+    let issued_s = row.name.strip_prefix(ROLE_TIME_PREFIX)?.parse().ok()?;
+    let corrected_s = str::from_utf8(&row.value).ok()?.parse().ok()?;
+    Some((issued_s, corrected_s))
+}
+
+impl Engine {
+    /// The Unix time at which a member got its role, or 0 if that is unknown.
+    pub(crate) fn role_since_s(&self, id: NodeId) -> u64 {
+        let issued_s = self.member_table().row(id).map_or(0, |row| row.since_s);
+        self.role_time_corrections().get(&issued_s).copied().unwrap_or(issued_s)
+    }
+}

@@ -1,0 +1,130 @@
+//! Reports slow and nearly full disks: in the log, in the status, and in the error for a rejected
+//! write.
+//!
+//! The leader pauses replication to a member with a full disk, and the others continue without it
+//! (see `raft::disk_space`). The engine raises an alarm only if the cluster needs that member.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use solder_base::types::{AlarmKind, NodeId};
+use solder_client::rpc::{Condition, conditions};
+
+use super::Health;
+use crate::engine::Engine;
+
+/// A good SD card syncs in under 20 ms.
+const SLOW_SYNC: Duration = Duration::from_millis(250);
+
+/// The disk counts as slow once slow syncs outnumber fast ones by this much. Every SD card pauses
+/// occasionally, so a single slow sync is ignored.
+const SLOW_SCORE: u32 = 4;
+
+/// An idle board does not sync, so its last measurement expires.
+const SLOW_DISK_TTL: Duration = Duration::from_secs(600);
+
+/// The file system that holds this member's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub free_bytes: u64,
+    pub size_bytes: u64,
+}
+
+#[derive(Default)]
+pub(super) struct DiskMonitor {
+    /// Rises with each slow sync and falls with each fast one. See `SLOW_SCORE`.
+    slow_score: u32,
+    last_slow_sync: Option<(Instant, Duration)>,
+    /// On the leader: the members that are sent no entries because their disks are nearly full.
+    paused_members: BTreeSet<NodeId>,
+}
+
+impl DiskMonitor {
+    pub(super) fn record_sync(&mut self, took: Duration) {
+        if took < SLOW_SYNC {
+            self.slow_score = self.slow_score.saturating_sub(1);
+        } else {
+            self.slow_score = (self.slow_score + 1).min(2 * SLOW_SCORE);
+            self.last_slow_sync = Some((Instant::now(), took));
+        }
+    }
+
+    pub(super) fn slow_disk_condition(&self) -> Option<Condition> {
+        let is_slow = self.slow_score >= SLOW_SCORE;
+        let (_, took) =
+            self.last_slow_sync.filter(|(at, _)| is_slow && at.elapsed() < SLOW_DISK_TTL)?;
+        let details = format!("the disk is slow (a sync takes {} ms)", took.as_millis());
+        let fix = "stop other programs that write to the disk, or replace the SD card";
+        Some(conditions::DISK_SLOW.with(details, fix))
+    }
+
+    /// Logs when the leader stops or resumes sending entries to a member with a full disk.
+    pub(super) fn log_paused_members(&mut self, engine: &Engine) {
+        if !engine.is_leader() {
+            self.paused_members.clear();
+            return;
+        }
+
+        let node = engine.raft();
+        let paused: BTreeSet<NodeId> =
+            node.membership().members().filter(|id| node.is_peer_paused(*id)).collect();
+        for id in paused.difference(&self.paused_members) {
+            log::warn!("{}", paused_condition(engine, *id));
+        }
+        for id in self.paused_members.difference(&paused) {
+            log::info!("resuming replication to {}", engine.describe_member(*id));
+        }
+        self.paused_members = paused;
+    }
+
+    pub(super) fn paused_conditions(&self, engine: &Engine) -> Vec<Condition> {
+        self.paused_members.iter().map(|id| paused_condition(engine, *id)).collect()
+    }
+}
+
+fn paused_condition(engine: &Engine, id: NodeId) -> Condition {
+    let member = engine.describe_member(id);
+    let details =
+        format!("the disk of {member} is full, so the cluster continues without that member");
+    let fix = "free some space on that board. It then catches up automatically";
+    conditions::DISK_FULL.with(details, fix).about_board(id, engine.display_name(id))
+}
+
+/// Returns a condition if this board's disk is full. The board may then never receive the
+/// entries that a request waits for.
+pub(super) fn full_condition(engine: &Engine) -> Option<Condition> {
+    if engine.has_disk_space() {
+        return None;
+    }
+
+    let name = engine.name();
+    let details =
+        format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
+    let alternative = if engine.has_others() { ", or use another member" } else { "" };
+    Some(conditions::DISK_FULL.with(details, format!("free some space on this board{alternative}")))
+}
+
+impl Health {
+    /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
+    pub fn disk_usage(&self) -> Option<DiskUsage> {
+        let found = rustix::fs::statvfs(&self.engine.options().data_dir).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Some(DiskUsage { free_bytes: bytes(found.f_bavail), size_bytes: bytes(found.f_blocks) })
+    }
+
+    /// Explains a NOSPACE error: which member's disk is full, or which store has reached its quota.
+    /// Returns `None` if there is enough space.
+    pub fn explain_no_space(&self) -> Option<String> {
+        let mut alarms = self.engine.active_alarms();
+        alarms.retain(|(_, kind)| *kind == AlarmKind::NoSpace);
+        if alarms.is_empty() {
+            return Some(full_condition(&self.engine)?.to_string());
+        }
+
+        let explanations: Vec<String> = alarms
+            .into_iter()
+            .map(|alarm| self.engine.alarm_condition(alarm).to_string())
+            .collect();
+        Some(explanations.join("; "))
+    }
+}

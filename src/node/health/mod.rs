@@ -1,0 +1,297 @@
+//! Reports whether this member's data is up to date, and the conditions (problems) of this member
+//! and the whole cluster. Also provides metrics.
+//!
+//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve
+//! clients only on loopback. They are collected on request. An idle cluster sends nothing.
+//!
+//! `Health` only observes. It feeds the engine's events to one detector per file, and nothing in
+//! the engine depends on what they find.
+
+mod disk;
+mod quorum_loss;
+mod reachability;
+mod rollback;
+mod split;
+mod stall;
+mod timeout_advice;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::logging::with_member_names;
+use solder_base::signal::{join_all, within};
+use solder_base::types::NodeId;
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{self, Code};
+use solder_core::replica::{PeerRequest, PeerResponse};
+
+use self::disk::DiskMonitor;
+pub use self::disk::DiskUsage;
+use self::quorum_loss::LeaderOutage;
+use self::rollback::RollbackLog;
+use self::split::SplitDetector;
+use self::stall::StallDetector;
+use self::timeout_advice::TimeoutAdvisor;
+use crate::engine::{Engine, EngineEvent, MemberMetrics};
+use crate::peer::PeerMetrics;
+use crate::threads::liveness::Liveness;
+
+/// The leader must respond within a second, so it does not wait longer than this for each member.
+const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Keeps the leader's response far below the size of a frame.
+const CONDITIONS_MAX: usize = 500;
+
+/// etcd's `minNoLeaderPeriods`.
+const LEADERLESS_ELECTIONS: u32 = 3;
+
+/// Metrics, and the conditions (problems) of this member and its cluster.
+pub struct Health {
+    engine: Rc<Engine>,
+    /// Conditions that other components have reported, by code.
+    reported: RefCell<BTreeMap<String, Condition>>,
+    disk: RefCell<DiskMonitor>,
+    outage: RefCell<LeaderOutage>,
+    rollback: RefCell<RollbackLog>,
+    split: RefCell<SplitDetector>,
+    stall: RefCell<StallDetector>,
+    timeouts: RefCell<TimeoutAdvisor>,
+}
+
+impl Health {
+    pub(crate) fn new(engine: Rc<Engine>) -> Health {
+        let now = Instant::now();
+        Health {
+            engine,
+            reported: RefCell::default(),
+            disk: RefCell::default(),
+            outage: RefCell::default(),
+            rollback: RefCell::new(RollbackLog::new(now)),
+            split: RefCell::default(),
+            stall: RefCell::default(),
+            timeouts: RefCell::new(TimeoutAdvisor::new(now)),
+        }
+    }
+
+    pub(crate) fn handle_event(&self, event: &EngineEvent) {
+        match event {
+            EngineEvent::Tick(now) => self.tick(*now),
+            EngineEvent::Synced(took) => {
+                self.disk.borrow_mut().record_sync(*took);
+                self.timeouts.borrow_mut().record_sync(*took);
+            }
+            EngineEvent::Notice(notice) => {
+                self.rollback.borrow_mut().log_notice(&self.engine, notice)
+            }
+            EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
+            EngineEvent::PeerDeparted(id, departure) => {
+                self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
+            }
+            EngineEvent::FormerPeer { address, has_leader } => {
+                self.split.borrow_mut().record_former_peer(*address, *has_leader)
+            }
+            EngineEvent::MembersChanged | EngineEvent::AccessRows { .. } => {}
+        }
+    }
+
+    fn tick(&self, now: Instant) {
+        self.rollback.borrow_mut().remind(&self.engine, now);
+        self.disk.borrow_mut().log_paused_members(&self.engine);
+        self.stall.borrow_mut().check(&self.engine, now);
+        self.split.borrow_mut().forget_silent_boards(now);
+        self.timeouts.borrow_mut().sample(&self.engine, now);
+        self.warn_without_leader(now);
+    }
+
+    /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is
+    /// not enough, because heartbeats also reach a member that gets no entries. Everything that
+    /// must not act on stale data uses this definition.
+    ///
+    /// A leader is always current. Any other member is current if it knows a leader, has disk
+    /// space, is not stalled, is not receiving a copy of the store (catching up), and has not lost
+    /// acknowledged writes (rolled back).
+    pub fn is_current(&self) -> bool {
+        let node = self.engine.raft();
+        let is_stale = !self.engine.has_disk_space()
+            || self.stall.borrow().is_stalled()
+            || node.is_catching_up()
+            || node.is_rolled_back();
+        self.engine.is_leader() || (self.has_leader() && !is_stale)
+    }
+
+    /// Adds a condition of this board, or replaces the one with the same code.
+    pub fn report(&self, condition: Condition) {
+        self.reported.borrow_mut().insert(condition.code.clone(), condition);
+    }
+
+    /// Reports a condition, and logs it.
+    pub fn warn(&self, condition: Condition) {
+        log::warn!("{condition}");
+        self.report(condition);
+    }
+
+    pub fn clear(&self, code: Code) {
+        self.reported.borrow_mut().retain(|_, condition| !condition.is(code));
+    }
+
+    /// The conditions that this member knows of locally.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let voters = self.explain_no_leader().or_else(|| self.missing_voters());
+        let named = |mut condition: Condition| {
+            condition.details = with_member_names(condition.details);
+            condition.fix = with_member_names(condition.fix);
+            condition
+        };
+        voters.into_iter().chain(self.detected_conditions()).map(named).collect()
+    }
+
+    /// All conditions that do not depend on the connections to the voters.
+    fn detected_conditions(&self) -> Vec<Condition> {
+        let engine = &self.engine;
+        let alarms = engine.active_alarms().into_iter();
+        let mut all: Vec<Condition> = alarms.map(|alarm| engine.alarm_condition(alarm)).collect();
+        all.extend(self.disk.borrow().paused_conditions(engine));
+        all.extend(self.own_conditions());
+
+        let split = self.split.borrow();
+        if engine.has_leader() {
+            all.extend(split.departure_condition(engine));
+        }
+        all.extend(split.former_peer_condition());
+
+        all.extend(engine.formation_condition());
+        all.extend(engine.link_conditions());
+        all.extend(engine.transfer_conditions());
+        if engine.is_leader() && engine.has_others() {
+            all.extend(self.timeouts.borrow().condition(engine));
+        }
+        all
+    }
+
+    /// The conditions that concern only this board.
+    fn own_conditions(&self) -> Vec<Condition> {
+        let engine = &self.engine;
+        let detected = [
+            disk::full_condition(engine),
+            self.stall.borrow().condition(engine),
+            self.disk.borrow().slow_disk_condition(),
+            self.replay_status().map(|details| conditions::STARTING.with(details, "")),
+            rollback::condition(engine),
+            engine.profile_timeouts_condition(),
+        ];
+
+        let me = engine.id();
+        let reported = self.reported.borrow();
+        let all = detected.into_iter().flatten().chain(reported.values().cloned());
+        all.map(|condition| condition.about_board(me, engine.display_name(me))).collect()
+    }
+
+    /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this
+    /// board is out of date.
+    pub fn explain_blocked(&self) -> Option<Condition> {
+        self.explain_no_leader()
+            .or_else(|| self.engine.formation_condition())
+            .or_else(|| self.explain_stale())
+    }
+
+    /// Why this board misses changes even if it has a leader.
+    pub fn explain_stale(&self) -> Option<Condition> {
+        let me = self.engine.id().to_string();
+        let conditions = self.detected_conditions();
+        conditions.into_iter().find(|condition| condition.makes_stale() && condition.member == me)
+    }
+
+    /// This member's conditions, followed by those of all members that the leader reaches, possibly
+    /// with duplicates.
+    pub async fn cluster_conditions(&self) -> Vec<Condition> {
+        let others = match self.engine.leader() {
+            Some(leader) if leader != self.engine.id() => {
+                let include_followers = true;
+                self.conditions_of(leader, include_followers).await
+            }
+            _ => self.collect_from_followers().await,
+        };
+        [self.conditions(), others].concat()
+    }
+
+    pub(crate) async fn reply_with_conditions(&self, include_followers: bool) -> PeerResponse {
+        let mut all = self.conditions();
+        if include_followers {
+            all.extend(self.collect_from_followers().await);
+        }
+        all.truncate(CONDITIONS_MAX);
+        PeerResponse::Conditions(serde_json::to_string(&all).expect("conditions are text"))
+    }
+
+    /// Returns nothing unless this member leads.
+    async fn collect_from_followers(&self) -> Vec<Condition> {
+        let mut online: Vec<NodeId> = self.engine.membership().members().collect();
+        online.retain(|id| self.engine.raft().is_responsive(*id));
+
+        let include_followers = false;
+        let requests = online
+            .into_iter()
+            .map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
+        join_all(requests).await.into_iter().flatten().flatten().collect()
+    }
+
+    async fn conditions_of(&self, id: NodeId, include_followers: bool) -> Vec<Condition> {
+        match self.engine.call_peer(id, PeerRequest::Conditions { of_all: include_followers }).await
+        {
+            Some(PeerResponse::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Describes the progress of the log replay, or returns `None` once it is complete.
+    pub fn replay_status(&self) -> Option<String> {
+        let (applied, until) = self.engine.replay_progress()?;
+        Some(format!(
+            "starting: replayed {applied} of {until} WAL entries. Reads wait until the replay is \
+             complete"
+        ))
+    }
+
+    /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond
+    /// that.
+    pub fn allows_restricted_writes(&self) -> bool {
+        self.engine.allows_restricted_writes()
+    }
+
+    pub fn metrics(&self) -> MemberMetrics {
+        self.engine.metrics()
+    }
+
+    /// How long ago each thread completed a turn, for a watchdog.
+    pub fn liveness(&self) -> Liveness {
+        self.engine.liveness()
+    }
+
+    /// Does this member's data differ from the majority's, so that it refuses all requests?
+    pub fn is_corrupt(&self) -> bool {
+        self.engine.is_corrupt()
+    }
+
+    /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
+    pub fn has_leader(&self) -> bool {
+        self.engine.has_leader()
+    }
+
+    /// Waits until this member has not been current for three election timeouts, as etcd does for
+    /// streams that require a leader. It polls, because thousands of streams may wait.
+    pub async fn wait_leader_lost(&self) {
+        let mut missed = 0;
+        while missed < LEADERLESS_ELECTIONS {
+            Timer::after(self.engine.election_timeout()).await;
+            missed = if self.is_current() { 0 } else { missed + 1 };
+        }
+    }
+
+    /// Counters of the connections to the other members, in the order of their ids.
+    pub fn peer_metrics(&self) -> Vec<PeerMetrics> {
+        self.engine.peer_metrics()
+    }
+}

@@ -1,0 +1,46 @@
+//! Announces voters by mDNS while an invitation is open. An invitation lists addresses, and DHCP
+//! may change them before the invited board boots.
+
+use std::time::Duration;
+
+use async_io::Timer;
+use futures_lite::future::or;
+
+use super::Joining;
+use crate::mdns::{self, MdnsService};
+
+/// How often to look for invitations. The store is read only if it has changed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+impl Joining {
+    /// Announces the service whenever this board could admit an invited board. Never returns.
+    pub async fn announce_while_inviting(&self, service: &MdnsService) {
+        loop {
+            self.wait_inviting(true).await;
+            or(self.wait_inviting(false), mdns::announce(service)).await;
+        }
+    }
+
+    async fn wait_inviting(&self, expected: bool) {
+        let mut read_at = None;
+        let mut has_invitation = !expected;
+        loop {
+            Timer::after(CHECK_INTERVAL).await;
+
+            let me = self.engine.id();
+            let can_admit = self.certificates.has_ca() && self.engine.is_voter(me);
+            let revision = Some(self.engine.revision());
+            if can_admit
+                && read_at != revision
+                && let Ok(found) = self.has_open_token().await
+            {
+                has_invitation = found;
+                read_at = revision;
+            }
+
+            if (can_admit && has_invitation) == expected {
+                return;
+            }
+        }
+    }
+}

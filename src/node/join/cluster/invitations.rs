@@ -1,0 +1,264 @@
+//! Creates and lists invitations, the URLs that boards use to join. The first invitation makes a
+//! standalone board joinable without a restart: the board creates keys, listens on the network and
+//! enables autopilot.
+//!
+//! ```text
+//! https://HOST,HOST/join/ID#SECRET.CA_FINGERPRINT
+//! ```
+//!
+//! The cluster stores each invitation as a *token* under its ID, with a lease as its lifetime.
+//! *Autopilot* is the leader's automatic choice of voters. The *feature level* is the protocol
+//! level that all members support.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use smol::lock::MutexGuardArc;
+use solder_base::signal::within;
+use solder_base::types::{Command, Error, LeaseId, hex};
+
+use super::address_changes::has_host_name;
+use super::tokens::{JoinRole, JoinToken, TOKENS_MAX};
+use super::{InviteError, Joining};
+use crate::board::addresses::{addresses, distinct, primary_address};
+use crate::board::options::PeerNetwork;
+use crate::board::secret::random_secret;
+use crate::engine::AUTOPILOT_LEVEL;
+use crate::peer::{ListenError, PeerListener, PeerUrl};
+
+/// The most boards in one URL, and the most addresses of each. One reachable host is enough, and
+/// more make the URL long.
+const BOARDS_MAX: usize = 3;
+const ADDRESSES_MAX: usize = 3;
+
+/// How long to wait after startup until member rows can be written.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The parameters of a new invitation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InvitationOptions {
+    /// 0: it does not expire.
+    pub ttl_s: i64,
+    /// 0: any number of boards.
+    pub uses: u32,
+    pub role: JoinRole,
+}
+
+/// A newly created invitation.
+pub struct NewInvitation {
+    pub url: String,
+    pub id: String,
+    /// The lifetime as granted.
+    pub ttl_s: i64,
+    /// An `mdns://` form of the URL without addresses, if this member announces itself by mDNS.
+    pub mdns_url: Option<String>,
+}
+
+/// An existing invitation, without its secret.
+pub struct InvitationInfo {
+    pub id: String,
+    pub role: JoinRole,
+    pub uses: u32,
+    pub used: u32,
+    /// Its remaining lifetime; `None`: it does not expire.
+    pub remaining_s: Option<i64>,
+}
+
+impl Joining {
+    /// Makes a URL by which boards can join.
+    pub async fn invite(&self, options: InvitationOptions) -> Result<NewInvitation, InviteError> {
+        self.enable_joining().await?;
+        self.certificates.check_signer().await.map_err(InviteError::NoSigner)?;
+        if self.tokens().await?.len() >= TOKENS_MAX {
+            return Err(InviteError::TooManyInvitations);
+        }
+        let (lease, ttl_s) = self.engine.grant_internal_lease(options.ttl_s).await?;
+        let id = format!("{:016x}", u128::from_be_bytes(random_secret()) >> 64);
+        let secret: [u8; 16] = random_secret();
+        let (role, uses) = (options.role, options.uses);
+        let token = JoinToken { role, uses, ..JoinToken::from_secret(secret) };
+        self.store_token(&id, &token, lease).await?;
+        let path = format!("/join/{id}#{}.{}", hex(secret), self.certificates.ca_fingerprint()?);
+        let url = format!("https://{}{path}", self.hosts().join(","));
+        let is_announced = self
+            .engine
+            .options()
+            .membership
+            .peer_network
+            .as_ref()
+            .is_some_and(|network| network.is_announced);
+        let mdns_url = is_announced.then(|| format!("mdns://{path}"));
+        Ok(NewInvitation { url, id, ttl_s, mdns_url })
+    }
+
+    pub async fn invitations(&self) -> Result<Vec<InvitationInfo>, Error> {
+        let mut infos = Vec::new();
+        for stored in self.tokens().await? {
+            let remaining_s = match stored.lease {
+                LeaseId::NONE => None,
+                lease => Some(self.engine.lease_remaining_s(lease).await?),
+            };
+            let JoinToken { role, uses, used, .. } = stored.token;
+            infos.push(InvitationInfo { id: stored.id, role, uses, used, remaining_s });
+        }
+        Ok(infos)
+    }
+
+    /// Returns the hosts for the URL: this board first, then the voters, which can admit boards
+    /// without a redirect. A board's second address may be a forwarded port, which is all that a
+    /// remote board can reach.
+    fn hosts(&self) -> Vec<String> {
+        let mut infos = self.membership().local_members();
+        infos.sort_by_key(|info| (info.id != self.engine.id(), info.is_learner));
+        let is_alone = infos.len() == 1;
+        let mut hosts = Vec::new();
+        for info in infos.into_iter().take(BOARDS_MAX) {
+            let urls = if info.id == self.engine.id() {
+                self.current_urls(info.peer_urls, is_alone)
+            } else {
+                info.peer_urls
+            };
+            let urls =
+                urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).filter(|url| url.is_tls);
+            let urls = urls.map(|url| url.to_string().trim_start_matches("https://").to_owned());
+            hosts.extend(urls.take(ADDRESSES_MAX));
+        }
+        distinct(hosts.into_iter())
+    }
+
+    /// Returns this board's current URLs, which may be newer than those in the member table. A
+    /// standalone board lists all its addresses, because it cannot know which network the other
+    /// boards will be on. The `published` URLs are kept if an operator chose them, by a flag or as
+    /// a host name, or if the board has no address now.
+    fn current_urls(&self, published: Vec<String>, is_alone: bool) -> Vec<String> {
+        let is_fixed = |network: &PeerNetwork| {
+            network.has_fixed_urls() || published.iter().any(|url| has_host_name(url))
+        };
+        let network = self
+            .engine
+            .options()
+            .membership
+            .peer_network
+            .as_ref()
+            .filter(|network| !is_fixed(network));
+        let Some(network) = network else { return published };
+        let addresses = if is_alone {
+            addresses()
+        } else {
+            self.membership().own_address().into_iter().collect()
+        };
+        if addresses.is_empty() {
+            return published;
+        }
+        addresses.into_iter().flat_map(|address| network.urls(address)).collect()
+    }
+
+    /// Makes this board joinable if it is not yet. Only one task does this at a time, and it
+    /// finishes even if the client disconnects.
+    ///
+    /// Each step is skipped if it is already done, so a later call completes an interrupted one:
+    ///
+    /// 1. Create the keys and the CA, and listen for peers with TLS.
+    /// 2. Record this board's key hash and hardware fingerprint in its row of the member table.
+    /// 3. Publish its `https` peer URLs.
+    /// 4. Enable autopilot.
+    pub(crate) async fn enable_joining(&self) -> Result<(), InviteError> {
+        let key_guard = self.certificates.lock_keys().await;
+        let peer_urls = self.own_urls()?;
+        // After startup, wait until the cluster's feature level is known. The level does not rise
+        // while members run older versions, so the timeout is short.
+        let has_level =
+            self.engine.wait_until(|| self.engine.cluster_settings().level >= AUTOPILOT_LEVEL);
+        within(LEVEL_TIMEOUT, has_level).await;
+        let has_ca = self.certificates.has_ca();
+        if !has_ca {
+            self.check_can_create_ca()?;
+            self.create_ca(key_guard).await?;
+        }
+        let me = self.engine.id();
+        let row = self.engine.member_row(me).unwrap_or_default();
+        let has_autopilot = self.engine.cluster_settings().voters_max != 0;
+        let key = self.certificates.key_hash().unwrap_or_default();
+        if row.key != key {
+            self.engine.propose(&self.certificates.identify_command(key)).await?;
+        }
+        if !has_ca || !row.peer_urls.iter().all(|url| url.starts_with("https:")) {
+            self.engine.propose(&Command::UpdateMember { member: me, peer_urls }).await?;
+        }
+        if !has_autopilot {
+            let change = self.engine.options().membership.join_autopilot.change();
+            self.engine.propose(&Command::Autopilot(change)).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that this board may create a CA. A cluster set up with `--initial-cluster` may not:
+    /// its members authenticate each other in another way, or not at all.
+    fn check_can_create_ca(&self) -> Result<(), InviteError> {
+        if self.engine.membership().members().count() != 1 {
+            return Err(InviteError::StaticCluster);
+        }
+        if self.engine.options().membership.peer_network.is_none() {
+            return Err(InviteError::CannotCreateKeys);
+        }
+        Ok(())
+    }
+
+    fn peer_network(&self) -> Result<PeerNetwork, InviteError> {
+        self.engine.options().membership.peer_network.clone().ok_or(InviteError::KeysNotInUse)
+    }
+
+    /// Binds the peer listeners, then creates the keys and the CA. The next start acts on the keys
+    /// on disk, so they must not exist if binding fails. The lock `key_guard` is held until the
+    /// keys are on disk, even if this future is dropped.
+    async fn create_ca(&self, key_guard: MutexGuardArc<()>) -> Result<(), InviteError> {
+        let listeners = self.rebind().await?;
+        self.certificates.create_ca(key_guard, listeners).await?;
+
+        let listen_urls = self.peer_network()?.listen;
+        let listen_urls: Vec<String> = listen_urls.iter().map(ToString::to_string).collect();
+        log::info!("listening for peers at {}", listen_urls.join(", "));
+        Ok(())
+    }
+
+    /// Replaces the peer listeners. The old listener may hold the port, so it is closed first. That
+    /// is safe because a standalone board has no peers.
+    async fn rebind(&self) -> Result<Vec<PeerListener>, InviteError> {
+        let network = self.peer_network()?;
+        self.engine.with_peers(|peers| peers.close_listeners())?.await;
+
+        let listeners = bind_all(&network.listen);
+        if listeners.is_err()
+            && let Err(error) = self.restore_listeners(&network)
+        {
+            log::warn!("no longer listening for peers: {error}");
+        }
+        listeners.map_err(InviteError::Listen)
+    }
+
+    /// Listens as a standalone board again. The error is only logged.
+    fn restore_listeners(&self, network: &PeerNetwork) -> Result<(), Box<dyn std::error::Error>> {
+        let listeners = bind_all(&network.standalone_listen)?;
+        self.engine.with_peers(|peers| peers.listen(listeners, None))??;
+        Ok(())
+    }
+
+    /// Returns the peer URLs that this member will advertise.
+    fn own_urls(&self) -> Result<Vec<String>, InviteError> {
+        // If the board has no keys and cannot create any, report that error first.
+        if self.certificates.key_hash().is_none() {
+            self.check_can_create_ca()?;
+        }
+        let network = self.peer_network()?;
+        let placeholder = network.has_fixed_urls().then_some(PLACEHOLDER_ADDRESS);
+        let address = primary_address().or(placeholder).ok_or(InviteError::NoAddress)?;
+        Ok(network.urls(address))
+    }
+}
+
+fn bind_all(urls: &[PeerUrl]) -> Result<Vec<PeerListener>, ListenError> {
+    urls.iter().map(PeerListener::bind).collect()
+}
+
+/// A placeholder address for when the URLs do not depend on the address. It is never published.
+const PLACEHOLDER_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);

@@ -1,0 +1,56 @@
+//! The cluster's side of joining: invitations and their tokens, admission, founding a cluster,
+//! address changes, and replacing a dead board.
+
+mod address_changes;
+mod admission;
+mod announcement;
+mod error;
+mod formation;
+mod invitations;
+mod replacement;
+mod tokens;
+
+use std::rc::Rc;
+
+use futures_lite::FutureExt as _;
+
+pub use self::error::InviteError;
+pub use self::invitations::{InvitationInfo, InvitationOptions, NewInvitation};
+pub use self::tokens::JoinRole;
+use crate::certificates::Certificates;
+use crate::engine::Engine;
+use crate::health::Health;
+use crate::membership::MembershipHandle;
+
+/// Invitations, and how boards found a cluster, join it, move and replace each other. The state of
+/// joining is in the store, under the keys that `tokens` describes.
+pub struct Joining {
+    engine: Rc<Engine>,
+    health: Rc<Health>,
+    certificates: Rc<Certificates>,
+}
+
+impl Joining {
+    /// Starts accepting join requests.
+    pub(crate) fn start(
+        engine: Rc<Engine>,
+        health: Rc<Health>,
+        certificates: Rc<Certificates>,
+    ) -> Rc<Joining> {
+        let joining = Rc::new(Joining { engine, health, certificates });
+        joining.accept_join_requests();
+        joining
+    }
+
+    /// Runs the background tasks. Never returns.
+    pub(crate) async fn run(&self) {
+        self.publish_addresses()
+            .or(self.wait_for_boards())
+            .or(self.strip_secrets_as_leader())
+            .await;
+    }
+
+    fn membership(&self) -> MembershipHandle<'_> {
+        MembershipHandle::internal(&self.engine)
+    }
+}

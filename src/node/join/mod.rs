@@ -1,0 +1,19 @@
+//! How a board becomes a member.
+//!
+//! `new_board` finds or founds a cluster and asks to join it. `cluster` issues invitations and
+//! admits the board. The protocol between them, with its proof of the secret, is in
+//! `peer::exchange::join`.
+
+mod cluster;
+mod new_board;
+
+pub use self::cluster::{
+    InvitationInfo, InvitationOptions, InviteError, JoinRole, Joining, NewInvitation,
+};
+pub use self::new_board::decision::{JoinStep, RegisteredBoard, Registrations, next_step};
+pub use self::new_board::error::{JoinFailure, JoinFileError};
+pub use self::new_board::founder::FounderState;
+pub use self::new_board::origin::KeyOrigin;
+pub use self::new_board::registration_id::registration_id;
+pub use self::new_board::retry::{JoinOptions, JoinOutcome, join_cluster};
+pub use self::new_board::url::{Discovery, JoinUrl, JoinUrlError};

@@ -1,0 +1,284 @@
+//! Rewrites clients' commands so that they do not touch the cluster's own keys (see
+//! `types::private`).
+//!
+//! ```text
+//!   delete \0 to \0    ->  txn: delete \0 to /_solder/, delete /_solder0 to \0       the two results are merged
+//! ```
+//!
+//! A command is rewritten before it is proposed, so members of every version apply the same
+//! command. Ranges that a transaction reads are not rewritten. Hidden keys are filtered out when
+//! the results are read.
+//!
+//! The *hidden* (or *private*) keys are those under `/_solder/`, such as access tokens and
+//! invitations. `visible()` removes them from a range. The range stays whole, is trimmed at one
+//! end, or is split in two. If nothing is left, the command fails with `PrivateKeys`. Leases of
+//! hidden keys are hidden too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_base::types::{
+    Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error,
+    KeyRange, LeaseId, OpOutcome, Outcome, PRIVATE_PREFIX, RangeAt, RangeRequest, TxnOp,
+    TxnOutcome, TxnRequest, VisibleRange, is_private,
+};
+use solder_core::store::RangeCursor;
+
+use super::{Applied, Member, RangeReader};
+use crate::engine::internal_keys::expect_txn;
+use crate::threads::store_thread::StoreThread;
+
+/// The maximum number of attempts to propose a transaction. When a compared range is split in two,
+/// the rewritten comparison can depend on which part has keys. If that changes concurrently, the
+/// transaction is rewritten and retried.
+const ATTEMPTS_MAX: usize = 20;
+
+/// Whether each range is empty.
+type EmptyRanges = BTreeMap<KeyRange, bool>;
+
+impl Member {
+    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never
+    /// `Rejected`, because a rejection is returned as an error. Errors include:
+    ///
+    /// - `Timeout`: it is unknown whether the command will take effect.
+    /// - `StillForming`: the cluster has not formed yet.
+    /// - `PrivateKeys`: the command targets keys that are hidden from clients.
+    /// - `LeaseNotFound`: the command uses a lease that belongs to hidden keys.
+    pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
+        for lease in referenced_leases(&command) {
+            self.check_lease(lease).await?;
+        }
+        match command {
+            Command::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
+            Command::DeleteRange(delete) => {
+                let original = TxnOp::DeleteRange(delete.clone());
+                match rewrite_op(&original, &EmptyRanges::new())? {
+                    TxnOp::Txn(txn) => {
+                        let applied = self.propose_as_client(&Command::Txn(*txn)).await?;
+                        let merge = |outcome| {
+                            Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts))
+                        };
+                        Ok(applied.map(merge))
+                    }
+                    TxnOp::DeleteRange(delete) => {
+                        self.propose_as_client(&Command::DeleteRange(delete)).await
+                    }
+                    op => unreachable!("a delete became {op:?}"),
+                }
+            }
+            Command::Txn(txn) => self.propose_txn(&txn).await,
+            command => self.propose_as_client(&command).await,
+        }
+    }
+
+    /// Proposes a rewritten transaction.
+    ///
+    /// A comparison over a split range becomes one comparison per part. But an empty part is
+    /// compared like a missing key, which could fail a comparison that holds for all visible keys.
+    /// So this reads which parts are empty, and leaves such a part out. The result is wrapped in a
+    /// *guard* transaction that checks that the same parts are still empty. If the guard fails,
+    /// nothing has changed, and the attempt is repeated.
+    async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
+        let mut ambiguous = Vec::new();
+        find_ambiguous_ranges(txn, &mut ambiguous)?;
+        for _ in 0..ATTEMPTS_MAX {
+            let mut empty = EmptyRanges::new();
+            for range in &ambiguous {
+                empty.insert(range.clone(), self.is_empty(range).await?);
+            }
+            let rewritten = rewrite_txn(txn, &empty)?;
+            if empty.is_empty() {
+                let applied = self.propose_as_client(&Command::Txn(rewritten)).await?;
+                return Ok(applied.map(|outcome| merge_outcome(txn, outcome)));
+            }
+            let guard = TxnRequest {
+                compare: empty
+                    .iter()
+                    .map(|(range, is_empty)| emptiness_guard(range, *is_empty))
+                    .collect(),
+                success: vec![TxnOp::Txn(Box::new(rewritten))],
+                failure: Vec::new(),
+            };
+            let applied = self.propose_as_client(&Command::Txn(guard)).await?;
+            if matches!(&applied.outcome, Outcome::Txn(outcome) if outcome.succeeded) {
+                return Ok(applied.map(|outcome| merge_outcome(txn, unwrap_guard(outcome))));
+            }
+        }
+        Err(Error::TooManyRequests)
+    }
+
+    async fn is_empty(&self, range: &KeyRange) -> Result<bool, Error> {
+        let request = RangeRequest {
+            range: range.clone(),
+            limit: 1,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        let mut reader = self.engine.range_with_hidden(request).await?;
+        Ok(reader.next().await?.rows.iter().next().is_none())
+    }
+
+    /// The leases of the cluster's own keys: see `Store::is_private_lease`.
+    pub(super) async fn hidden_leases(&self) -> Result<BTreeSet<LeaseId>, Error> {
+        let range = KeyRange::prefix(PRIVATE_PREFIX);
+        let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
+        // Read from the local store.
+        let serializable = true;
+        let reader =
+            RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at)))
+                .await?;
+        let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
+        let check = move |store_thread: &mut StoreThread| {
+            let mut private = BTreeSet::new();
+            for id in leases {
+                if store_thread.store().is_private_lease(id)? {
+                    private.insert(id);
+                }
+            }
+            Ok(private)
+        };
+        self.engine.query(check).await
+    }
+
+    /// Returns whether the lease belongs to hidden keys. Clients must see such a lease as
+    /// nonexistent.
+    pub(super) async fn is_hidden_lease(&self, id: LeaseId) -> Result<bool, Error> {
+        self.engine.query(move |store_thread| Ok(store_thread.store().is_private_lease(id)?)).await
+    }
+
+    pub(super) async fn check_lease(&self, id: LeaseId) -> Result<(), Error> {
+        if self.is_hidden_lease(id).await? { Err(Error::LeaseNotFound) } else { Ok(()) }
+    }
+}
+
+/// The leases that the command's puts refer to.
+fn referenced_leases(command: &Command) -> Vec<LeaseId> {
+    fn collect_from(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Put(put) if put.lease.is_none() || found.contains(&put.lease) => {}
+                TxnOp::Put(put) => found.push(put.lease),
+                TxnOp::Txn(nested) => collect_from(nested, found),
+                _ => {}
+            }
+        }
+    }
+    let mut found = Vec::new();
+    match command {
+        Command::Put(put) if !put.lease.is_none() => found.push(put.lease),
+        Command::Txn(txn) => collect_from(txn, &mut found),
+        _ => {}
+    }
+    found
+}
+
+/// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a
+/// comparison fails for a missing key, an empty part must be omitted, unless both parts are empty.
+fn find_ambiguous_ranges(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
+    for compare in &txn.compare {
+        if let VisibleRange::Split(low, high) = compare.range.visible()?
+            && !compare.holds_without_key()
+        {
+            found.extend([low, high]);
+        }
+    }
+    txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
+        TxnOp::Txn(nested) => find_ambiguous_ranges(nested, found),
+        _ => Ok(()),
+    })
+}
+
+/// Rewrites a transaction so that it covers only the keys that clients can see.
+fn rewrite_txn(txn: &TxnRequest, empty: &EmptyRanges) -> Result<TxnRequest, Error> {
+    let mut compare = Vec::with_capacity(txn.compare.len());
+    for original in &txn.compare {
+        let with = |range| Compare { range, ..original.clone() };
+        match original.range.visible()? {
+            VisibleRange::All => compare.push(original.clone()),
+            VisibleRange::Trimmed(part) => compare.push(with(part)),
+            // `Some(true)` marks an empty part. If both are empty, `high` stays and is compared as
+            // a missing key.
+            VisibleRange::Split(low, high) => match (empty.get(&low), empty.get(&high)) {
+                (Some(true), _) => compare.push(with(high)),
+                (_, Some(true)) => compare.push(with(low)),
+                _ => compare.extend([with(low), with(high)]),
+            },
+        }
+    }
+    let ops = |ops: &[TxnOp]| ops.iter().map(|op| rewrite_op(op, empty)).collect::<Result<_, _>>();
+    Ok(TxnRequest { compare, success: ops(&txn.success)?, failure: ops(&txn.failure)? })
+}
+
+fn rewrite_op(op: &TxnOp, empty: &EmptyRanges) -> Result<TxnOp, Error> {
+    match op {
+        TxnOp::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
+        TxnOp::Put(_) => Ok(op.clone()),
+        TxnOp::Range(request) => request.range.visible().map(|_| op.clone()),
+        TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(rewrite_txn(txn, empty)?))),
+        TxnOp::DeleteRange(delete) => {
+            let with =
+                |range| TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv });
+            Ok(match delete.range.visible()? {
+                VisibleRange::All => op.clone(),
+                VisibleRange::Trimmed(part) => with(part),
+                VisibleRange::Split(low, high) => TxnOp::Txn(Box::new(TxnRequest {
+                    success: vec![with(low), with(high)],
+                    ..TxnRequest::default()
+                })),
+            })
+        }
+    }
+}
+
+/// A comparison that fails if the range's emptiness no longer matches `is_empty`.
+fn emptiness_guard(range: &KeyRange, is_empty: bool) -> Compare {
+    let result = if is_empty { CompareResult::Equal } else { CompareResult::Greater };
+    Compare { range: range.clone(), result, value: CompareValue::Version(0) }
+}
+
+/// Extracts the outcome of the nested transaction from a guard transaction that succeeded.
+fn unwrap_guard(outcome: Outcome) -> Outcome {
+    let TxnOutcome { revision, mut parts, .. } = expect_txn(outcome);
+    match parts.pop() {
+        Some(OpOutcome::Txn { succeeded, parts }) => {
+            Outcome::Txn(TxnOutcome { revision, succeeded, parts })
+        }
+        part => unreachable!("a nested transaction led to {part:?}"),
+    }
+}
+
+/// Reshapes the outcome to match the client's command, by merging the results of each delete that
+/// was split in two.
+fn merge_outcome(txn: &TxnRequest, outcome: Outcome) -> Outcome {
+    let TxnOutcome { revision, succeeded, parts } = expect_txn(outcome);
+    Outcome::Txn(TxnOutcome { revision, succeeded, parts: merge_parts(txn, succeeded, parts) })
+}
+
+fn merge_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<OpOutcome>) -> Vec<OpOutcome> {
+    let ops = if succeeded { &txn.success } else { &txn.failure };
+    let merge = |(op, part): (&TxnOp, OpOutcome)| match (op, part) {
+        (TxnOp::DeleteRange(delete), OpOutcome::Txn { parts, .. }) => {
+            OpOutcome::Delete(merge_deletes(delete, parts))
+        }
+        (TxnOp::Txn(nested), OpOutcome::Txn { succeeded, parts }) => {
+            OpOutcome::Txn { succeeded, parts: merge_parts(nested, succeeded, parts) }
+        }
+        (_, part) => part,
+    };
+    ops.iter().zip(parts).map(merge).collect()
+}
+
+/// Merges two delete results. The previous values of both can be read at the revision before the
+/// first.
+fn merge_deletes(delete: &DeleteRangeRequest, parts: Vec<OpOutcome>) -> DeleteOutcome {
+    let parts = parts.into_iter().map(|part| match part {
+        OpOutcome::Delete(part) => part,
+        part => unreachable!("a delete led to {part:?}"),
+    });
+    let merge = |first: DeleteOutcome, second: DeleteOutcome| {
+        let at = first.prev.or(second.prev).map(|prev| prev.at);
+        let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
+        let prev = at.map(|at| RangeAt { request, at });
+        DeleteOutcome { revision: second.revision, deleted: first.deleted + second.deleted, prev }
+    };
+    parts.reduce(merge).expect("a delete has two parts where it became a transaction")
+}

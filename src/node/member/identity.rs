@@ -1,0 +1,39 @@
+//! This member's identity: its id, name and role.
+
+use solder_base::types::NodeId;
+
+use super::Member;
+
+impl Member {
+    pub fn name(&self) -> String {
+        self.engine.name()
+    }
+
+    /// This board's name, and its client URLs.
+    pub fn names_and_urls(&self) -> Vec<String> {
+        let members = self.membership().local_members();
+        let published = members.into_iter().find(|info| info.id == self.id()).unwrap_or_default();
+        let settings = self.engine.options().client_urls.iter().cloned();
+        [self.name(), published.name]
+            .into_iter()
+            .chain(published.client_urls)
+            .chain(settings)
+            .collect()
+    }
+
+    /// The id of this member.
+    pub fn id(&self) -> NodeId {
+        self.engine.id()
+    }
+
+    /// Is this member a learner?
+    pub fn is_learner(&self) -> bool {
+        self.engine.is_learner(self.engine.id())
+    }
+
+    /// Returns whether this member is a learner that rejects client requests, as etcd's learners
+    /// do. With autopilot, learners serve clients like any other member.
+    pub fn rejects_clients(&self) -> bool {
+        self.is_learner() && self.engine.cluster_settings().voters_max == 0
+    }
+}

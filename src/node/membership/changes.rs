@@ -1,0 +1,250 @@
+//! Adds, promotes, updates and removes members.
+//!
+//! The checks and their order are etcd's (`mayAddMember`, `mayRemoveMember`, `mayPromote`).
+//!
+//! A voter has *started* (or *served*) once it has run and published its name in its *row*, its
+//! record in the member table. `read_barrier` waits until this member has applied all acknowledged
+//! writes, so the checks after it see the current membership.
+
+use std::time::Instant;
+
+use async_io::Timer;
+use futures_lite::future;
+use solder_base::signal::{returning, within};
+use solder_base::types::{Bytes, Command, Error, MemberRow, MembershipChange, NodeId, RoleChange};
+
+use super::{MemberInfo, MembershipHandle};
+use crate::board::ids::derive_id;
+use crate::engine::AUTOPILOT_LEVEL;
+use crate::engine::role_times::issue_stamp;
+
+impl MembershipHandle<'_> {
+    /// Adds a member. Returns it, with its new id, and all members.
+    pub async fn add(
+        self,
+        peer_urls: Vec<String>,
+        is_learner: bool,
+    ) -> Result<(MemberInfo, Vec<MemberInfo>), Error> {
+        self.check_addition(is_learner)?;
+        self.engine.read_barrier().await?;
+        // A board that has just joined may only now have found out that it is a learner. It could
+        // forward the change, but it could not report the result if the leader is the only voter
+        // (see `propose_addition`). A learner's own log does not prove that an entry is committed.
+        if self.engine.is_learner(self.engine.id()) {
+            return Err(Error::IsLearner);
+        }
+        self.wait_founder_settings().await?;
+        // Members that authenticate each other by their own keys admit boards only by invitation.
+        if self.engine.member_table().uses_board_keys() {
+            return Err(Error::InviteRequired);
+        }
+        if self.engine.member_table().has_peer_url(&peer_urls, None) {
+            return Err(Error::PeerUrlExists);
+        }
+        if is_learner && !self.has_learner_slot() {
+            return Err(Error::TooManyLearners);
+        }
+        let id = self.new_id(&peer_urls);
+        let row = MemberRow { peer_urls, since_s: self.role_timestamp(), ..MemberRow::default() };
+        let change = if is_learner {
+            MembershipChange::AddLearner(id)
+        } else {
+            MembershipChange::AddVoter(id)
+        };
+        self.propose_addition(id, change, row.encode()).await?;
+        let added =
+            MemberInfo { id, peer_urls: row.peer_urls, is_learner, ..MemberInfo::default() };
+        Ok((added, self.local_members()))
+    }
+
+    /// Whether the cluster may have one more learner.
+    pub(crate) fn has_learner_slot(self) -> bool {
+        self.engine.membership().learners.len() < self.learners_max()
+    }
+
+    /// The most learners: the cluster's setting, or this member's own if there is none.
+    pub(crate) fn learners_max(self) -> usize {
+        match self.engine.cluster_settings().learners_max {
+            0 => self.engine.options().membership.learners_max,
+            stored => stored as usize,
+        }
+    }
+
+    /// The current Unix time, or 0 if some members cannot read rows that contain a time.
+    pub(crate) fn role_timestamp(self) -> u64 {
+        if self.cluster_level() >= AUTOPILOT_LEVEL { issue_stamp() } else { 0 }
+    }
+
+    /// The metadata to attach to a log entry that changes a member's role.
+    fn role_change(self) -> Bytes {
+        match self.role_timestamp() {
+            0 => Bytes::default(),
+            since_s => RoleChange { since_s, why: String::new() }.encode(),
+        }
+    }
+
+    /// Waits until the founder's settings are applied. No other board may join before that.
+    pub(crate) async fn wait_founder_settings(self) -> Result<(), Error> {
+        let stored = self.engine.wait_until(|| !self.engine.has_pending_settings());
+        within(self.engine.request_timeout(), stored).await.ok_or(Error::NotReady)
+    }
+
+    /// Adds a member. The addition of a second voter needs that voter's acknowledgement, but the
+    /// voter can start only after this request returns. So, as in etcd, the first voter responds as
+    /// soon as its own log has the entry.
+    async fn propose_addition(
+        self,
+        id: NodeId,
+        change: MembershipChange,
+        info: Bytes,
+    ) -> Result<(), Error> {
+        self.wait_founder_settings().await?;
+        let me = self.engine.id();
+        let is_second = matches!(change, MembershipChange::AddVoter(_))
+            && self.engine.membership().voters.iter().eq([&me]);
+        let added = self.change_members(change, info);
+        if !is_second {
+            return added.await;
+        }
+        let durable = self.engine.wait_until(|| {
+            let node = self.engine.raft();
+            node.membership().contains(id) && node.durable() >= node.last().index
+        });
+        future::or(added, returning(durable, Ok(()))).await
+    }
+
+    /// Generates a random member id. etcd derives the id from the clock, but a board's clock may
+    /// say 1970.
+    pub(crate) fn new_id(self, peer_urls: &[String]) -> NodeId {
+        let nonce = fastrand::u64(..).to_be_bytes();
+        NodeId(derive_id(peer_urls.iter().map(String::as_bytes).chain([&nonce[..]])))
+    }
+
+    pub async fn remove(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
+        self.check_exists(id).await?;
+        self.check_removal(id)?;
+        self.change_members(MembershipChange::Remove(id), Bytes::default()).await?;
+        Ok(self.local_members())
+    }
+
+    pub async fn promote(self, id: NodeId) -> Result<Vec<MemberInfo>, Error> {
+        // Only a leader knows whether a learner is caught up.
+        if !self.engine.has_leader() {
+            return Err(Error::NoLeader);
+        }
+        self.check_exists(id).await?;
+        self.check_promotion(id)?;
+        self.change_members(MembershipChange::Promote(id), self.role_change()).await?;
+        Ok(self.local_members())
+    }
+
+    pub async fn update(
+        self,
+        id: NodeId,
+        peer_urls: Vec<String>,
+    ) -> Result<Vec<MemberInfo>, Error> {
+        self.check_exists(id).await?;
+        if self.engine.member_table().has_peer_url(&peer_urls, Some(id)) {
+            return Err(Error::PeerUrlExists);
+        }
+        self.propose(Command::UpdateMember { member: id, peer_urls }).await?;
+        Ok(self.local_members())
+    }
+
+    async fn check_exists(self, id: NodeId) -> Result<(), Error> {
+        self.engine.read_barrier().await?;
+        let is_known = self.engine.membership().contains(id);
+        if is_known { Ok(()) } else { Err(Error::MemberNotFound) }
+    }
+
+    /// With `--strict-reconfig-check`, as in etcd: no voter is added while too few voters have
+    /// started.
+    ///
+    /// In addition, no member at all is added unless this member has a stable connection to every
+    /// other voter.
+    fn check_addition(self, is_learner: bool) -> Result<(), Error> {
+        if !self.engine.options().membership.strict_reconfig {
+            return Ok(());
+        }
+        if !is_learner {
+            let (started, voters) = self.count_started_voters(None);
+            // A cluster of one voter may always get its second one: otherwise it could never grow.
+            if voters > 1 && started < majority_of(voters + 1) {
+                return Err(Error::NotEnoughStartedMembers);
+            }
+        }
+        if self.engine.is_healthy() { Ok(()) } else { Err(Error::UnhealthyCluster) }
+    }
+
+    /// Like `check_addition`, but for a promotion. The promoted member counts as started.
+    fn check_promotion(self, id: NodeId) -> Result<(), Error> {
+        let is_learner = self.engine.is_learner(id);
+        let (started, voters) = self.count_started_voters(None);
+        if is_learner
+            && self.engine.options().membership.strict_reconfig
+            && started + 1 < majority_of(voters + 1)
+        {
+            Err(Error::NotEnoughStartedMembers)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The `--strict-reconfig-check` for a removal: the remaining voters must still have a quorum.
+    ///
+    /// A majority of them must have started. If the member to remove is this one or is reachable, a
+    /// majority of them must also be stably connected.
+    fn check_removal(self, id: NodeId) -> Result<(), Error> {
+        let engine = self.engine;
+        let is_voter = engine.is_voter(id);
+        if !engine.options().membership.strict_reconfig || !is_voter {
+            return Ok(());
+        }
+        let (started, remaining_voters) = self.count_started_voters(Some(id));
+        if started < majority_of(remaining_voters) {
+            return Err(Error::NotEnoughStartedMembers);
+        }
+        // Removing a member that is unreachable anyway costs nothing.
+        if id != self.engine.id() && !engine.is_reachable(id) {
+            return Ok(());
+        }
+        let is_online = |id: NodeId| id == engine.id() || engine.is_stably_connected(id);
+        let voters = engine.voters();
+        let online = voters.iter().filter(|voter| **voter != id && is_online(**voter)).count();
+        if online < majority_of(remaining_voters) { Err(Error::UnhealthyCluster) } else { Ok(()) }
+    }
+
+    /// Returns the number of voters that have ever served, and the total number of voters. Both
+    /// exclude `without`.
+    fn count_started_voters(self, without: Option<NodeId>) -> (usize, usize) {
+        let mut voters = self.engine.voters();
+        voters.retain(|voter| Some(*voter) != without);
+
+        let table = self.engine.member_table();
+        let started = voters.iter().filter(|id| table.row(**id).is_some_and(MemberRow::has_served));
+        (started.count(), voters.len())
+    }
+
+    /// Proposes a membership change, and retries while Raft is busy. Raft accepts one change at a
+    /// time, and none until the leader has committed an entry in its term. Both conditions clear
+    /// quickly.
+    pub(crate) async fn change_members(
+        self,
+        change: MembershipChange,
+        info: Bytes,
+    ) -> Result<(), Error> {
+        let deadline = Instant::now() + self.engine.request_timeout();
+        loop {
+            match self.engine.propose_membership(change, info.clone()).await {
+                Err(Error::MembershipBusy) if Instant::now() < deadline => {
+                    Timer::after(self.engine.heartbeat_interval()).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+fn majority_of(voters: usize) -> usize {
+    voters / 2 + 1
+}

@@ -1,0 +1,41 @@
+//! Replication progress: how far behind each member is, and which member sends it entries.
+
+use std::time::Duration;
+
+use solder_base::types::NodeId;
+use solder_core::raft::ReplicationStatus;
+use solder_core::replica::{PeerRequest, PeerResponse};
+
+use super::MembershipHandle;
+
+impl MembershipHandle<'_> {
+    /// The member that sends entries to this member. `None` if this member is the leader or has no
+    /// leader.
+    pub fn replication_source(self) -> Option<NodeId> {
+        self.engine.raft().source()
+    }
+
+    /// The other members, each with the age of its position. Empty unless this member leads.
+    pub fn local_positions(self) -> Vec<(ReplicationStatus, Duration)> {
+        self.with_ages(self.engine.raft().replication_statuses())
+    }
+
+    /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader
+    /// does not respond or runs version 0.1.
+    pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
+        let leader = self.engine.leader().filter(|id| self.engine.raft().supports_relay(*id));
+        let Some(leader) = leader else { return self.local_positions() };
+        match self.engine.call_peer(leader, PeerRequest::Positions).await {
+            Some(PeerResponse::Positions(positions)) => self.with_ages(positions),
+            _ => Vec::new(),
+        }
+    }
+
+    fn with_ages(self, positions: Vec<ReplicationStatus>) -> Vec<(ReplicationStatus, Duration)> {
+        let tick = self.engine.heartbeat_interval();
+        let age = |status: &ReplicationStatus| {
+            tick.saturating_mul(status.age_ticks.try_into().unwrap_or(u32::MAX))
+        };
+        positions.into_iter().map(|status| (status, age(&status))).collect()
+    }
+}
