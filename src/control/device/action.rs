@@ -3,11 +3,37 @@
 use std::time::Duration;
 
 use solder_base::input;
+use solder_base::input::DurationError;
 
 use super::Level;
 
 /// The maximum number of characters of a client's value that an error message quotes.
 const EXCERPT_CHARS_MAX: usize = 40;
+
+/// The maximum number of characters of a duration's error, which quotes the whole input.
+const DURATION_ERROR_CHARS_MAX: usize = 160;
+
+/// A text that is not a valid level or action.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ActionError {
+    #[error("{excerpt:?} is not a valid level. Use on, off or a percentage such as 40%")]
+    InvalidLevel { excerpt: String },
+    /// The start of the parser's message. The parser's error holds the whole input, which is too
+    /// large to keep with each outcome.
+    #[error("{message}")]
+    InvalidDuration { message: String },
+    #[error("only a level can have a duration: write for example on for 10min")]
+    DurationWithoutLevel,
+    #[error("the duration is zero: write for example on for 10min")]
+    ZeroDuration,
+}
+
+impl From<DurationError> for ActionError {
+    fn from(error: DurationError) -> ActionError {
+        let message = truncated(&error.to_string(), DURATION_ERROR_CHARS_MAX);
+        ActionError::InvalidDuration { message }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Action {
@@ -23,7 +49,7 @@ pub enum Action {
 
 impl Action {
     /// Parses `on`, `40%`, `on for 10min` or `pulse`.
-    pub fn parse(raw: &str) -> Result<Action, String> {
+    pub fn parse(raw: &str) -> Result<Action, ActionError> {
         let text = input::unquote(raw).to_ascii_lowercase();
         let Some((level, duration)) = text.split_once(" for") else {
             return if text == "pulse" {
@@ -32,15 +58,10 @@ impl Action {
                 parse_level(raw).map(Action::Level)
             };
         };
-        let duration = input::parse_duration(duration, input::SECOND)
-            .map_err(|error| truncated(&error, 160))?;
+        let duration = input::parse_duration(duration, input::SECOND)?;
         match level {
-            "pulse" | "toggle" => {
-                Err("only a level can have a duration: write for example on for 10min".into())
-            }
-            _ if duration.is_zero() => {
-                Err("the duration is zero: write for example on for 10min".to_owned())
-            }
+            "pulse" | "toggle" => Err(ActionError::DurationWithoutLevel),
+            _ if duration.is_zero() => Err(ActionError::ZeroDuration),
             level => Ok(Action::Timed(parse_level(level)?, duration)),
         }
     }
@@ -60,7 +81,7 @@ impl Action {
 }
 
 /// Parses `on`, `off`, `1`, `high` or `40%`.
-pub fn parse_level(raw: &str) -> Result<Level, String> {
+pub fn parse_level(raw: &str) -> Result<Level, ActionError> {
     let text = input::unquote(raw);
     let is_on = match text.to_ascii_lowercase().as_str() {
         "high" | "active" => Some(true),
@@ -69,31 +90,7 @@ pub fn parse_level(raw: &str) -> Result<Level, String> {
     };
     let percent = || Level::from_percent(text.strip_suffix('%')?.trim().parse().ok()?);
     let level = is_on.map(Level::from).or_else(percent);
-    let valid = "on, off or a percentage such as 40%";
-    level.ok_or_else(|| format!("{:?} is not a valid level. Use {valid}", excerpt(text)))
-}
-
-/// The pull resistor of a line.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Bias {
-    #[default]
-    AsIs,
-    None,
-    PullUp,
-    PullDown,
-}
-
-impl Bias {
-    /// Parses the command that makes a free line an input, such as `input` or `input pull-up`.
-    pub fn from_command(command: &str) -> Option<Bias> {
-        match input::unquote(command).to_ascii_lowercase().as_str() {
-            "input" => Some(Bias::AsIs),
-            "input none" => Some(Bias::None),
-            "input pull-up" => Some(Bias::PullUp),
-            "input pull-down" => Some(Bias::PullDown),
-            _ => None,
-        }
-    }
+    level.ok_or_else(|| ActionError::InvalidLevel { excerpt: excerpt(text) })
 }
 
 /// Shortens a client's value for an error message, because such messages are stored with the
@@ -125,10 +122,19 @@ mod tests {
         ] {
             assert_eq!(parse_level(text).map(Level::as_millionths), Ok(millionths), "{text}");
         }
-        assert!(parse_level(&"x".repeat(1000)).is_err_and(|error| error.len() < 120));
+        assert!(parse_level(&"x".repeat(1000)).is_err_and(|error| error.to_string().len() < 120));
         for text in ["", "maybe", "101%", "-1%", "NaN%", "40"] {
-            assert!(parse_level(text).is_err_and(|error| error.contains("Use on, off")), "{text}");
+            assert!(
+                parse_level(text).is_err_and(|error| error.to_string().contains("Use on, off")),
+                "{text}"
+            );
         }
+    }
+
+    #[test]
+    fn errors_do_not_keep_long_inputs() {
+        let error = Action::parse(&format!("on for {}", "x".repeat(10_000))).unwrap_err();
+        assert!(format!("{error:?}").len() < 2 * DURATION_ERROR_CHARS_MAX, "{error:?}");
     }
 
     #[test]
@@ -138,7 +144,10 @@ mod tests {
         }
         assert_eq!(Action::parse(" ON For 10 min\n"), Action::parse("on for 600"));
         for text in ["on for 0", "on for ever", "on for", "toggle for 5s"] {
-            assert!(Action::parse(text).is_err_and(|error| error.contains("write")), "{text}");
+            assert!(
+                Action::parse(text).is_err_and(|error| error.to_string().contains("write")),
+                "{text}"
+            );
         }
     }
 }

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{DeviceName, IfUnknown, KeyPart, Window, Wire, parse_level};
+use super::{AutomationError, DeviceName, IfUnknown, KeyPart, Window, Wire, parse_level};
 
 /// Limits the work of finding the next change.
-const WINDOWS_MAX: usize = 24;
+pub(super) const WINDOWS_MAX: usize = 24;
 
 /// A rule that switches an output, with its optional condition.
 #[derive(Clone, Debug, PartialEq)]
@@ -70,7 +70,7 @@ pub struct AutomationStatus {
 
 impl Automation {
     /// Parses the value of a key `wire/...` or `schedule`.
-    pub fn parse(part: &KeyPart, raw: &str) -> Result<Automation, String> {
+    pub fn parse(part: &KeyPart, raw: &str) -> Result<Automation, AutomationError> {
         let (text, lower) = (input::unquote(raw), input::unquote(raw).to_ascii_lowercase());
         let (rule, gate) = match lower.find(" while ") {
             Some(at) => (&lower[..at], Some(Gate::parse(&text[at + " while ".len()..])?)),
@@ -88,11 +88,9 @@ impl Automation {
             Rule::Wire(Wire::parse(rule)?)
         };
         match rule {
-            Rule::Wire(_) if gate.is_some() => {
-                Err("only thresholds and schedules can have a `while`".to_owned())
-            }
+            Rule::Wire(_) if gate.is_some() => Err(AutomationError::WireWithGate),
             Rule::Schedule(windows) if windows.len() > WINDOWS_MAX => {
-                Err(format!("a schedule has at most {WINDOWS_MAX} windows"))
+                Err(AutomationError::TooManyWindows)
             }
             rule => Ok(Automation { rule, gate, is_paused }),
         }
@@ -121,7 +119,7 @@ impl fmt::Display for Automation {
 
 impl Gate {
     /// Parses `attic/window off`.
-    pub fn parse(raw: &str) -> Result<Gate, String> {
+    pub fn parse(raw: &str) -> Result<Gate, AutomationError> {
         let gate = input::unquote(raw).rsplit_once([' ', '=']).and_then(|(name, level)| {
             let level = parse_level(level).ok().filter(|level| *level == level.is_on().into())?;
             Some(Gate {
@@ -129,53 +127,46 @@ impl Gate {
                 is_on: level.is_on(),
             })
         });
-        gate.ok_or_else(|| {
-            format!("{:?} is not a condition: write for example 'attic/window off'", excerpt(raw))
-        })
+        gate.ok_or_else(|| AutomationError::InvalidGate { excerpt: excerpt(raw) })
     }
 }
 
 impl Threshold {
     /// Parses a limit such as `20`, `-18.5` or `20,5`.
-    pub fn parse_limit(raw: &str) -> Result<f64, String> {
+    pub fn parse_limit(raw: &str) -> Result<f64, AutomationError> {
         let digits = input::unquote(raw).replace('−', "-");
         // "1,000" may mean a thousand.
         let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
         let number =
             digits.replace(',', ".").parse().ok().filter(|number: &f64| number.abs() < 1e15);
-        let invalid =
-            || format!("{:?} is not a number: write for example 20 or 20.5", excerpt(raw));
+        let invalid = || AutomationError::InvalidLimit { excerpt: excerpt(raw) };
         number.filter(|_| !is_ambiguous).ok_or_else(invalid)
     }
 
     /// Checks that there is a hysteresis, and that it points the right way.
-    pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, String> {
-        let (word, side, step) =
-            if is_below { ("below", "above", 1.0) } else { ("above", "below", -1.0) };
-        let example = format!("for example {word} {start} until {}", (start + step).round());
-        let (min_on, min_off, if_unknown) = (Duration::ZERO, Duration::ZERO, IfUnknown::Off);
-        match end {
-            Some(end) if (end - start) * step > 0.0 => {
-                Ok(Threshold { is_below, start, end, min_on, min_off, if_unknown })
-            }
-            Some(end) => Err(format!(
-                "the output goes off at {end}, which must be {side} {start}: write {example}"
-            )),
-            None => Err(format!(
-                "a threshold needs the value at which the output goes off again: write {example}"
-            )),
+    pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, AutomationError> {
+        let end = end.ok_or(AutomationError::MissingHysteresis { is_below, start })?;
+        let is_ordered = if is_below { end > start } else { end < start };
+        if !is_ordered {
+            return Err(AutomationError::ReversedHysteresis { is_below, start, end });
         }
+
+        Ok(Threshold {
+            is_below,
+            start,
+            end,
+            min_on: Duration::ZERO,
+            min_off: Duration::ZERO,
+            if_unknown: IfUnknown::Off,
+        })
     }
 
-    fn parse(text: &str) -> Result<Threshold, String> {
+    fn parse(text: &str) -> Result<Threshold, AutomationError> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let is_known =
             |name| ["below", "above", "until", "min-on", "min-off", "if-unknown"].contains(&name);
         if let Some(invalid) = words.chunks(2).find(|pair| pair.len() < 2 || !is_known(pair[0])) {
-            return Err(format!(
-                "{:?} is not valid in a threshold: write for example below 20 until 21",
-                excerpt(invalid[0])
-            ));
+            return Err(AutomationError::InvalidThresholdOption { excerpt: excerpt(invalid[0]) });
         }
         let value =
             |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| excerpt(pair[1]));

@@ -1,6 +1,31 @@
-//! Reads the board lists that versions 0.1 and early 0.2.0 write.
+//! Reads the board lists of older versions, and decides what those versions support.
 
-use super::{BoardList, ListedLine};
+use super::{BoardList, BoardOverview, ListedLine};
+
+/// A feature of automations that older versions lack. It is displayed as the CLI names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum Feature {
+    #[display("--if-unknown")]
+    IfUnknown,
+    #[display("--on")]
+    Gestures,
+    #[display("--pause")]
+    Pausing,
+    #[display("thresholds")]
+    Thresholds,
+    #[display("schedules")]
+    Schedules,
+}
+
+impl BoardOverview {
+    pub(super) fn supports(&self, feature: Feature) -> bool {
+        let first_protocol = match feature {
+            Feature::IfUnknown => 1,
+            Feature::Gestures | Feature::Pausing | Feature::Thresholds | Feature::Schedules => 2,
+        };
+        self.protocol >= first_protocol
+    }
+}
 
 impl ListedLine {
     /// The kernel keeps 31 bytes of a consumer name, so it truncates longer device names.

@@ -19,10 +19,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{AlarmKind, Revision};
-use solder_core::store::RevRecord;
 
 use super::{
-    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, Label, Level,
+    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, KeyRow, Label, Level,
     ListedDevice, PendingLevel, Report, UNKNOWN,
 };
 
@@ -76,13 +75,23 @@ struct DeviceEntry {
     report: Option<Report>,
     /// The newest report. It is kept after its key has been deleted.
     last_report: Option<Report>,
-    set: Option<(Revision, String)>,
+    /// The revision and the value of the key `set`, if it holds a valid action.
+    set: Option<(Revision, Action)>,
     /// The revision of the key `asked`, and the client that wrote `set` in that revision.
     asked: Option<(Revision, String)>,
     reason: Revision,
     label: Option<Label>,
     wires: BTreeMap<String, String>,
     schedule: Option<String>,
+}
+
+/// What keeps a board from updating a report.
+#[derive(derive_more::Display)]
+enum Obstacle {
+    #[display("the cluster has a CORRUPT alarm")]
+    Corrupt,
+    #[display("the store is full")]
+    StoreFull,
 }
 
 impl BoardEntry {
@@ -112,7 +121,7 @@ impl BoardEntry {
     /// Tells whether any device has a current report. A board without devices sends no reports.
     fn has_reports(&self) -> bool {
         let mut reports = self.devices.values().filter_map(|device| device.report.as_ref());
-        reports.any(|report| !report.device.line.is_empty())
+        reports.any(|report| report.device.exists())
     }
 }
 
@@ -151,7 +160,7 @@ impl DeviceRegistry {
     }
 
     /// Applies a changed or deleted key.
-    pub fn apply(&mut self, row: &RevRecord) {
+    pub fn apply(&mut self, row: &KeyRow) {
         let value = (!row.tombstone).then_some(&row.value[..]);
         if let Some((device, part)) = DeviceName::from_key(&row.key) {
             self.apply_key(&device, row.rev.main, part, value);
@@ -179,7 +188,10 @@ impl DeviceRegistry {
         let entry = board.devices.entry(device.name.clone()).or_default();
         match (part, value.map(String::from_utf8_lossy)) {
             (KeyPart::Info, _) => entry.set_report(value.and_then(Report::parse)),
-            (KeyPart::Set, text) => entry.set = text.map(|text| (revision, text.into())),
+            (KeyPart::Set, text) => {
+                let action = text.and_then(|text| Action::parse(&text).ok());
+                entry.set = action.map(|action| (revision, action));
+            }
             (KeyPart::Asked, text) => entry.asked = text.map(|text| (revision, text.into())),
             (KeyPart::Label, text) => entry.label = text.as_deref().and_then(Label::parse),
             (KeyPart::Schedule, text) => entry.schedule = text.map(String::from),
@@ -227,14 +239,14 @@ impl DeviceRegistry {
     }
 
     /// Returns what keeps another board from updating its report of this device, if anything.
-    fn publishing_obstacle(&self, board: &BoardEntry, state: &DeviceState) -> Option<&'static str> {
+    fn publishing_obstacle(&self, board: &BoardEntry, state: &DeviceState) -> Option<Obstacle> {
         match self.alarm? {
-            AlarmKind::Corrupt => Some("the cluster has a CORRUPT alarm"),
+            AlarmKind::Corrupt => Some(Obstacle::Corrupt),
             AlarmKind::NoSpace => {
                 let uses_reserve = board.list.as_ref().is_some_and(BoardList::reports_when_full);
                 let is_current =
                     !state.is_known() || uses_reserve && state.kind == DeviceKind::Output;
-                (!is_current).then_some("the store is full")
+                (!is_current).then_some(Obstacle::StoreFull)
             }
         }
     }
@@ -335,8 +347,8 @@ impl DeviceRegistry {
         let empty = DeviceEntry::default();
         let device = board.devices.get(&name.name).unwrap_or(&empty);
         // A report without a line only carries the error about an unknown device name.
-        let report = device.report.as_ref().filter(|report| !report.device.line.is_empty());
-        let last = device.last_report.as_ref().filter(|report| !report.device.line.is_empty());
+        let report = device.report.as_ref().filter(|report| report.device.exists());
+        let last = device.last_report.as_ref().filter(|report| report.device.exists());
         // `None`: there is no list that names devices. `Some(None)`: the list does not include this
         // device.
         let listed = board.listed().map(|listed| listed.get(&name.name));
@@ -397,16 +409,19 @@ impl DeviceEntry {
     /// Returns the command that the board has not processed yet, and its client. `acknowledges`
     /// says whether the board writes `reason` for each command.
     fn pending_command(&self, acknowledges: bool) -> Option<(Action, String)> {
-        let (revision, value) = self.set.as_ref()?;
+        let (revision, action) = self.set.as_ref()?;
         let seen = self
             .last_report
             .as_ref()
             .map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
         let is_seen = seen.is_some_and(|seen| seen >= *revision) || self.reason >= *revision;
         let is_certain = acknowledges || seen.is_some();
-        let level = Action::parse(value).ok().filter(|_| is_certain && !is_seen)?;
+        if is_seen || !is_certain {
+            return None;
+        }
+
         let by = self.asked.as_ref().filter(|(at, _)| at == revision).map(|(_, by)| by.clone());
-        Some((level, by.unwrap_or_default()))
+        Some((*action, by.unwrap_or_default()))
     }
 }
 
@@ -434,16 +449,8 @@ fn state_from_report(report: &Report) -> DeviceState {
 impl DeviceState {
     /// Returns the state of a device of which only the configuration is known.
     pub fn from_listed(listed: &ListedDevice) -> DeviceState {
-        let ListedDevice { unit, direction, kind, dims, momentary, counter, class, line, .. } =
-            listed.clone();
-        // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a
-        // line.
-        let input = if kind == "sensor" || line.starts_with('/') {
-            DeviceKind::Sensor
-        } else {
-            DeviceKind::Input
-        };
-        let kind = if direction == "output" { DeviceKind::Output } else { input };
+        let ListedDevice { unit, dims, momentary, counter, class, line, .. } = listed.clone();
+        let kind = listed.device_kind();
         let state = UNKNOWN.to_owned();
         DeviceState {
             kind,

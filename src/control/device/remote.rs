@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use solder_base::types::Revision;
 
-use super::{Level, Outcome, Report, UNKNOWN};
+use super::{Failure, Level, Outcome, Report, UNKNOWN};
 
 /// How long a board may take to claim a command.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a board may take to execute a claimed command, including programs and interlock pauses.
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,12 +36,20 @@ const SAFE_COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state machine of a client that has sent one command.
 pub struct RemoteCommand {
-    board: String,
     revision: Revision,
-    /// `None`: the board claims the command and answers it. Otherwise the report's state is
-    /// compared with this text, if it is a level.
-    expected_state: Option<String>,
+    confirmation: Confirmation,
     may_withdraw: bool,
+}
+
+/// How a report shows that a command has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confirmation {
+    /// The board claims the command, and the report has its outcome.
+    Answer,
+    /// The report has caught up with the command's revision, and shows this level.
+    Level(Level),
+    /// The report has caught up with the command's revision, and shows any known state.
+    KnownState,
 }
 
 /// What the caller must do next.
@@ -52,8 +60,11 @@ pub enum NextStep {
     Wait(Duration),
     /// Withdraw the command, then call [`RemoteCommand::withdrawn`].
     Withdraw,
-    /// The board has not answered.
-    GiveUp(Outcome),
+    /// Report that the command was withdrawn before the board claimed it. It will never take
+    /// effect.
+    ReportWithdrawn,
+    /// Report that the outcome is unknown, because the board has not answered.
+    ReportUnconfirmed,
 }
 
 /// The result of an attempt to withdraw a command.
@@ -70,64 +81,61 @@ pub enum Withdrawal {
 
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
-    pub fn new(
-        board: &str,
-        revision: Revision,
-        expected_state: Option<String>,
-    ) -> (RemoteCommand, NextStep) {
-        let command =
-            Self { board: board.to_owned(), revision, expected_state, may_withdraw: true };
+    pub fn new(revision: Revision, confirmation: Confirmation) -> (RemoteCommand, NextStep) {
+        let command = Self { revision, confirmation, may_withdraw: true };
         (command, NextStep::Wait(CLAIM_TIMEOUT))
     }
 
     /// Starts to follow a command for the safe level that was written to a full store.
-    pub fn safe(board: &str, revision: Revision) -> (RemoteCommand, NextStep) {
-        let command =
-            Self { board: board.to_owned(), revision, expected_state: None, may_withdraw: false };
+    pub fn safe(revision: Revision) -> (RemoteCommand, NextStep) {
+        let command = Self { revision, confirmation: Confirmation::Answer, may_withdraw: false };
         (command, NextStep::Wait(SAFE_COMMAND_TIMEOUT))
     }
 
     /// Returns the outcome of the command, if this report has it.
     pub fn outcome_in(&self, report: &Report) -> Option<Outcome> {
         let revision = self.revision.0.unsigned_abs();
-        let Some(expected) = &self.expected_state else {
-            return report.answers.get(&revision).cloned();
+        let is_expected = match self.confirmation {
+            Confirmation::Answer => return report.answers.get(&revision).cloned(),
+            Confirmation::Level(level) => report.state == level.to_string(),
+            Confirmation::KnownState => report.state != UNKNOWN,
         };
+
         if report.set < revision {
             return None;
         }
         if !report.error.is_empty() {
-            return Some(Outcome::Failed(report.error.clone()));
+            return Some(Outcome::Failed(Failure::Reported(report.error.clone())));
         }
-        let state = &report.state;
-        let differs = state == UNKNOWN || Level::parse(expected).is_some() && state != expected;
-        let replaced =
-            || Outcome::Failed(format!("it is {state}, because something else has switched it"));
-        report.wanted.is_empty().then(|| if differs { replaced() } else { Outcome::Done })
+        if !report.wanted.is_empty() {
+            return None;
+        }
+
+        if is_expected {
+            Some(Outcome::Done)
+        } else {
+            Some(Outcome::Failed(Failure::UnexpectedState { state: report.state.clone() }))
+        }
     }
 
     /// After the first timeout, the command is withdrawn. After the second, the client gives up.
     pub fn timed_out(&mut self) -> NextStep {
-        if std::mem::take(&mut self.may_withdraw) { NextStep::Withdraw } else { self.give_up() }
+        if std::mem::take(&mut self.may_withdraw) {
+            NextStep::Withdraw
+        } else {
+            NextStep::ReportUnconfirmed
+        }
     }
 
     pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> NextStep {
         match withdrawal {
-            Withdrawal::Unclaimed if self.expected_state.is_none() => {
-                let (board, timeout_s) = (&self.board, CLAIM_TIMEOUT.as_secs());
-                let error = format!(
-                    "{board} did not respond within {timeout_s} s, so the command was withdrawn"
-                );
-                NextStep::GiveUp(Outcome::Failed(error))
+            Withdrawal::Unclaimed if self.confirmation == Confirmation::Answer => {
+                NextStep::ReportWithdrawn
             }
             // Early 0.2.0 and older act without claiming.
             Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),
             Withdrawal::TooLate => NextStep::Wait(EXECUTION_TIMEOUT),
-            Withdrawal::Failed => self.give_up(),
+            Withdrawal::Failed => NextStep::ReportUnconfirmed,
         }
-    }
-
-    fn give_up(&self) -> NextStep {
-        NextStep::GiveUp(Outcome::Unknown(format!("{} did not confirm the command", self.board)))
     }
 }

@@ -8,10 +8,17 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{AutomationStatus, DEVICES};
+use super::{AutomationStatus, DEVICES, DeviceKind, Outcome};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
+
+/// The values of the field `direction`.
+const INPUT: &str = "input";
+const OUTPUT: &str = "output";
+
+/// The value of `ListedDevice::kind` for a sensor.
+pub(super) const SENSOR: &str = "sensor";
 
 /// The value of `devices/<board>/<name>/info`. The key is on a lease that expires when the board
 /// goes offline.
@@ -77,36 +84,6 @@ impl Report {
     /// Returns `None` if another program has written the key, or if it was deleted.
     pub fn parse(value: &[u8]) -> Option<Report> {
         serde_json::from_slice(value).ok()
-    }
-}
-
-/// The result of a command.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Outcome {
-    Done,
-    /// The command will never take effect.
-    Failed(String),
-    /// The command may have taken effect, or may still do so.
-    Unknown(String),
-    /// The board cannot tell how old the command is, so it has dropped it. A client that still
-    /// waits can send it again.
-    Late,
-}
-
-impl From<Result<(), String>> for Outcome {
-    fn from(result: Result<(), String>) -> Outcome {
-        result.map_or_else(Outcome::Failed, |()| Outcome::Done)
-    }
-}
-
-impl Outcome {
-    pub fn error(&self) -> Option<&str> {
-        match self {
-            Outcome::Done => None,
-            Outcome::Failed(error) | Outcome::Unknown(error) => Some(error),
-            Outcome::Late => Some("the command arrived late, so it was dropped"),
-        }
     }
 }
 
@@ -177,6 +154,12 @@ pub struct ListedLine {
     pub consumer: String,
 }
 
+impl ListedLine {
+    pub fn is_output(&self) -> bool {
+        self.direction == OUTPUT
+    }
+}
+
 /// The static properties of a device. They appear both in its reports and in its board's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
@@ -209,9 +192,38 @@ pub struct ListedDevice {
     pub line: String,
 }
 
+impl ListedDevice {
+    pub fn is_output(&self) -> bool {
+        self.direction == OUTPUT
+    }
+
+    /// Returns whether the device is marked as a sensor. Version 0.1 does not mark sensors.
+    pub fn is_sensor(&self) -> bool {
+        self.kind == SENSOR
+    }
+
+    /// Returns false if the report only carries the error about an unknown device name.
+    pub fn exists(&self) -> bool {
+        !self.line.is_empty()
+    }
+
+    pub(super) fn device_kind(&self) -> DeviceKind {
+        // Only sensors have a file or a program in place of a line, which identifies them in
+        // version 0.1.
+        let has_path = self.line.starts_with('/');
+        if self.is_output() {
+            DeviceKind::Output
+        } else if self.is_sensor() || has_path {
+            DeviceKind::Sensor
+        } else {
+            DeviceKind::Input
+        }
+    }
+}
+
 /// Returns the value of the field `direction` in reports and lists.
 pub fn direction(is_output: bool) -> String {
-    if is_output { "output" } else { "input" }.to_owned()
+    if is_output { OUTPUT } else { INPUT }.to_owned()
 }
 
 pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {

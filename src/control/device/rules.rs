@@ -39,6 +39,24 @@ pub struct Interlock {
     pub pause: Duration,
 }
 
+/// Rules that contradict each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RulesError {
+    /// `longest-on` would switch the output off and the failsafe would switch it on again, forever.
+    #[error("an output with `longest-on` cannot have 'on' as its `failsafe` level")]
+    LongestOnFailsOn,
+    #[error("an output with an interlock cannot have 'on' as its `failsafe` level")]
+    InterlockFailsOn,
+    #[error("an output with an interlock cannot have 'on' as its `initial` level")]
+    InterlockStartsOn,
+    #[error("`pulse` is zero: write for example pulse = \"500ms\"")]
+    ZeroPulse,
+    #[error("an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level")]
+    PulseRestsOn,
+    #[error("`pulse` is longer than `longest-on`")]
+    PulseTooLong,
+}
+
 impl Default for OutputRules {
     fn default() -> OutputRules {
         OutputRules {
@@ -55,30 +73,20 @@ impl Default for OutputRules {
 }
 
 impl OutputRules {
-    /// Returns an error message if the rules contradict each other.
-    pub fn validate(&self) -> Result<(), &'static str> {
-        let (fails_on, starts_on) = (self.safe_level().is_on(), self.initial.is_on());
-        Err(match (self.longest_on, &self.interlock, self.pulse) {
-            // `longest-on` would switch the output off and the failsafe would switch it on again,
-            // forever.
-            (Some(_), ..) if fails_on => {
-                "an output with `longest-on` cannot have 'on' as its `failsafe` level"
-            }
-            (_, Some(_), _) if fails_on => {
-                "an output with an interlock cannot have 'on' as its `failsafe` level"
-            }
-            (_, Some(_), _) if starts_on => {
-                "an output with an interlock cannot have 'on' as its `initial` level"
-            }
-            (.., Some(Duration::ZERO)) => "`pulse` is zero: write for example pulse = \"500ms\"",
-            (.., Some(_)) if fails_on || starts_on => {
-                "an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level"
-            }
-            (Some(longest), _, Some(pulse)) if pulse > longest => {
-                "`pulse` is longer than `longest-on`"
-            }
-            _ => return Ok(()),
-        })
+    /// Checks that the rules do not contradict each other.
+    pub fn validate(&self) -> Result<(), RulesError> {
+        let fails_on = self.safe_level().is_on();
+        let starts_on = self.initial.is_on();
+
+        match (self.longest_on, &self.interlock, self.pulse) {
+            (Some(_), ..) if fails_on => Err(RulesError::LongestOnFailsOn),
+            (_, Some(_), _) if fails_on => Err(RulesError::InterlockFailsOn),
+            (_, Some(_), _) if starts_on => Err(RulesError::InterlockStartsOn),
+            (.., Some(Duration::ZERO)) => Err(RulesError::ZeroPulse),
+            (.., Some(_)) if fails_on || starts_on => Err(RulesError::PulseRestsOn),
+            (Some(longest), _, Some(pulse)) if pulse > longest => Err(RulesError::PulseTooLong),
+            _ => Ok(()),
+        }
     }
 
     pub fn safe_level(&self) -> Level {

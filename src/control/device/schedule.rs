@@ -8,7 +8,7 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{Location, SunEvent};
+use super::{AutomationError, Location, SunEvent};
 
 const HOUR_S: i64 = 3600;
 const NOON_S: i64 = 12 * HOUR_S;
@@ -55,7 +55,7 @@ pub struct Days([bool; 7]);
 
 impl TimeOfDay {
     /// Parses `18:00`, `6:30pm`, `sunrise` or `sunset-30m`.
-    pub fn parse(raw: &str) -> Result<TimeOfDay, String> {
+    pub fn parse(raw: &str) -> Result<TimeOfDay, AutomationError> {
         let text = input::unquote(raw).to_ascii_lowercase().replace(' ', "").replace('−', "-");
         let time = match (text.strip_prefix("sunrise"), text.strip_prefix("sunset")) {
             (Some(offset), _) => parse_offset(offset).map(TimeOfDay::Sunrise),
@@ -63,12 +63,7 @@ impl TimeOfDay {
             _ => parse_clock(&text.replace("midnight", "0").replace("noon", "12"))
                 .map(TimeOfDay::Clock),
         };
-        time.ok_or_else(|| {
-            let text = excerpt(raw);
-            format!(
-                "{text:?} is not a time of day: write for example 18:00, sunrise or sunset-30m (at most 6h)"
-            )
-        })
+        time.ok_or_else(|| AutomationError::InvalidTimeOfDay { excerpt: excerpt(raw) })
     }
 
     fn is_morning(self) -> bool {
@@ -157,13 +152,8 @@ impl Days {
     pub const ALL: Days = Days([true; 7]);
 
     /// Parses `mon-fri`, `sat,sun`, `weekends` or `daily`.
-    pub fn parse(raw: &str) -> Result<Days, String> {
-        let invalid = || {
-            format!(
-                "{:?} are not days of the week: write for example mon-fri or sat,sun",
-                excerpt(raw)
-            )
-        };
+    pub fn parse(raw: &str) -> Result<Days, AutomationError> {
+        let invalid = || AutomationError::InvalidDays { excerpt: excerpt(raw) };
         let text = input::unquote(raw).to_ascii_lowercase().replace('–', "-").replace(" - ", "-");
         let number =
             |name: &str| DAY_NAMES.iter().position(|day| name.len() >= 2 && day.starts_with(name));
@@ -196,27 +186,22 @@ impl fmt::Display for Days {
 
 impl Window {
     /// Parses `sunset-30m to 23:00 on mon-fri`.
-    pub fn parse(raw: &str) -> Result<Window, String> {
+    pub fn parse(raw: &str) -> Result<Window, AutomationError> {
         let text = raw.to_ascii_lowercase();
         let (times, days) = text.split_once(" on ").unwrap_or((&text, "daily"));
-        let invalid = || {
-            format!(
-                "{:?} is not a window: write for example 18:00 to 23:00 on mon-fri",
-                excerpt(raw)
-            )
-        };
+        let invalid = || AutomationError::InvalidWindow { excerpt: excerpt(raw) };
         let (from, to) = times.split_once(" to ").ok_or_else(invalid)?;
         Window::new(TimeOfDay::parse(from)?, TimeOfDay::parse(to)?, Days::parse(days)?)
     }
 
-    pub fn new(from: TimeOfDay, to: TimeOfDay, days: Days) -> Result<Window, String> {
+    pub fn new(from: TimeOfDay, to: TimeOfDay, days: Days) -> Result<Window, AutomationError> {
         use TimeOfDay::{Clock, Sunrise, Sunset};
         match (from, to) {
-            (Clock(start), Clock(end)) if start % DAY_S == end || start == end => Err(format!(
-                "the window starts and ends at {to}: for the whole day, write 00:00 to 24:00"
-            )),
+            (Clock(start), Clock(end)) if start % DAY_S == end || start == end => {
+                Err(AutomationError::EmptyWindow { at: to })
+            }
             (Sunrise(start), Sunrise(end)) | (Sunset(start), Sunset(end)) if start >= end => {
-                Err(format!("{to} is not after {from}: write for example sunset to sunset+2h"))
+                Err(AutomationError::ReversedWindow { from, to })
             }
             _ => Ok(Window { from, to, days }),
         }

@@ -22,6 +22,16 @@ pub struct Location {
 /// `parse` rejects `NaN`.
 impl Eq for Location {}
 
+/// A text that is not a valid location.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{text:?} is not a latitude and a longitude: write for example \"40.71, -74.01\". South and \
+     west are negative"
+)]
+pub struct LocationError {
+    text: String,
+}
+
 /// A sunrise or sunset in Unix time, or what takes its place on a polar day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SunEvent {
@@ -34,7 +44,7 @@ pub enum SunEvent {
 
 impl Location {
     /// Parses `52.52, 13.40`.
-    pub fn parse(raw: &str) -> Result<Location, String> {
+    pub fn parse(raw: &str) -> Result<Location, LocationError> {
         let text = input::unquote(raw).replace('−', "-");
         let numbers =
             text.split([',', ' ', '°']).filter(|word| !word.is_empty()).map(str::parse::<f64>);
@@ -42,9 +52,7 @@ impl Location {
             Ok(&[latitude, longitude]) if latitude.abs() <= 90.0 && longitude.abs() <= 180.0 => {
                 Ok(Location { latitude, longitude })
             }
-            _ => Err(format!(
-                "{text:?} is not a latitude and a longitude: write for example \"40.71, -74.01\". South and west are negative"
-            )),
+            _ => Err(LocationError { text }),
         }
     }
 

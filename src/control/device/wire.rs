@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use solder_base::input;
 
+use super::AutomationError;
 use super::action::excerpt;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,13 +56,14 @@ const GESTURES: [(&str, Gesture); 5] = [
 ];
 
 impl Gesture {
-    pub fn parse(raw: &str) -> Result<Gesture, String> {
+    pub fn parse(raw: &str) -> Result<Gesture, AutomationError> {
         let text = input::unquote(raw).to_ascii_lowercase().replace([' ', '_'], "-");
         let found = GESTURES.iter().find(|(name, _)| *name == text).map(|(_, gesture)| *gesture);
-        let names = || GESTURES.map(|(name, _)| name).join(", ");
-        found.ok_or_else(|| {
-            format!("a wire cannot act on {:?}: write one of {}", excerpt(raw), names())
-        })
+        found.ok_or_else(|| AutomationError::UnknownGesture { excerpt: excerpt(raw) })
+    }
+
+    pub(super) fn names() -> [&'static str; GESTURES.len()] {
+        GESTURES.map(|(name, _)| name)
     }
 
     /// Its index in `Report::gestures`, if the input's board has to time it.
@@ -80,15 +82,12 @@ pub enum IfUnknown {
 }
 
 impl IfUnknown {
-    pub fn parse(text: &str) -> Result<IfUnknown, String> {
+    pub fn parse(text: &str) -> Result<IfUnknown, AutomationError> {
         match input::unquote(text).to_ascii_lowercase().as_str() {
             "off" => Ok(IfUnknown::Off),
             "on" => Ok(IfUnknown::On),
             "hold" => Ok(IfUnknown::Hold),
-            other => Err(format!(
-                "{:?} is not valid for if-unknown: write off, on or hold",
-                excerpt(other)
-            )),
+            other => Err(AutomationError::InvalidIfUnknown { excerpt: excerpt(other) }),
         }
     }
 }
@@ -96,14 +95,16 @@ impl IfUnknown {
 impl Wire {
     /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`,
     /// `debounce 20ms` and `if-unknown off`.
-    pub fn parse(raw: &str) -> Result<Wire, String> {
+    pub fn parse(raw: &str) -> Result<Wire, AutomationError> {
         let text = input::unquote(raw).to_ascii_lowercase();
         let mut wire = Wire::default();
         let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
         while let Some(word) = words.next() {
             let mut time = || {
-                let missing = || format!("{word} needs a time: write for example {word} 30s");
-                input::parse_duration(&excerpt(words.next().ok_or_else(missing)?), input::SECOND)
+                let Some(text) = words.next() else {
+                    return Err(AutomationError::MissingDuration { option: word.to_owned() });
+                };
+                Ok(input::parse_duration(&excerpt(text), input::SECOND)?)
             };
             match word {
                 "follow" => wire.trigger = Trigger::Follow,
@@ -116,24 +117,15 @@ impl Wire {
                     wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?)
                 }
                 other => {
-                    return Err(format!(
-                        "unknown wire option {:?}: write follow, toggle or hold 30s, optionally with invert, \
-                         debounce 20ms or if-unknown off",
-                        excerpt(other)
-                    ));
+                    return Err(AutomationError::UnknownWireOption { excerpt: excerpt(other) });
                 }
             }
         }
         if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
-            return Err(
-                "a toggle wire acts only on presses: write it without if-unknown".to_owned()
-            );
+            return Err(AutomationError::ToggleWithIfUnknown);
         }
         if wire.gesture != Gesture::Press && (wire.trigger != Trigger::Toggle || wire.inverts) {
-            return Err(
-                "only a toggle wire without invert can have `on`: write for example toggle on long-press"
-                    .into(),
-            );
+            return Err(AutomationError::GestureWithoutToggle);
         }
         Ok(wire)
     }
@@ -172,7 +164,10 @@ mod tests {
         for text in
             ["blink", "hold", "hold x", "toggle debounce", "if-unknown", "toggle if-unknown off"]
         {
-            assert!(Wire::parse(text).is_err_and(|error| error.contains("write")), "{text}");
+            assert!(
+                Wire::parse(text).is_err_and(|error| error.to_string().contains("write")),
+                "{text}"
+            );
         }
     }
 }

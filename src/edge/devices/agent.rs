@@ -19,14 +19,13 @@ use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, scaled_timeout};
 use solder_control::device::controller::{Config, Controller, Dimming, Effect};
-use solder_control::device::{BoardList, Level};
+use solder_control::device::{BoardList, EffectError, Failure, Level};
 use solder_node::member::{Cluster, WatchStream, into_events};
 
 use super::clock::ClockMonitor;
-use super::handle::{
-    AgentInbox, AgentRequest, CommandError, CommandReply, CommandSender, LevelMask, LocalCommand,
-};
-use super::hardware::{EdgeChange, sensor_names};
+use super::command_result::{CommandError, CommandReply, Rejection, ReplyState};
+use super::handle::{AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand};
+use super::hardware::{EdgeChange, HardwareError, sensor_names};
 use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
@@ -40,9 +39,6 @@ const LEASE_TTL: Duration = Duration::from_secs(60);
 
 /// The maximum number of local commands that wait for their result.
 const PENDING_COMMANDS_MAX: usize = 1024;
-
-const WIRES_ONLY: &str = "the device's board is cut off from the cluster, and `when-cut-off` \
-     allows only wires to switch the device";
 
 type ReplySender = Sender<Result<CommandReply, CommandError>>;
 
@@ -81,13 +77,18 @@ pub(super) struct DeviceAgent {
     files: StateFiles,
     clock: ClockMonitor,
     has_quorum: bool,
-    migration: key_migration::KeyMigration,
-    syncing: Option<Job<KeySnapshot>>,
-    watch: Option<WatchStream>,
+    keys: KeyFeed,
     /// At most one job of each kind runs for each device. Each returns the handler of its result.
     jobs: Vec<Job<AgentRequest>>,
     waiters: Waiters,
     pub(super) pins: PigpioState,
+}
+
+/// The source of the controller's keys: a snapshot, followed by a watch.
+struct KeyFeed {
+    migration: key_migration::KeyMigration,
+    syncing: Option<Job<KeySnapshot>>,
+    watch: Option<WatchStream>,
 }
 
 /// The parts of this process that wait for the agent.
@@ -158,9 +159,7 @@ impl DeviceAgent {
             last_readings: BTreeMap::new(),
             files,
             has_quorum: false,
-            migration,
-            syncing: None,
-            watch: None,
+            keys: KeyFeed { migration, syncing: None, watch: None },
             jobs: Vec::new(),
             waiters: Waiters::default(),
             pins: PigpioState::default(),
@@ -209,21 +208,22 @@ impl DeviceAgent {
             Effect::Drive(name, level) => self.drive(name, level),
             Effect::OpenInput(name) => {
                 let opened = self.lines.open_input(&name, &self.devices[&name]);
-                self.controller.opened(self.now(), &name, opened);
+                self.controller.opened(self.now(), &name, opened.map_err(EffectError::new));
                 self.refresh_line_list();
             }
             Effect::Measure(name) => self.measure(name),
             Effect::SimulatePress(name, level) => {
                 let pressed = self.simulate_press(&name, level);
-                self.controller.press_simulated(&name, pressed);
+                self.controller.press_simulated(&name, pressed.map_err(EffectError::new));
             }
-            Effect::Configure(name, bias) => {
+            Effect::Configure(name, mode) => {
                 self.lines.release(&name);
-                self.devices.insert(name.clone(), DeviceConfig::free_line(&name, bias));
+                self.devices.insert(name.clone(), DeviceConfig::free_line(&name, mode));
             }
             Effect::Sync => {
-                self.watch = None;
-                self.syncing = Some(Box::pin(sync::snapshot(cluster, self.migration.clone())));
+                self.keys.watch = None;
+                self.keys.syncing =
+                    Some(Box::pin(sync::snapshot(cluster, self.keys.migration.clone())));
             }
             Effect::Lease(lease) => {
                 let renewal =
@@ -239,7 +239,7 @@ impl DeviceAgent {
                     }
                 });
             }
-            Effect::Write(request, names, reserve) => {
+            Effect::Write { request, devices, reserve } => {
                 let written = async move {
                     match reserve {
                         Some(purpose) => cluster.txn_with_reserve(request, purpose).await.map(drop),
@@ -247,7 +247,7 @@ impl DeviceAgent {
                     }
                 };
                 self.spawn(written, move |agent, now, result| {
-                    agent.controller.written(now, &names, result)
+                    agent.controller.written(now, &devices, result)
                 });
             }
             // The files are final once `solder fail-safe` may rely on them.
@@ -255,14 +255,14 @@ impl DeviceAgent {
             Effect::Save { all, durable } => {
                 let files = self.files.clone();
                 let saved = smol::unblock(move || files.write(all, durable));
-                self.spawn(saved, |agent, now, result| agent.controller.saved(now, result));
+                self.spawn(saved, |agent, now, result| {
+                    agent.controller.saved(now, result.map_err(EffectError::new))
+                });
             }
             Effect::Reply { id, outcome, state, is_replicated } => {
                 if let Some(client) = self.waiters.commands.remove(&id) {
-                    drop(
-                        client
-                            .try_send(CommandReply { state, is_replicated }.with_outcome(outcome)),
-                    );
+                    let reply = CommandReply { state: ReplyState::Reported(state), is_replicated };
+                    _ = client.try_send(reply.with_outcome(outcome));
                 }
             }
         }
@@ -282,7 +282,7 @@ impl DeviceAgent {
             let running =
                 self.programs.clone().run(name.clone(), program.clone(), Some(level.to_string()));
             return self.spawn(running, move |agent, now, output| {
-                agent.controller.driven(now, &name, output.map(drop))
+                agent.controller.driven(now, &name, output.map(drop).map_err(EffectError::new))
             });
         }
         let was_open = self.lines.is_open(&name);
@@ -292,7 +292,7 @@ impl DeviceAgent {
             self.controller.set_dimming(&name, dimming);
             self.refresh_line_list();
         }
-        self.controller.driven(self.now(), &name, result);
+        self.controller.driven(self.now(), &name, result.map_err(EffectError::new));
     }
 
     fn measure(&mut self, name: String) {
@@ -300,17 +300,17 @@ impl DeviceAgent {
         let last = self.last_readings.get(&name).copied();
         let reading = sensor.source.clone().read(self.programs.clone(), name.clone(), last);
         self.spawn(reading, move |agent, now, result| {
-            agent.last_readings.extend(result.iter().map(|(number, _)| (name.clone(), *number)));
-            agent.controller.measured(
-                now,
-                &name,
-                result.and_then(|(_, value)| sensor.convert(value)),
-            );
+            if let Ok(measurement) = &result {
+                agent.last_readings.insert(name.clone(), measurement.raw);
+            }
+
+            let value = result.and_then(|measurement| sensor.convert(measurement.scaled));
+            agent.controller.measured(now, &name, value.map_err(EffectError::new));
         });
     }
 
-    fn simulate_press(&mut self, name: &str, level: Level) -> Result<(), String> {
-        let device = self.devices.get(name).ok_or("this board has no such device")?;
+    fn simulate_press(&mut self, name: &str, level: Level) -> Result<(), HardwareError> {
+        let device = self.devices.get(name).ok_or(HardwareError::NoSuchDevice)?;
         self.lines.hardware.simulate_press(device, level)
     }
 
@@ -328,19 +328,19 @@ impl DeviceAgent {
             agent.controller.set_quorum(now, agent.has_quorum);
         });
         let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
-        let synced = handle_with(finished(&mut self.syncing), |agent, now, (rows, watch)| {
-            agent.watch = Some(watch);
+        let synced = handle_with(finished(&mut self.keys.syncing), |agent, now, (rows, watch)| {
+            agent.keys.watch = Some(watch);
             agent.controller.synced(now, &rows);
         });
         let changed = async {
-            let Some(watch) = &mut self.watch else { return pending().await };
+            let Some(watch) = &mut self.keys.watch else { return pending().await };
             let events = into_events(watch.next().await.ok()?.payload)?;
-            Some(Vec::from_iter(events.iter().map(|event| event.record.clone())))
+            Some(Vec::from_iter(events.iter().map(|event| sync::key_row(event.record.clone()))))
         };
         let changed = handle_with(changed, |agent, now, rows| match rows {
             Some(rows) => agent.controller.keys_changed(now, &rows),
             None => {
-                agent.watch = None;
+                agent.keys.watch = None;
                 agent.controller.watch_lost();
             }
         });
@@ -371,9 +371,7 @@ impl DeviceAgent {
         match change {
             Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
             Err(error) => {
-                let error = format!(
-                    "the line disappeared: {error}. Solder will use it again when it returns"
-                );
+                let error = EffectError::new(HardwareError::LineLost(error));
                 self.lines.release(name);
                 self.controller.line_lost(now, name, error);
                 self.refresh_line_list();
@@ -392,24 +390,20 @@ impl DeviceAgent {
     ) {
         let id = self.waiters.last_id + 1;
         let is_busy = self.waiters.commands.len() >= PENDING_COMMANDS_MAX;
-        let started = match command {
-            _ if !by.is_local && self.controller.is_wires_only(name) => Err(WIRES_ONLY.to_owned()),
-            _ if is_busy => Err("too many commands are waiting. Try again later".to_owned()),
+        let action = match command {
+            _ if !by.is_local && self.controller.is_wires_only(name) => Err(Rejection::WiresOnly),
+            _ if is_busy => Err(Rejection::Busy),
             LocalCommand::Press(is_on) => {
-                let pressed = self
-                    .controller
-                    .check_press(name)
-                    .and_then(|()| self.simulate_press(name, is_on.into()));
-                let state =
-                    self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
-                let done = CommandReply { state, is_replicated: self.has_quorum };
-                return drop(reply.try_send(done.with_outcome(pressed.into())));
+                _ = reply.try_send(self.press(name, is_on.into()).map_err(CommandError::Rejected));
+                return;
             }
-            LocalCommand::Action(action) => {
-                self.controller.command(now, name, Some(action), &by.name, id)
-            }
-            LocalCommand::Toggle => self.controller.command(now, name, None, &by.name, id),
+            LocalCommand::Action(action) => Ok(action),
+            LocalCommand::Toggle => Ok(self.controller.toggle_action(name)),
         };
+
+        let started = action.and_then(|action| {
+            self.controller.command(now, name, action, &by.name, id).map_err(Rejection::Device)
+        });
         match started {
             Ok(()) => {
                 self.waiters.last_id = id;
@@ -417,6 +411,16 @@ impl DeviceAgent {
             }
             Err(error) => drop(reply.try_send(Err(CommandError::Rejected(error)))),
         }
+    }
+
+    /// Presses or releases a simulated input for a client of this board.
+    fn press(&mut self, name: &str, level: Level) -> Result<CommandReply, Rejection> {
+        self.controller.check_press(name).map_err(Failure::Invalid)?;
+        self.simulate_press(name, level)
+            .map_err(|error| Failure::Driver(EffectError::new(error)))?;
+
+        let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
+        Ok(CommandReply { state: ReplyState::Reported(state), is_replicated: self.has_quorum })
     }
 
     pub(super) fn subscribe(&mut self, subscriber: Sender<()>) {
@@ -443,9 +447,7 @@ impl DeviceAgent {
         if let Some(stopped) = self.waiters.stopping.take_if(|_| self.controller.has_stopped()) {
             self.waiters.has_stopped = true;
             let mut reports = self.controller.reports(self.now());
-            reports.retain(|_, report| {
-                report.device.direction == "output" && !report.error.is_empty()
-            });
+            reports.retain(|_, report| report.device.is_output() && !report.error.is_empty());
             let failed = reports.into_keys().collect();
             let files = self.files.clone();
             self.spawn(smol::unblock(move || files.mark_stopped(failed)), move |_, _, ()| {

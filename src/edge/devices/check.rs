@@ -5,66 +5,104 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::hardware::Hardware;
+use super::hardware::{Hardware, HardwareError};
 use super::settings::{DeviceSettings, HardwareKind};
 use crate::programs::Program;
 
-/// Returns one message for each resource that the devices need and this machine lacks, and for each
-/// line conflict.
-pub fn check_hardware(settings: &DeviceSettings) -> Vec<String> {
+/// A resource that the devices need and this machine lacks, or a conflict between two devices.
+#[derive(Debug, thiserror::Error)]
+pub enum HardwareProblem {
+    /// `lines` maps the name of each affected device to its line.
+    #[error("{error}, so these lines cannot be checked here: {}", list_lines(lines))]
+    LinesUnavailable { error: HardwareError, lines: BTreeMap<String, String> },
+    #[error("device {name}: {error}")]
+    Device { name: String, error: HardwareError },
+    #[error(
+        "devices {first} and {second} have the same line ({first_line} is {second_line}). Only one \
+         of them can work"
+    )]
+    SharedLine { first: String, first_line: String, second: String, second_line: String },
+}
+
+fn list_lines(lines: &BTreeMap<String, String>) -> String {
+    let lines: Vec<String> = lines.iter().map(|(name, line)| format!("{line} ({name})")).collect();
+    lines.join(", ")
+}
+
+/// Returns all problems that would keep these devices from working on this machine.
+pub fn check_hardware(settings: &DeviceSettings) -> Vec<HardwareProblem> {
     let hardware = Hardware::new(&settings.chips);
-    let mut faults = Vec::new();
-    let mut lines = settings.devices.iter().filter(|(_, device)| device.has_line()).peekable();
-    let list_error = hardware.lines().err().filter(|_| lines.peek().is_some());
-    if let Some(error) = &list_error {
-        let lines: Vec<String> =
-            lines.map(|(name, device)| format!("{} ({name})", device.line)).collect();
-        faults
-            .push(format!("{error}, so these lines cannot be checked here: {}", lines.join(", ")));
+    let mut problems = Vec::new();
+
+    let lines: BTreeMap<String, String> = settings
+        .devices
+        .iter()
+        .filter(|(_, device)| device.has_line())
+        .map(|(name, device)| (name.clone(), device.line.clone()))
+        .collect();
+    let listed = hardware.lines();
+    let can_check_lines = listed.is_ok();
+    if let Err(error) = listed
+        && !lines.is_empty()
+    {
+        problems.push(HardwareProblem::LinesUnavailable { error, lines });
     }
-    let mut users: BTreeMap<String, (&str, &str)> = BTreeMap::new();
+
+    let mut users_by_address = BTreeMap::new();
     for (name, device) in &settings.devices {
-        let found = match &device.kind {
-            _ if device.has_line() && list_error.is_some() => continue,
+        let located = match &device.kind {
+            _ if device.has_line() && !can_check_lines => continue,
             HardwareKind::Program(program) => check_program(program).map(|()| None),
             _ => hardware.locate(device),
         };
-        let address =
-            found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
-        // `insert` returns the earlier device that has the same line, if any.
-        let (own_line, other) =
-            (&device.line, address.and_then(|address| users.insert(address, (name, &device.line))));
+        let address = match located {
+            Ok(Some(address)) => address,
+            Ok(None) => continue,
+            Err(error) => {
+                problems.push(HardwareProblem::Device { name: name.clone(), error });
+                continue;
+            }
+        };
+
         // If both devices spell the line the same way, the config parser already reports the
         // conflict.
-        if let Some((other, line)) = other.filter(|(_, line)| line != own_line) {
-            faults.push(format!(
-                "devices {other} and {name} have the same line ({line} is {own_line}). Only one of them can \
-                 work"
-            ));
+        if let Some((first, first_line)) = users_by_address.insert(address, (name, &device.line))
+            && *first_line != device.line
+        {
+            problems.push(HardwareProblem::SharedLine {
+                first: first.clone(),
+                first_line: first_line.clone(),
+                second: name.clone(),
+                second_line: device.line.clone(),
+            });
         }
     }
-    faults
+    problems
 }
 
-pub(super) fn check_program(program: &Program) -> Result<(), String> {
-    check_file(Path::new(program.argv.first().map_or("", String::as_str)), true)
-}
-
-/// Checks that the file of a sensor or a program exists, and that a program is executable.
-pub(super) fn check_file(path: &Path, is_program: bool) -> Result<(), String> {
-    let (file, verb) = (path.display(), if is_program { "run" } else { "read" });
-    let metadata = fs::metadata(path).map_err(|error| format!("cannot {verb} {file}: {error}"))?;
-    let is_executable = metadata.permissions().mode() & 0o111 != 0;
-    Err(match is_program {
-        true if !metadata.is_file() => format!("{file} is not a program"),
-        true if !is_executable => format!("{file} is not executable. Run `sudo chmod +x {file}`"),
-        false if metadata.is_dir() => {
-            format!("{file} is a directory, not a file that contains a number")
+/// Checks that a program exists and is executable.
+pub(super) fn check_program(program: &Program) -> Result<(), HardwareError> {
+    let path = program.argv.first().map(PathBuf::from).unwrap_or_default();
+    match fs::metadata(&path) {
+        Err(error) => Err(HardwareError::ProgramUnavailable { path, error }),
+        Ok(metadata) if !metadata.is_file() => Err(HardwareError::NotAProgram { path }),
+        Ok(metadata) if metadata.permissions().mode() & 0o111 == 0 => {
+            Err(HardwareError::NotExecutable { path })
         }
-        _ => return Ok(()),
-    })
+        Ok(_) => Ok(()),
+    }
+}
+
+/// Checks that the file of a sensor exists.
+pub(super) fn check_sensor_file(path: &Path) -> Result<(), HardwareError> {
+    let path = path.to_owned();
+    match fs::metadata(&path) {
+        Err(error) => Err(HardwareError::Read { path, error }),
+        Ok(metadata) if metadata.is_dir() => Err(HardwareError::SensorIsDirectory { path }),
+        Ok(_) => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -96,7 +134,7 @@ mod tests {
     }
 
     fn faults(devices: &[(&str, DeviceConfig)]) -> Vec<String> {
-        check_hardware(&DeviceSettings {
+        let problems = check_hardware(&DeviceSettings {
             chips: GpioBackend::Simulated(Vec::new()),
             allows_free_lines: false,
             report_bytes_per_day: 0,
@@ -107,7 +145,8 @@ mod tests {
             command_socket: None,
             location: None,
             trusts_clock: false,
-        })
+        });
+        problems.iter().map(ToString::to_string).collect()
     }
 
     #[test]

@@ -14,17 +14,23 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::signal::within;
-use solder_base::types::{AlarmKind, Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
-use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
+use solder_base::types::{
+    AlarmKind, Bytes, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp, TxnRequest,
+};
+use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_control::device::txn::{delete, if_unchanged, put};
 use solder_control::device::{
-    Action, DEVICES, DeviceKind, DeviceName, DeviceRegistry, Health, KeyPart, Level, Outcome,
-    Report, ReservePurpose, UNKNOWN,
+    Action, Command, DEVICES, DeviceKind, DeviceName, DeviceRegistry, Health, KeyPart, Level,
+    Outcome, Report, StoredCommand, UNKNOWN,
 };
 use solder_core::store::RevRecord;
 use solder_node::member::{WatchStream, into_events};
 
-use super::handle::{CommandError, CommandReply, CommandSender, LocalCommand};
+use super::command_result::{
+    CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
+};
+use super::handle::{CommandSender, LocalCommand};
+use super::sync::key_row;
 use super::view::View;
 
 /// If its server dies, a command expires after between half of this time and all of it.
@@ -32,19 +38,6 @@ const LEASE_TTL: Duration = Duration::from_secs(20);
 
 /// How many leased commands in a row are skipped to find the command before them.
 const LOOKBACK_MAX: usize = 8;
-
-const NO_TIMERS: &str = "which does not support timed commands or pulses. Upgrade it first";
-
-/// A command for a device of any board.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    Action(Action),
-    Toggle,
-    /// Makes a free line an input: `input`, `input pull-up`.
-    Input(String),
-    /// Presses a simulated input for this time.
-    Press(Duration),
-}
 
 /// What happens to a command if its board is offline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +51,16 @@ pub enum IfOffline {
 /// A command that is about to be written to the keys of another board's device.
 struct OutgoingCommand<'a> {
     device: &'a DeviceName,
-    text: &'a str,
+    payload: Payload,
     by: &'a str,
     delivery: Delivery,
+}
+
+/// The key that a command is written to, and its value.
+#[derive(Clone, Copy)]
+enum Payload {
+    Set(StoredCommand),
+    Press(Level),
 }
 
 /// How a command is written to the keys. This depends on the version of the receiving board.
@@ -68,21 +68,26 @@ struct OutgoingCommand<'a> {
 enum Delivery {
     /// On a lease. The board claims and answers the command.
     Claimed,
-    /// On a lease, for early 0.2.0, which does not claim commands.
+    /// On a lease, but not claimed. This is for presses, and for early 0.2.0.
     Leased,
     /// Without a lease, and withdrawn if the board does not respond.
     Unleased,
     /// Without a lease, and left for the board if it does not respond.
     Queued,
-    /// In the key `press`, on a lease.
-    Press,
+
     /// A command for the safe level while the store is full: without a lease, and never withdrawn.
     Reserved(ReservePurpose),
 }
 
 impl OutgoingCommand<'_> {
-    fn waiting_state(&self) -> String {
-        format!("{} once {} is back", self.text, self.device.board)
+    /// A board that claims commands answers them explicitly. Otherwise the result is inferred from
+    /// the reported state.
+    fn confirmation(&self) -> Confirmation {
+        match self.payload {
+            _ if self.delivery == Delivery::Claimed => Confirmation::Answer,
+            Payload::Set(StoredCommand::Action(Action::Level(level))) => Confirmation::Level(level),
+            Payload::Set(_) | Payload::Press(_) => Confirmation::KnownState,
+        }
     }
 }
 
@@ -142,8 +147,9 @@ impl View {
         for range in
             [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())]
         {
-            for row in &self.cluster().read_local(range).await?.0 {
-                registry.apply(row);
+            for row in self.cluster().read_local(range).await?.0 {
+                let row = key_row(row);
+                registry.apply(&row);
                 if row.key == device.key(&KeyPart::Set) {
                     set = row.rev.main;
                 }
@@ -174,13 +180,15 @@ impl View {
         }
 
         let (action, purpose) = safe_action(&registry, device, command).ok_or(Error::NoSpace)?;
-        let text = action.to_string();
+        let payload = Payload::Set(StoredCommand::Action(action));
         let outgoing =
-            OutgoingCommand { device, text: &text, by, delivery: Delivery::Reserved(purpose) };
+            OutgoingCommand { device, payload, by, delivery: Delivery::Reserved(purpose) };
         let mut reply = self.send(&outgoing).await?;
         // A board without a lease confirms the command, but does not publish the output's state.
-        if reply.state == UNKNOWN {
-            reply.state = action.level().to_string();
+        if let ReplyState::Reported(state) = &mut reply.state
+            && state == UNKNOWN
+        {
+            *state = action.level().to_string();
         }
         Ok(reply)
     }
@@ -203,47 +211,33 @@ impl View {
             None => registry.devices().next().is_some() && !registry.is_online(board),
         };
         if is_offline && if_offline == IfOffline::Fail {
-            return Err(CommandError::Offline(format!(
-                "{board} is offline, so the command was not sent"
-            )));
+            return Err(OfflineError::NotSent { board: board.clone() }.into());
         }
         let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
         let is_pulse =
             |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
         let is_member = || self.cluster().named_members().values().any(|name| name == board);
         let claims = registry.claims_commands(board);
-        let rejected = |reason: &str| Err(CommandError::Rejected(reason.to_owned()));
-        let text = match command {
-            Command::Press(duration) => {
-                let press = |text| OutgoingCommand { device, text, by, delivery: Delivery::Press };
-                self.send(&press("on")).await?;
-                Timer::after(*duration).await;
-                // A client would repeat the whole press after an error of the cluster.
-                let unconfirmed = |_| {
-                    CommandError::unknown(
-                        "the input was pressed, but its release was not confirmed",
-                    )
-                };
-                return self.send(&press("off")).await.map_err(unconfirmed);
-            }
+
+        let stored = match command {
+            Command::Press(duration) => return self.send_press(device, *duration, by).await,
             _ if registry.boards().next().is_none() && !is_member() => {
-                return rejected(&format!("this cluster has no board {board}"));
+                return Err(Rejection::NoSuchBoard { board: board.clone() }.into());
             }
             Command::Action(Action::Timed(..) | Action::Pulse) if !claims => {
-                return rejected(&format!("{board} runs an older version of Solder, {NO_TIMERS}"));
+                return Err(Rejection::TimersUnsupported { board: board.clone() }.into());
             }
             Command::Action(action) if if_offline == IfOffline::Wait && is_pulse(action) => {
-                return rejected("a pulse cannot wait for an offline board. Remove --when-back");
+                return Err(Rejection::PulseCannotWait.into());
             }
-            Command::Action(action) => action.to_string(),
+            Command::Action(action) => StoredCommand::Action(*action),
             Command::Toggle => match state.and_then(|state| state.is_wanted_on()) {
-                Some(is_on) => Level::from(!is_on).to_string(),
-                None => {
-                    return rejected("the device's state is unknown. Switch it on or off instead");
-                }
+                Some(is_on) => StoredCommand::Action(Action::Level(Level::from(!is_on))),
+                None => return Err(Rejection::ToggleOfUnknownState.into()),
             },
-            Command::Input(text) => text.clone(),
+            Command::Input(bias) => StoredCommand::Input(*bias),
         };
+
         let may_lease = !matches!(command, Command::Input(_));
         let delivery = match if_offline {
             _ if may_lease && claims => Delivery::Claimed,
@@ -253,7 +247,8 @@ impl View {
             IfOffline::Fail => Delivery::Unleased,
             IfOffline::Wait => Delivery::Queued,
         };
-        let outgoing = OutgoingCommand { device, text: &text, by, delivery };
+
+        let outgoing = OutgoingCommand { device, payload: Payload::Set(stored), by, delivery };
         if !is_offline {
             match self.send(&outgoing).await {
                 Err(CommandError::Offline(_)) if if_offline == IfOffline::Wait => {}
@@ -261,7 +256,29 @@ impl View {
             }
         }
         self.write_command(&OutgoingCommand { delivery: Delivery::Queued, ..outgoing }).await?;
-        Ok(CommandReply { state: outgoing.waiting_state(), is_replicated: true })
+        let state = ReplyState::Waiting { command: stored, board: board.clone() };
+        Ok(CommandReply { state, is_replicated: true })
+    }
+
+    /// Presses a simulated input of another board, and releases it after `duration`.
+    async fn send_press(
+        &self,
+        device: &DeviceName,
+        duration: Duration,
+        by: &str,
+    ) -> Result<CommandReply, CommandError> {
+        let press = OutgoingCommand {
+            device,
+            payload: Payload::Press(Level::ON),
+            by,
+            delivery: Delivery::Leased,
+        };
+        self.send(&press).await?;
+        Timer::after(duration).await;
+
+        // A client would repeat the whole press after an error of the cluster.
+        let release = OutgoingCommand { payload: Payload::Press(Level::OFF), ..press };
+        self.send(&release).await.map_err(|_| Uncertainty::UnconfirmedRelease.into())
     }
 
     /// Writes a command and waits for its result.
@@ -279,17 +296,14 @@ impl View {
     async fn try_send(
         &self,
         outgoing: &OutgoingCommand<'_>,
-    ) -> Result<(Outcome, String), CommandError> {
-        let (&OutgoingCommand { device, text, delivery, .. }, revision) =
-            (outgoing, self.write_command(outgoing).await?);
-        // A board that claims commands answers them explicitly. Otherwise the result is inferred by
-        // comparing the reported state with `expected`. A press has no state to expect, so it uses
-        // the empty text.
-        let expected = if delivery == Delivery::Press { "" } else { text };
-        let expected = (delivery != Delivery::Claimed).then(|| expected.to_owned());
+    ) -> Result<(Outcome, ReplyState), CommandError> {
+        let OutgoingCommand { device, payload, delivery, .. } = *outgoing;
+        let board = device.board.clone();
+        let revision = self.write_command(outgoing).await?;
+
         let (mut command, mut step) = match delivery {
-            Delivery::Reserved(_) => RemoteCommand::safe(&device.board, revision),
-            _ => RemoteCommand::new(&device.board, revision, expected),
+            Delivery::Reserved(_) => RemoteCommand::safe(revision),
+            _ => RemoteCommand::new(revision, outgoing.confirmation()),
         };
         let mut reports =
             self.cluster().watch_after(KeyRange::single(device.key(&KeyPart::Info)), revision).ok();
@@ -297,22 +311,21 @@ impl View {
             step = match step {
                 NextStep::Wait(time) => {
                     match within(time, next_outcome(&command, &mut reports)).await {
-                        Some(outcome) => return Ok(outcome),
+                        Some((outcome, state)) => {
+                            return Ok((outcome, ReplyState::Reported(state)));
+                        }
                         None => command.timed_out(),
                     }
                 }
-                NextStep::Withdraw if delivery == Delivery::Queued => {
-                    return Ok((Outcome::Done, outgoing.waiting_state()));
+                NextStep::Withdraw => {
+                    if let (Delivery::Queued, Payload::Set(command)) = (delivery, payload) {
+                        return Ok((Outcome::Done, ReplyState::Waiting { command, board }));
+                    }
+                    let withdrawal = self.withdraw(outgoing, revision).await;
+                    command.withdrawn(withdrawal.unwrap_or(Withdrawal::Failed))
                 }
-                NextStep::Withdraw => command.withdrawn(
-                    self.withdraw(outgoing, revision).await.unwrap_or(Withdrawal::Failed),
-                ),
-                NextStep::GiveUp(Outcome::Unknown(reason)) => {
-                    return Err(CommandError::unknown(&reason));
-                }
-                NextStep::GiveUp(outcome) => {
-                    return Err(CommandError::Offline(outcome.error().unwrap_or_default().into()));
-                }
+                NextStep::ReportWithdrawn => return Err(OfflineError::Withdrawn { board }.into()),
+                NextStep::ReportUnconfirmed => return Err(Uncertainty::NoAnswer { board }.into()),
             }
         }
     }
@@ -320,15 +333,17 @@ impl View {
     /// Returns the revision of the command.
     async fn write_command(
         &self,
-        &OutgoingCommand { device, text, by, delivery }: &OutgoingCommand<'_>,
+        &OutgoingCommand { device, payload, by, delivery }: &OutgoingCommand<'_>,
     ) -> Result<Revision, CommandError> {
         let is_plain =
             matches!(delivery, Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_));
         let lease = if is_plain { LeaseId::NONE } else { self.shared_lease().await? };
         let put = |part, value: &str| put(device.key(&part), value, lease);
-        let success = match delivery {
-            Delivery::Press => vec![put(KeyPart::Press, text)],
-            _ => vec![put(KeyPart::Asked, by), put(KeyPart::Set, text)],
+        let success = match payload {
+            Payload::Set(command) => {
+                vec![put(KeyPart::Asked, by), put(KeyPart::Set, &command.to_string())]
+            }
+            Payload::Press(level) => vec![put(KeyPart::Press, &level.to_string())],
         };
         let request = TxnRequest { success, ..TxnRequest::default() };
         let result = match delivery {
@@ -339,9 +354,7 @@ impl View {
             Ok(committed) => Ok(committed.revision),
             Err(
                 error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),
-            ) => Err(CommandError::unknown(&format!(
-                "the cluster did not confirm the command ({error})"
-            ))),
+            ) => Err(Uncertainty::UnconfirmedWrite(error).into()),
             Err(error) => {
                 self.0.command_lease.set(None);
                 Err(error.into())
@@ -370,7 +383,7 @@ impl View {
         revision: Revision,
     ) -> Result<Withdrawal, Error> {
         let (device, key) = (command.device, command.device.key(&KeyPart::Press));
-        if command.delivery == Delivery::Press {
+        if let Payload::Press(_) = command.payload {
             self.txn_if_unchanged(&key, revision, vec![delete(KeyRange::single(key.clone()))])
                 .await?;
             return Ok(Withdrawal::Unclaimed);

@@ -14,6 +14,15 @@ use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart};
 /// The device names of each board that has a list. `None`: the list does not name its devices.
 pub type DevicesByBoard = BTreeMap<String, Option<BTreeSet<String>>>;
 
+/// What a dangling reference names.
+#[derive(derive_more::Display)]
+enum Missing {
+    #[display("no board named {_0} has devices")]
+    Board(String),
+    #[display("{} has no device {}", _0.board, _0.name)]
+    Device(DeviceName),
+}
+
 /// The names of the devices in a list, for `DevicesByBoard`.
 pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
     list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
@@ -53,38 +62,33 @@ pub fn access_tokens<'a>(
     tokens.into_iter().filter_map(message).collect()
 }
 
-fn missing(device: &DeviceName, boards: &DevicesByBoard) -> Option<String> {
+fn missing(device: &DeviceName, boards: &DevicesByBoard) -> Option<Missing> {
     match boards.get(&device.board) {
-        None => Some(no_board(&device.board)),
+        None => Some(Missing::Board(device.board.clone())),
         Some(None) => None,
-        Some(Some(names)) => (!names.contains(&device.name)).then(|| no_device(device)),
+        Some(Some(names)) => {
+            (!names.contains(&device.name)).then(|| Missing::Device(device.clone()))
+        }
     }
 }
 
 /// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board
 /// `kitchen`.
-fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<String> {
+fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<Missing> {
     let Some((board, rest)) = path.split_once('/') else {
-        return (!boards.keys().any(|board| board.starts_with(path))).then(|| no_board(path));
+        return (!boards.keys().any(|board| board.starts_with(path)))
+            .then(|| Missing::Board(path.to_owned()));
     };
     let (name, is_complete) = rest.split_once('/').map_or((rest, false), |(name, _)| (name, true));
     match boards.get(board) {
         Some(Some(names)) if !name.is_empty() => {
             let is_match =
                 |known: &String| if is_complete { known == name } else { known.starts_with(name) };
-            (!names.iter().any(is_match)).then(|| no_device(&DeviceName::new(board, name)))
+            (!names.iter().any(is_match)).then(|| Missing::Device(DeviceName::new(board, name)))
         }
         Some(_) => None,
-        None => Some(no_board(board)),
+        None => Some(Missing::Board(board.to_owned())),
     }
-}
-
-fn no_board(board: &str) -> String {
-    format!("no board named {board} has devices")
-}
-
-fn no_device(device: &DeviceName) -> String {
-    format!("{} has no device {}", device.board, device.name)
 }
 
 #[cfg(test)]

@@ -16,9 +16,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use solder_control::device::Level;
+use solder_control::device::{Level, LineMode};
 
-use super::hardware::Hardware;
+use super::hardware::{Hardware, HardwareError};
 use super::markers::Marker;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
@@ -35,7 +35,7 @@ const RETIRE_RETRY_TIME: Duration = Duration::from_secs(20);
 const RETIRE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Each output that was driven, with its new level or the error.
-type Results = Vec<(String, Result<Level, String>)>;
+type Results = Vec<(String, Result<Level, HardwareError>)>;
 
 /// Blocks until all programs have ended. After a success, further calls drive nothing until a
 /// server has controlled the outputs again.
@@ -88,8 +88,10 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
 
     // A recorded output that the config does not name is a *free line*: a GPIO line that a command
     // has made an output. It has the default rules.
-    let free_lines =
-        recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
+    let free_lines = recorded
+        .outputs
+        .keys()
+        .map(|name| (name.clone(), DeviceConfig::free_line(name, LineMode::Output)));
     let mut devices = BTreeMap::from_iter(free_lines);
     devices.extend(settings.devices.clone());
 
@@ -127,7 +129,11 @@ fn drive_all(settings: &DeviceSettings, outputs: &BTreeMap<String, DeviceConfig>
 }
 
 /// Sets one output to its safe level: runs its program, or opens its line with that level.
-fn drive(settings: &DeviceSettings, name: &str, device: &DeviceConfig) -> Result<Level, String> {
+fn drive(
+    settings: &DeviceSettings,
+    name: &str,
+    device: &DeviceConfig,
+) -> Result<Level, HardwareError> {
     let level = device.rules.safe_level();
     if let HardwareKind::Program(program) = &device.kind {
         let runner = ProgramRunner(settings.command_socket.clone());

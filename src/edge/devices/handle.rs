@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
-use solder_base::types::Error;
-use solder_control::device::{Action, Bias, Level, Outcome, Report};
+use solder_control::device::{Action, Bias, Failure, Level, Report};
 
 use super::agent::DeviceAgent;
+use super::command_result::{CommandError, CommandReply, Uncertainty};
 
 /// The capacity of the request queue. Each client waits for its response, so this counts concurrent
 /// clients.
@@ -43,45 +43,6 @@ pub(super) enum LocalCommand {
     Toggle,
     /// Presses (`true`) or releases (`false`) a simulated input.
     Press(bool),
-}
-
-/// The result of a successful command.
-pub struct CommandReply {
-    pub state: String,
-    /// The cluster has the new state. Otherwise the board has saved it locally, and syncs it later.
-    pub is_replicated: bool,
-}
-
-impl CommandReply {
-    /// Returns `self` if the board reports success, and otherwise the error for the client.
-    pub(super) fn with_outcome(self, answer: Outcome) -> Result<CommandReply, CommandError> {
-        match answer {
-            Outcome::Done => Ok(self),
-            Outcome::Unknown(reason) => Err(CommandError::unknown(&reason)),
-            failed => Err(CommandError::Rejected(failed.error().unwrap_or_default().to_owned())),
-        }
-    }
-}
-
-/// Why a command did not succeed.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display, derive_more::From)]
-pub enum CommandError {
-    /// The device cannot do it. The command will never take effect.
-    Rejected(String),
-    /// The board does not respond. The text tells what happened to the command.
-    Offline(String),
-    /// The command may have taken effect, or may still do so.
-    Unknown(String),
-    #[from]
-    Cluster(Error),
-}
-
-impl CommandError {
-    pub(super) fn unknown(reason: &str) -> CommandError {
-        Self::Unknown(format!(
-            "the outcome is unknown: {reason}. Check the device with `solder gpio get`"
-        ))
-    }
 }
 
 /// An operation of a pigpio client on a line. Lines are given by number, so 17 means `GPIO17`.
@@ -181,7 +142,7 @@ impl AgentHandle {
             agent.start_command(now, &name, command, &by, reply)
         };
         let done = self.call_with_channel(1, command).await.recv().await;
-        done.unwrap_or_else(|_| Err(CommandError::unknown("Solder is shutting down")))
+        done.unwrap_or_else(|_| Err(Uncertainty::Device(Failure::ShuttingDown).into()))
     }
 
     /// Rejects further commands, and waits until the outputs that need it are at their safe level.

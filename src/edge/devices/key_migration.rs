@@ -8,13 +8,13 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use solder_base::types::{Error, KeyRange, Revision};
-use solder_control::device::{DEVICES, DeviceName, KeyPart, ReservePurpose};
-use solder_core::store::RevRecord;
+use solder_base::types::{Error, KeyRange, ReservePurpose, Revision};
+use solder_control::device::{DEVICES, DeviceName, KeyPart, KeyRow};
 use solder_node::member::Cluster;
 
 use super::rename::{BoardIdentity, RenamePlan, plan_renames};
 use super::settings::DeviceConfig;
+use super::sync::key_row;
 
 /// Moves the keys in the cluster, once per start.
 #[derive(Clone)]
@@ -44,13 +44,16 @@ pub(super) async fn begin(
 }
 
 /// Reads the lists and wires of all boards, and all keys of the names that this board has or had.
-async fn read(cluster: &Cluster) -> Result<(Vec<RevRecord>, Revision), Error> {
+async fn read(cluster: &Cluster) -> Result<(Vec<KeyRow>, Revision), Error> {
     let others = other_member_names(cluster);
     let is_needed = |key: &[u8]| match DeviceName::from_key(key) {
         None | Some((_, KeyPart::Wire(_) | KeyPart::Set)) => true,
         Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
     };
-    cluster.read_matching(KeyRange::prefix(DEVICES.as_bytes()), Revision(0), is_needed).await
+
+    let (records, revision) =
+        cluster.read_matching(KeyRange::prefix(DEVICES.as_bytes()), Revision(0), is_needed).await?;
+    Ok((records.into_iter().map(key_row).collect(), revision))
 }
 
 fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {
@@ -63,7 +66,7 @@ fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {
 }
 
 impl KeyMigration {
-    fn plan(&self, cluster: &Cluster, rows: &[RevRecord]) -> RenamePlan {
+    fn plan(&self, cluster: &Cluster, rows: &[KeyRow]) -> RenamePlan {
         let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
         let (former_name, devices, revision) =
             (former_name.as_deref(), &*self.devices, self.revision);

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use solder_control::device::{Level, ListedLine};
 
-use super::hardware::{EdgeChange, Hardware, InputLine, OutputLine};
+use super::hardware::{EdgeChange, Hardware, HardwareError, InputLine, OutputLine};
 use super::settings::{DeviceConfig, GpioBackend};
 
 pub(super) struct OpenLines {
@@ -25,8 +25,9 @@ impl OpenLines {
     /// any.
     pub(super) fn list(&self, are_needed: bool) -> Vec<ListedLine> {
         let level = if are_needed { log::Level::Warn } else { log::Level::Info };
-        let failed =
-            |error: &String| log::log!(level, "cannot list the lines of this board: {error}");
+        let failed = |error: &HardwareError| {
+            log::log!(level, "cannot list the lines of this board: {error}")
+        };
         self.hardware.lines().inspect_err(failed).unwrap_or_default()
     }
 
@@ -36,7 +37,7 @@ impl OpenLines {
         name: &str,
         device: &DeviceConfig,
         level: Level,
-    ) -> Result<(), String> {
+    ) -> Result<(), HardwareError> {
         if self.outputs.get_mut(name).is_some_and(|line| line.set(level).is_ok()) {
             return Ok(());
         }
@@ -46,11 +47,16 @@ impl OpenLines {
     }
 
     /// Opens the line of an input, and returns whether it is on.
-    pub(super) fn open_input(&mut self, name: &str, device: &DeviceConfig) -> Result<bool, String> {
+    pub(super) fn open_input(
+        &mut self,
+        name: &str,
+        device: &DeviceConfig,
+    ) -> Result<bool, HardwareError> {
         self.release(name);
         let line = self.hardware.open_input(name, device)?;
-        let is_on =
-            line.is_on().map_err(|error| format!("cannot read {}: {error}", device.line))?;
+        let is_on = line
+            .is_on()
+            .map_err(|error| HardwareError::ReadLine { line: device.line.clone(), error })?;
         self.inputs.push((name.to_owned(), line));
         Ok(is_on)
     }
@@ -99,6 +105,8 @@ impl OpenLines {
 mod tests {
     use std::task::Waker;
 
+    use solder_control::device::LineMode;
+
     use super::*;
 
     /// A line of an expander that was unplugged.
@@ -140,10 +148,12 @@ mod tests {
         let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
         lines.outputs.insert("lamp".to_owned(), Box::new(Unplugged));
         lines
-            .drive("lamp", &DeviceConfig::free_line("GPIO28", None), Level::ON)
+            .drive("lamp", &DeviceConfig::free_line("GPIO28", LineMode::Output), Level::ON)
             .expect_err("there is no such line");
         assert!(!lines.is_open("lamp"));
-        assert_eq!(lines.drive("lamp", &DeviceConfig::free_line("GPIO6", None), Level::ON), Ok(()));
+        lines
+            .drive("lamp", &DeviceConfig::free_line("GPIO6", LineMode::Output), Level::ON)
+            .expect("the line is free");
         assert!(lines.is_open("lamp"));
     }
 }

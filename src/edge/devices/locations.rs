@@ -19,15 +19,12 @@ pub(super) fn locate_all(
     known: &BTreeSet<String>,
 ) -> BTreeMap<String, DeviceLocation> {
     let listed = list.devices.iter().flatten();
-    let locate =
-        |device: &ListedDevice| (line_address(list, &device.line), device.direction == "output");
+    let locate = |device: &ListedDevice| (line_address(list, &device.line), device.is_output());
     let mut locations =
         BTreeMap::from_iter(listed.map(|(name, device)| (name.clone(), locate(device))));
     for (name, line) in list.v0_1_devices() {
         if let Some(name) = complete_name(name, known) {
-            locations
-                .entry(name)
-                .or_insert_with(|| (line.address.clone(), line.direction == "output"));
+            locations.entry(name).or_insert_with(|| (line.address.clone(), line.is_output()));
         }
     }
     locations

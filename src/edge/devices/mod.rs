@@ -13,6 +13,7 @@ mod check;
 mod cleanup;
 mod clock;
 mod command;
+mod command_result;
 pub mod dangling;
 mod fail_safe;
 mod handle;
@@ -31,20 +32,24 @@ mod state_files;
 mod sync;
 mod view;
 
-pub use solder_control::device::{Bias, parse_level as level};
+pub use solder_control::device::{Bias, Command};
 
 pub use self::agent::run;
-pub use self::check::check_hardware;
+pub use self::check::{HardwareProblem, check_hardware};
 pub use self::cleanup::delete_published_keys;
-pub use self::command::{Command, IfOffline};
+pub use self::command::IfOffline;
+pub use self::command_result::{
+    CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
+};
 pub use self::fail_safe::{drive_to_safe_levels, retire_programs};
 pub use self::handle::{
-    AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, PinCall,
-    PinError, ReportStats,
+    AgentHandle, AgentInbox, CommandSender, LevelMask, PinCall, PinError, ReportStats,
 };
-pub use self::hardware::{SensorConfig, SensorSource, sensor_names, unit_of_sensor};
+pub use self::hardware::{HardwareError, SensorConfig, SensorSource, sensor_names, unit_of_sensor};
 pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
 pub use self::markers::Marker;
-pub use self::names::{parse_device_name, parse_line_name, resolve_device, validate_name};
+pub use self::names::{
+    NameError, parse_device_name, parse_line_name, resolve_device, validate_name,
+};
 pub use self::settings::{DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm};
 pub use self::view::{Subscription, View};

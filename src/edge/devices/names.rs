@@ -6,12 +6,31 @@
 use solder_base::input;
 use solder_control::device::{DEVICES, DeviceName, Overview};
 
-/// Parses `kitchen/lamp`. The error is a message for the user.
-pub fn parse_device_name(raw: &str) -> Result<DeviceName, String> {
+/// A name that is invalid, or that refers to nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NameError {
+    #[error("{0:?} is not a device name: write BOARD/NAME, such as kitchen/lamp")]
+    InvalidFullName(String),
+    #[error("{0:?} is not a valid device name. A name must not be empty or contain '/' or ','")]
+    InvalidName(String),
+    #[error("pin {0} is not a GPIO line. It is a power or ground pin, or it does not exist")]
+    NotAGpioPin(u8),
+    #[error("no board {0:?} has published devices. See `solder gpio list`")]
+    NoSuchBoard(String),
+    #[error("{typed} does not exist: {board} has {}", list_or(known, "no devices"))]
+    NoSuchDevice { typed: DeviceName, board: String, known: Vec<String> },
+}
+
+/// Joins names for a message, or returns `if_empty`.
+pub(super) fn list_or(names: &[String], if_empty: &str) -> String {
+    if names.is_empty() { if_empty.to_owned() } else { names.join(", ") }
+}
+
+/// Parses `kitchen/lamp`.
+pub fn parse_device_name(raw: &str) -> Result<DeviceName, NameError> {
     let text = input::unquote(raw);
-    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
-        format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp")
-    })
+    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text))
+        .ok_or_else(|| NameError::InvalidFullName(text.to_owned()))
 }
 
 /// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board.
@@ -23,7 +42,7 @@ const HEADER_PINS: [u8; 28] = [
 
 /// Converts `pin11` and `gpio17` to `GPIO17`. A pin that is not a GPIO is an error. Other names are
 /// returned unchanged.
-pub fn parse_line_name(name: &str) -> Result<String, String> {
+pub fn parse_line_name(name: &str) -> Result<String, NameError> {
     let name = input::unquote(name);
     let lower = name.to_ascii_lowercase();
     let number =
@@ -31,32 +50,26 @@ pub fn parse_line_name(name: &str) -> Result<String, String> {
     if let Some(pin) = number("pin") {
         let line =
             HEADER_PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
-        return line.ok_or(format!(
-            "pin {pin} is not a GPIO line. It is a power or ground pin, or it does not exist"
-        ));
+        return line.ok_or(NameError::NotAGpioPin(pin));
     }
     Ok(number("gpio").map_or_else(|| name.to_owned(), |line| format!("GPIO{line}")))
 }
 
 /// Checks the name of a device in a config file.
-pub fn validate_name(name: &str) -> Result<String, String> {
+pub fn validate_name(name: &str) -> Result<String, NameError> {
     let name = input::unquote(name);
     if name.is_empty() || name.contains(['/', ',']) || name.chars().any(char::is_control) {
-        return Err(format!(
-            "{name:?} is not a valid device name. A name must not be empty or contain '/' or ','"
-        ));
+        return Err(NameError::InvalidName(name.to_owned()));
     }
     Ok(name.to_owned())
 }
 
 /// Looks for a device by exact name, then by name in any letter case, then by line. Finally it
-/// looks for a free line. A board can also be given by its hostname. The error is a message for the
-/// user.
-pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, String> {
+/// looks for a free line. A board can also be given by its hostname.
+pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, NameError> {
     let typed = parse_device_name(raw)?;
-    let board = board(&typed.board, overview).ok_or_else(|| {
-        format!("no board {:?} has published devices. See `solder gpio list`", typed.board)
-    })?;
+    let board =
+        board(&typed.board, overview).ok_or_else(|| NameError::NoSuchBoard(typed.board.clone()))?;
     let line = parse_line_name(&typed.name)?;
     let all =
         overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)));
@@ -74,9 +87,8 @@ pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, Stri
     if let Some(free) = lines.iter().find(|free| free.name == line || free.address == line) {
         return Ok(DeviceName::new(&board, &free.name));
     }
-    let names: Vec<String> = on_board().map(|(name, _)| name.to_string()).collect();
-    let names = if names.is_empty() { "no devices".to_owned() } else { names.join(", ") };
-    Err(format!("{typed} does not exist: {board} has {names}"))
+    let known = on_board().map(|(name, _)| name.to_string()).collect();
+    Err(NameError::NoSuchDevice { typed, board, known })
 }
 
 fn board(raw: &str, overview: &Overview) -> Option<String> {
@@ -105,7 +117,8 @@ mod tests {
         }
         for text in ["lamp", "", "kitchen/", "/lamp", "kitchen/lamp/set"] {
             assert!(
-                parse_device_name(text).is_err_and(|error| error.contains("kitchen/lamp")),
+                parse_device_name(text)
+                    .is_err_and(|error| error.to_string().contains("kitchen/lamp")),
                 "{text}"
             );
         }
@@ -164,11 +177,11 @@ mod tests {
         }
         assert!(
             resolve_device("attic/lamp", &overview)
-                .is_err_and(|error| error.contains("no board \"attic\""))
+                .is_err_and(|error| error.to_string().contains("no board \"attic\""))
         );
         assert!(
             resolve_device("hall/lamp", &overview)
-                .is_err_and(|error| error.contains("hall has hall/bell"))
+                .is_err_and(|error| error.to_string().contains("hall has hall/bell"))
         );
     }
 
@@ -183,6 +196,6 @@ mod tests {
         ] {
             assert_eq!(parse_line_name(name).as_deref(), Ok(line));
         }
-        assert!(parse_line_name("pin6").is_err_and(|error| error.contains("ground")));
+        assert!(parse_line_name("pin6").is_err_and(|error| error.to_string().contains("ground")));
     }
 }

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use solder_control::device::Level;
 use solder_control::device::controller::Dimming;
+use solder_control::device::{EffectError, Level};
 
 use super::agent::DeviceAgent;
 use super::handle::PinError;
@@ -230,7 +230,7 @@ impl DeviceAgent {
             opened = self.lines.drive(&name, &with(old), level);
         }
         if let Err(error) = opened {
-            self.controller.line_lost(now, &name, error);
+            self.controller.line_lost(now, &name, EffectError::new(error));
         }
         if is_refused { Err(PinError::NotPermitted) } else { Ok(0) }
     }

@@ -28,10 +28,9 @@ use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp,
     TxnRequest,
 };
-use solder_control::device::controller::SavedState;
+use solder_control::device::controller::{ANONYMOUS_CLIENT, SavedState};
 use solder_control::device::txn::{delete, put};
-use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, ListedDevice};
-use solder_core::store::RevRecord;
+use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedDevice};
 
 use super::locations::{DeviceLocation, line_address, locate_all};
 use super::settings::DeviceConfig;
@@ -61,7 +60,7 @@ pub(super) struct BoardIdentity<'a> {
 pub(super) struct RenamePlan {
     /// The rows as they will be after the move. Moved rows keep their old revisions. The reports of
     /// the previous run are included.
-    pub(super) rows: Vec<RevRecord>,
+    pub(super) rows: Vec<KeyRow>,
     /// `None`: there is nothing to move.
     pub(super) request: Option<TxnRequest>,
     /// Maps old device names that are no longer in use to the new names. This is for files outside
@@ -75,7 +74,7 @@ pub(super) struct RenamePlan {
 }
 
 /// Plans the renames. `rows` must all be below `devices/`.
-pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> RenamePlan {
+pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[KeyRow]) -> RenamePlan {
     let mut renaming = RenamePlan::default();
     let mapping = NameMapping::find(identity, rows, &mut renaming);
     let after = mapping.apply(rows);
@@ -86,8 +85,8 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> 
     let value: Bytes = serde_json::to_vec(&mapping.interim_list()).expect("texts").into();
     let others = after.iter().filter(|(other, _)| **other != key);
     renaming.rows =
-        others.map(|(key, row)| RevRecord { key: key.clone(), ..(*row).clone() }).collect();
-    renaming.rows.extend(mapping.list().map(|(row, _)| RevRecord {
+        others.map(|(key, row)| KeyRow { key: key.clone(), ..(*row).clone() }).collect();
+    renaming.rows.extend(mapping.list().map(|(row, _)| KeyRow {
         key,
         value: value.clone(),
         ..row.clone()
@@ -110,11 +109,11 @@ struct NameMapping<'a> {
     identity: &'a BoardIdentity<'a>,
     names: BTreeMap<&'a str, BTreeMap<String, String>>,
     /// The lists stored under those board names, if they exist.
-    lists: BTreeMap<&'a str, (&'a RevRecord, BoardList)>,
+    lists: BTreeMap<&'a str, (&'a KeyRow, BoardList)>,
 }
 
 /// The rows, indexed by their keys after the move.
-type MovedRows<'a> = BTreeMap<Bytes, &'a RevRecord>;
+type MovedRows<'a> = BTreeMap<Bytes, &'a KeyRow>;
 
 impl<'a> NameMapping<'a> {
     /// Finds the board names under which this member has keys, and the renamed devices under each.
@@ -122,13 +121,13 @@ impl<'a> NameMapping<'a> {
     /// `renaming`.
     fn find(
         identity: &'a BoardIdentity<'a>,
-        rows: &'a [RevRecord],
+        rows: &'a [KeyRow],
         renaming: &mut RenamePlan,
     ) -> Self {
-        let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
+        let list = |row: &'a KeyRow| (row, BoardList::parse(&row.value).unwrap_or_default());
         let lists =
             rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
-        let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
+        let mut lists: BTreeMap<&str, (&KeyRow, BoardList)> = lists.collect();
         let member = identity.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
             // The list was written by version 0.1, or is missing.
@@ -237,7 +236,7 @@ impl<'a> NameMapping<'a> {
     }
 
     /// Returns the rows under their new keys. If several rows get the same key, the newest wins.
-    fn apply<'r>(&self, rows: &'r [RevRecord]) -> MovedRows<'r> {
+    fn apply<'r>(&self, rows: &'r [KeyRow]) -> MovedRows<'r> {
         // A device may have commands under several of its names. The newest one is inserted last.
         let commands =
             rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::from_key(&row.key)?)));
@@ -260,11 +259,7 @@ impl<'a> NameMapping<'a> {
 
     /// Returns the row's key after the move, or `None` if the row is deleted. `commanded` maps a
     /// device's current name to the name under which its newest command is stored.
-    fn new_key(
-        &self,
-        row: &RevRecord,
-        commanded: &BTreeMap<DeviceName, DeviceName>,
-    ) -> Option<Bytes> {
+    fn new_key(&self, row: &KeyRow, commanded: &BTreeMap<DeviceName, DeviceName>) -> Option<Bytes> {
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
             let is_former = |board| board != self.identity.board && self.names.contains_key(board);
             return (!BoardList::board_from_key(&row.key).is_some_and(is_former))
@@ -294,7 +289,7 @@ impl<'a> NameMapping<'a> {
     }
 
     /// Returns the stored list on which the board's new list is based.
-    fn list(&self) -> Option<(&'a RevRecord, &BoardList)> {
+    fn list(&self) -> Option<(&'a KeyRow, &BoardList)> {
         let known = self.lists.get(self.identity.board).or_else(|| self.lists.values().next());
         known.map(|(row, list)| (*row, list))
     }
@@ -317,7 +312,7 @@ impl<'a> NameMapping<'a> {
 
     /// Builds the transaction that turns `rows` into `after`, and that writes `list` to
     /// `devices/<board>`.
-    fn request(&self, rows: &[RevRecord], after: &MovedRows<'_>, list: Bytes) -> TxnRequest {
+    fn request(&self, rows: &[KeyRow], after: &MovedRows<'_>, list: Bytes) -> TxnRequest {
         let own_board = self.identity.board;
         let exists = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
         // Sorted by key, `reason` is written before `set`, as in reports.
@@ -345,7 +340,7 @@ impl<'a> NameMapping<'a> {
                         reason.is_some_and(|reason| reason.rev.main >= row.rev.main);
                     if row.rev.main <= self.identity.revision || is_acknowledged {
                         let reason =
-                            reason.map_or_else(|| b"a client".into(), |row| row.value.clone());
+                            reason.map_or_else(|| ANONYMOUS_CLIENT.into(), |row| row.value.clone());
                         puts.insert(device.key(&KeyPart::Reason), reason);
                     }
                     puts.insert(key.clone(), row.value.clone());
@@ -370,7 +365,7 @@ impl<'a> NameMapping<'a> {
     }
 
     /// Returns conditions that hold only if the keys have not changed since they were read.
-    fn conditions(&self, rows: &[RevRecord], after: &MovedRows<'_>) -> Vec<Compare> {
+    fn conditions(&self, rows: &[KeyRow], after: &MovedRows<'_>) -> Vec<Compare> {
         let newest = rows.iter().map(|row| row.rev.main).max().unwrap_or_default();
         let compare =
             |range, result, revision| Compare { range, result, value: CompareValue::Mod(revision) };
@@ -414,7 +409,7 @@ fn by_location(
 }
 
 /// The devices of a board that have a command, a label or a wire, as an output or as an input.
-fn known_names(board: &str, rows: &[RevRecord]) -> BTreeSet<String> {
+fn known_names(board: &str, rows: &[KeyRow]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for row in rows {
         let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
@@ -430,7 +425,7 @@ fn known_names(board: &str, rows: &[RevRecord]) -> BTreeSet<String> {
     names
 }
 
-fn has_count(row: &RevRecord) -> bool {
+fn has_count(row: &KeyRow) -> bool {
     serde_json::from_slice(&row.value).is_ok_and(|saved: SavedState| saved.count > 0)
 }
 
@@ -468,13 +463,11 @@ mod tests {
             self.rows.insert(format!("devices/{key}"), (self.revision, value.to_owned()));
         }
 
-        fn rows(&self) -> Vec<RevRecord> {
-            let row = |(key, (revision, value)): (&String, &(i64, String))| RevRecord {
+        fn rows(&self) -> Vec<KeyRow> {
+            let row = |(key, (revision, value)): (&String, &(i64, String))| KeyRow {
                 rev: KeyRev::new(*revision, 0),
                 key: key.as_bytes().into(),
                 value: value.as_bytes().into(),
-                create: Revision(*revision),
-                version: 1,
                 lease: LeaseId::NONE,
                 tombstone: false,
             };
@@ -528,9 +521,9 @@ mod tests {
         }
     }
 
-    fn shown(rows: &[RevRecord]) -> String {
+    fn shown(rows: &[KeyRow]) -> String {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let is_shown = |row: &&RevRecord| {
+        let is_shown = |row: &&KeyRow| {
             matches!(
                 DeviceName::from_key(&row.key),
                 Some((_, KeyPart::Set | KeyPart::Label | KeyPart::Wire(_)))
@@ -589,7 +582,7 @@ mod tests {
     const HALL: Case<'static> =
         Case { board: "hall", former_name: None, others: &["attic"], devices: "lamp@17 button<27" };
 
-    fn renaming(case: &Case<'_>, rows: &[RevRecord], revision: i64) -> RenamePlan {
+    fn renaming(case: &Case<'_>, rows: &[KeyRow], revision: i64) -> RenamePlan {
         let others = case.others.iter().map(|name| (*name).to_owned()).collect();
         let Case { board, former_name, .. } = *case;
         let (devices, revision) = (devices(case.devices), Revision(revision));

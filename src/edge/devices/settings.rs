@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use solder_control::device::controller::{CounterSpec, DeviceSpec, Dimming, Role};
-use solder_control::device::{Bias, Location, OutputRules};
+use solder_control::device::{Bias, LineMode, Location, OutputRules};
 
 use super::hardware::SensorConfig;
 use crate::programs::Program;
@@ -102,12 +102,15 @@ impl DeviceConfig {
         }
     }
 
-    /// A free line as an input with this bias, or else as an output.
-    pub(super) fn free_line(line: &str, input: Option<Bias>) -> DeviceConfig {
-        let kind = input.map_or(HardwareKind::Output(Drive::default()), |_| {
-            HardwareKind::Input(Duration::ZERO)
-        });
-        DeviceConfig { bias: input.unwrap_or_default(), ..DeviceConfig::new(line, kind) }
+    /// Returns the device that a command makes of a free line.
+    pub(super) fn free_line(line: &str, mode: LineMode) -> DeviceConfig {
+        match mode {
+            LineMode::Input(bias) => DeviceConfig {
+                bias,
+                ..DeviceConfig::new(line, HardwareKind::Input(Duration::ZERO))
+            },
+            LineMode::Output => DeviceConfig::new(line, HardwareKind::Output(Drive::default())),
+        }
     }
 
     pub(super) fn spec(&self) -> DeviceSpec {

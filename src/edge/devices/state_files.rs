@@ -27,7 +27,7 @@ use std::sync::Once;
 use serde::{Deserialize, Serialize};
 use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
-use solder_node::member::file;
+use solder_node::board::file::{self, FileError};
 
 use super::markers::Marker;
 
@@ -35,6 +35,20 @@ const DURABLE_FILE: &str = "devices.toml";
 const FORMAT_VERSION: u32 = 1;
 const LIVE_FILE: &str = "devices.live";
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+
+/// A failure to read or write `devices.toml`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StateFileError {
+    #[error(transparent)]
+    Read(#[from] FileError),
+    /// `message` comes from the TOML parser.
+    #[error("{path} is damaged: {message}")]
+    Damaged { path: PathBuf, message: String },
+    #[error("{path} was written by a newer version of Solder")]
+    NewerFormat { path: PathBuf },
+    #[error("cannot write {path}: {error}")]
+    Write { path: PathBuf, error: io::Error },
+}
 
 /// The content of `devices.toml`.
 #[derive(Serialize, Deserialize)]
@@ -98,15 +112,16 @@ impl StateFiles {
         (newest, durable)
     }
 
-    fn read_durable(&self) -> Result<SavedOutputs, String> {
+    fn read_durable(&self) -> Result<SavedOutputs, StateFileError> {
         let path = self.data_dir.join(DURABLE_FILE);
         let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else {
             return Ok(SavedOutputs::new());
         };
-        let durable: DurableFile = toml::from_str(&text)
-            .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
+        let durable: DurableFile = toml::from_str(&text).map_err(|error| {
+            StateFileError::Damaged { path: path.clone(), message: error.message().to_owned() }
+        })?;
         if durable.format != FORMAT_VERSION {
-            return Err(format!("{} was written by a newer version of Solder", path.display()));
+            return Err(StateFileError::NewerFormat { path });
         }
         Ok(durable.outputs)
     }
@@ -124,7 +139,7 @@ impl StateFiles {
         &self,
         all: SavedOutputs,
         durable: Option<SavedOutputs>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StateFileError> {
         let live = LiveFile { outputs: all, ..self.empty_live() };
         self.write_live(&live, !live.outputs.is_empty());
         self.mark_timed_outputs(&live.outputs);
@@ -138,7 +153,7 @@ impl StateFiles {
                 .map_err(io::Error::other);
             text.and_then(|text| write_atomic(&path, &text))
         };
-        written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+        written.map_err(|error| StateFileError::Write { path, error })
     }
 
     pub(super) fn mark_running(&self) {
@@ -252,11 +267,8 @@ mod tests {
         for (text, expected) in
             [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
         {
-            assert!(
-                read(text)
-                    .is_err_and(|error| error.contains(DURABLE_FILE) && error.contains(expected)),
-                "{text}"
-            );
+            let error = read(text).unwrap_err().to_string();
+            assert!(error.contains(DURABLE_FILE) && error.contains(expected), "{text}");
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Reads the keys that the controller needs, and starts a watch at the same revision.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::logging::Reminder;
+use solder_base::logging::RateLimit;
 use solder_base::types::{Backoff, Error, KeyRange, Revision, scaled_timeout};
 use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
 use solder_control::device::controller::{is_relevant, remote_inputs_of};
-use solder_control::device::{BoardList, DEVICES, KeyPart};
+use solder_control::device::{BoardList, DEVICES, KeyPart, KeyRow};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, WatchStream};
 
@@ -17,13 +17,20 @@ use super::key_migration::KeyMigration;
 /// they last this long.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) type KeySnapshot = (Vec<RevRecord>, WatchStream);
+pub(super) type KeySnapshot = (Vec<KeyRow>, WatchStream);
+
+/// Converts a record of the store for the controller and the registry.
+pub(super) fn key_row(record: RevRecord) -> KeyRow {
+    let RevRecord { rev, key, value, lease, tombstone, .. } = record;
+    KeyRow { rev, key, value, lease, tombstone }
+}
 
 /// Retries until it succeeds.
 pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySnapshot {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-    let (mut reminder, started) =
-        (Reminder::after(scaled_timeout(WARN_AFTER)), std::time::Instant::now());
+    let mut warnings =
+        RateLimit::backing_off().not_before(Instant::now() + scaled_timeout(WARN_AFTER));
+
     loop {
         // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
@@ -34,7 +41,7 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
             }
             Err(error) => error,
         };
-        if reminder.is_due(error.to_string(), started.elapsed()) {
+        if warnings.try_acquire_for(error.clone(), Instant::now()).is_some() {
             let details = format!(
                 "remote commands and wires do not work, because Solder cannot read their keys: {error}"
             );
@@ -54,14 +61,17 @@ async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot
     migration.finish(cluster).await?;
     cluster.read_barrier().await?;
     let (board, all) = (cluster.name(), KeyRange::prefix(DEVICES.as_bytes()));
-    let (mut rows, revision) =
+    let (records, revision) =
         cluster.read_matching(all.clone(), Revision(0), |key| is_relevant(&board, key)).await?;
+    let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
+
     for input in remote_inputs_of(&board, &rows) {
         if has_orphaned_reports(cluster, &input.board, revision).await? {
             continue;
         }
         let report = KeyRange::single(input.key(&KeyPart::Info));
-        rows.extend(cluster.read_matching(report, revision, |_| true).await?.0);
+        let (records, _) = cluster.read_matching(report, revision, |_| true).await?;
+        rows.extend(records.into_iter().map(key_row));
     }
     Ok((rows, cluster.watch_after(all, revision)?))
 }
@@ -81,13 +91,13 @@ async fn has_orphaned_reports(
     };
 
     // Older versions identify themselves less precisely.
-    let has_author = cluster.started_members().iter().any(|(id, name, incarnation)| {
+    let has_author = cluster.started_members().iter().any(|member| {
         if !list.incarnation.is_empty() {
-            list.incarnation == format!("{incarnation:x}")
+            list.incarnation == format!("{:x}", member.incarnation)
         } else if !list.member.is_empty() {
-            list.member == id.to_string()
+            list.member == member.id.to_string()
         } else {
-            name == board
+            member.name == board
         }
     });
     Ok(!has_author)

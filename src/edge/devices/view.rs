@@ -28,6 +28,7 @@ use solder_node::member::{Cluster, into_events};
 
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
+use super::sync::key_row;
 
 /// The pause after the keys could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -124,8 +125,9 @@ impl View {
         let ViewState { cluster, agent, .. } = &*self.0;
         let new = || DeviceRegistry::new(agent.as_ref().map(|_| cluster.name()).as_deref());
         let mut registry = cached.map_or_else(new, DeviceRegistry::reset);
-        rows.iter().for_each(|row| registry.apply(row));
-        drop(rows);
+        for record in rows {
+            registry.apply(&key_row(record));
+        }
         self.refresh(&mut registry, self.local_reports().await, is_current);
         registry
     }
@@ -217,7 +219,9 @@ impl View {
             let Some(cached) = &mut *borrowed else { return Ok(()) };
             if let Some(message) = message {
                 let Some(events) = into_events(message.payload) else { return Ok(()) };
-                events.iter().for_each(|event| cached.apply(&event.record));
+                for event in events.iter() {
+                    cached.apply(&key_row(event.record.clone()));
+                }
             } else {
                 (is_current, members) = (cluster.is_current(), cluster.named_members());
                 alarm = cluster.alarm();

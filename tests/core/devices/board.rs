@@ -9,9 +9,9 @@ use solder_control::device::controller::{
     remote_inputs_of,
 };
 use solder_control::device::{
-    Bias, BoardList, DeviceName, Failsafe, Interlock, KeyPart, Level, OutputRules, Trigger,
+    Bias, BoardList, DeviceName, EffectError, Failsafe, Interlock, KeyPart, KeyRow, Level,
+    OutputRules, Trigger,
 };
-use solder_core::store::RevRecord;
 
 use super::world::{Link, World, ms, s};
 
@@ -191,7 +191,7 @@ impl World {
             lease_ttl: LEASE_TTL,
             bugs: self.bugs,
         };
-        let rows: Vec<RevRecord> = self.store.rows_at(board.applied).into_values().collect();
+        let rows: Vec<KeyRow> = self.store.rows_at(board.applied).into_values().collect();
         let mut local = board.durable_file.clone();
         local.extend(board.live_file.clone());
         let controller = Controller::new(config, &rows, local, &board.durable_file);
@@ -394,11 +394,11 @@ impl World {
                     }
                 },
             ),
-            Effect::Write(request, names, reserve) => self.request(
+            Effect::Write { request, devices, reserve } => self.request(
                 at,
                 move |world| world.commit(&request, reserve).map(drop),
                 move |world, result| {
-                    _ = world.call(at, |controller, now| controller.written(now, &names, result))
+                    _ = world.call(at, |controller, now| controller.written(now, &devices, result))
                 },
             ),
             Effect::Save { all, durable } => self.save(at, all, durable),
@@ -414,7 +414,7 @@ impl World {
     fn sync(&mut self, at: usize, number: u64) {
         let read = move |world: &mut World| {
             let (board, store) = (format!("b{at}"), &world.store);
-            let mut rows: Vec<RevRecord> =
+            let mut rows: Vec<KeyRow> =
                 store.rows.values().filter(|row| is_relevant(&board, &row.key)).cloned().collect();
             let inputs = remote_inputs_of(&board, &rows);
             rows.extend(inputs.iter().filter_map(|input: &DeviceName| {
@@ -445,7 +445,7 @@ impl World {
             match durable {
                 Some(_) if world.now < world.boards[at].full_until => {
                     world.count("failed saves");
-                    result = Err("the disk is full".to_owned());
+                    result = Err(EffectError::new("the disk is full"));
                 }
                 Some(durable) => {
                     world.trace(|| format!("b{at} has saved {durable:?}"));
@@ -499,7 +499,7 @@ impl World {
         name: &'static str,
         level: Level,
         is_broken: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), EffectError> {
         self.trace(|| {
             format!("b{at}/{name}: {level} has {}", if is_broken { "failed" } else { "succeeded" })
         });
@@ -511,7 +511,7 @@ impl World {
         self.drive_finished(at, name, level, !is_broken);
         if is_broken {
             self.count("failed drives");
-            return Err("it is broken".to_owned());
+            return Err(EffectError::new("it is broken"));
         }
         Ok(())
     }

@@ -196,7 +196,7 @@ impl World {
 
     /// Pulse commands that failed because the driver failed. They have used their one call.
     fn failed_pulses(&self, at: usize) -> u64 {
-        let is_broken = |command: &&Command| matches!(&command.answer, Some((_, Outcome::Failed(error))) if error == "it is broken");
+        let is_broken = |command: &&Command| matches!(&command.answer, Some((_, Outcome::Failed(error))) if error.to_string() == "it is broken");
         self.commands_for(at, "door").filter(is_broken).count() as u64
     }
 
@@ -260,7 +260,10 @@ impl World {
     /// Called before a transaction is applied.
     pub(super) fn check_write(&mut self, request: &TxnRequest) {
         let revision = |key| {
-            self.store.rows.get(key).map_or(0, |row: &solder_core::store::RevRecord| row.rev.main.0)
+            self.store
+                .rows
+                .get(key)
+                .map_or(0, |row: &solder_control::device::KeyRow| row.rev.main.0)
         };
         let nested = request
             .success

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
-use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
+use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
+use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_control::device::txn::{delete, if_unchanged, put};
-use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome, Report, ReservePurpose};
+use solder_control::device::{Action, DeviceName, Failure, KeyPart, Level, Outcome, Report};
 
 use super::world::{World, s};
 
@@ -92,7 +92,7 @@ impl World {
         } else if from == board {
             self.boards[board].outputs.get_mut(output).expect("an output").commanded_at = self.now;
             let started = self.call(board, |controller, now| {
-                controller.command(now, output, Some(action), "a client", id as u64)
+                controller.command(now, output, action, "a client", id as u64)
             });
             if let Some(Err(error)) = started {
                 self.answered(id, Outcome::Failed(error));
@@ -127,16 +127,16 @@ impl World {
         self.request(from, write, move |world, result| match result {
             Ok(revision) => {
                 let (remote, step) = if uses_reserve {
-                    RemoteCommand::safe("the board", revision)
+                    RemoteCommand::safe(revision)
                 } else {
-                    RemoteCommand::new("the board", revision, None)
+                    RemoteCommand::new(revision, Confirmation::Answer)
                 };
                 world.commands[id].remote = Some((remote, revision, world.boards[from].run, 0));
                 world.take_step(id, step);
                 world.deliver_answers(from, revision.0 as usize);
             }
-            Err(Error::Timeout) => world.answered(id, Outcome::Unknown("a timeout".to_owned())),
-            Err(error) => world.answered(id, Outcome::Failed(error.to_string())),
+            Err(Error::Timeout) => world.answered(id, Outcome::Unknown(failure("a timeout"))),
+            Err(error) => world.answered(id, Outcome::Failed(failure(error))),
         });
     }
 
@@ -167,7 +167,10 @@ impl World {
                     })
                 },
             ),
-            NextStep::GiveUp(answer) => self.answered(id, answer),
+            NextStep::ReportWithdrawn => self.answered(id, Outcome::Failed(failure("withdrawn"))),
+            NextStep::ReportUnconfirmed => {
+                self.answered(id, Outcome::Unknown(failure("unconfirmed")))
+            }
         }
     }
 
@@ -242,4 +245,9 @@ impl World {
         self.check_answer(id, &answer);
         (self.commands[id].answer, self.commands[id].remote) = (Some((self.now, answer)), None);
     }
+}
+
+/// A failure that the client's server reports, instead of the device's board.
+fn failure(message: impl ToString) -> Failure {
+    Failure::Reported(message.to_string())
 }

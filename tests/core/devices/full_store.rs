@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use solder_base::types::Error;
-use solder_control::device::{Action, IfUnknown, Level, Outcome, Report, ReservePurpose, UNKNOWN};
+use solder_base::types::{Error, ReservePurpose};
+use solder_control::device::{Action, IfUnknown, Level, Outcome, Report, UNKNOWN};
 
 use super::board::{End, LEASE_TTL};
 use super::world::{World, s};

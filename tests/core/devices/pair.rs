@@ -9,7 +9,7 @@ use solder_control::device::controller::{
     Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, WallClock,
 };
 use solder_control::device::txn::{delete, put};
-use solder_control::device::{Action, BoardList, Calendar, Location, Report};
+use solder_control::device::{Action, BoardList, Calendar, EffectError, Location, Report};
 
 use super::store::Store;
 use super::world::s;
@@ -195,7 +195,7 @@ impl Pair {
     pub(super) fn command(&mut self, at: usize, name: &str, text: &str) {
         let action = Action::parse(text).expect("an action");
         self.with(at, |controller, now| {
-            controller.command(now, name, Some(action), "a test", 1).expect("accepted")
+            controller.command(now, name, action, "a test", 1).expect("accepted")
         });
     }
 
@@ -263,7 +263,7 @@ impl Pair {
                     controller.measured(
                         now,
                         &name,
-                        self.values.get(&name).copied().ok_or("it is broken".into()),
+                        self.values.get(&name).copied().ok_or(EffectError::new("it is broken")),
                     );
                 }
                 Effect::Sync if board.has_lost_keys => {}
@@ -276,8 +276,8 @@ impl Pair {
                     board.lease = *kept.as_ref().unwrap_or(&board.lease);
                     controller.leased(now, kept);
                 }
-                Effect::Write(request, names, _) => {
-                    controller.written(now, &names, store.txn(&request).map(drop))
+                Effect::Write { request, devices, .. } => {
+                    controller.written(now, &devices, store.txn(&request).map(drop))
                 }
                 Effect::Save { all, durable } => {
                     board.durable_writes += u64::from(durable.is_some());

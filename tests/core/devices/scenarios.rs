@@ -10,7 +10,8 @@ use solder_control::device::controller::{
 };
 use solder_control::device::txn::{delete, put};
 use solder_control::device::{
-    Action, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Outcome, OutputRules, Report,
+    Action, Bias, BoardList, EffectError, Failsafe, Failure, Interlock, Level, ListedLine, Outcome,
+    OutputRules, Report,
 };
 
 use super::store::Store;
@@ -95,7 +96,11 @@ impl Hall {
                         controller.driven(
                             now,
                             &name,
-                            if self.is_broken { Err("it is stuck".to_owned()) } else { Ok(()) },
+                            if self.is_broken {
+                                Err(EffectError::new("it is stuck"))
+                            } else {
+                                Ok(())
+                            },
                         );
                     }
                     Effect::OpenInput(name) => controller.opened(now, &name, Ok(false)),
@@ -107,8 +112,8 @@ impl Hall {
                     Effect::Lease(lease) => {
                         controller.leased(now, self.store.keep_lease(now, lease, s(60)))
                     }
-                    Effect::Write(request, names, _) => {
-                        controller.written(now, &names, self.store.txn(&request).map(drop))
+                    Effect::Write { request, devices, .. } => {
+                        controller.written(now, &devices, self.store.txn(&request).map(drop))
                     }
                     Effect::Save { .. } => controller.saved(now, Ok(())),
                     Effect::Reply { outcome, .. } => self.replies.push(outcome),
@@ -150,7 +155,7 @@ impl Hall {
     fn command(&mut self, text: &str) {
         let action = Action::parse(text).expect("an action");
         self.with(|controller, now| {
-            controller.command(now, "lamp", Some(action), "a test", 1).expect("accepted")
+            controller.command(now, "lamp", action, "a test", 1).expect("accepted")
         });
     }
 
@@ -410,7 +415,7 @@ fn a_pulse_is_answered_when_it_has_ended() {
     let mut hall = Hall::started(OutputRules { pulse: Some(ms(500)), ..OutputRules::default() });
     hall.command("on");
     hall.command("pulse");
-    assert_eq!(hall.replies, [Outcome::Failed("a pulse is already running".into())]);
+    assert_eq!(hall.replies, [Outcome::Failed(Failure::Pulsing)]);
     hall.wait(ms(500));
     assert_eq!(
         (hall.calls(), hall.replies.last()),
@@ -513,7 +518,7 @@ fn a_sensor_publishes_changes_and_the_first_value_after_an_error() {
     ];
     for (reading, expected) in readings {
         hall.with(|controller, now| {
-            controller.measured(now, "warm", reading.map_err(str::to_owned))
+            controller.measured(now, "warm", reading.map_err(EffectError::new))
         });
         hall.wait(s(1));
         assert_eq!(hall.store.text("devices/hall/warm"), expected);

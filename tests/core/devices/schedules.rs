@@ -7,7 +7,9 @@ use super::pair::{calendar, unix_s};
 pub(super) const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 
 fn normal(part: &KeyPart, text: &str) -> Result<String, String> {
-    Automation::parse(part, text).map(|automation| automation.to_string())
+    Automation::parse(part, text)
+        .map(|automation| automation.to_string())
+        .map_err(|error| error.to_string())
 }
 
 fn state_at(calendar: &Calendar, schedule: &str, now_s: i64) -> (bool, Option<i64>) {

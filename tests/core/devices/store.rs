@@ -6,13 +6,14 @@ use std::time::Duration;
 use solder_base::types::{
     Bytes, CompareValue, Error, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
 };
-use solder_core::store::{RevRecord, check_txn};
+use solder_control::device::KeyRow;
+use solder_core::store::check_txn;
 
 #[derive(Default)]
 pub(super) struct Store {
-    pub(super) rows: BTreeMap<Bytes, RevRecord>,
+    pub(super) rows: BTreeMap<Bytes, KeyRow>,
     /// The changes of revision `n` are at index `n - 1`.
-    pub(super) history: Vec<Vec<RevRecord>>,
+    pub(super) history: Vec<Vec<KeyRow>>,
     /// The TTL and the expiry of each lease.
     leases: BTreeMap<LeaseId, (Duration, Duration)>,
     last_lease: i64,
@@ -31,7 +32,7 @@ impl Store {
     }
 
     /// The keys after the first `revisions` revisions.
-    pub(super) fn rows_at(&self, revisions: usize) -> BTreeMap<Bytes, RevRecord> {
+    pub(super) fn rows_at(&self, revisions: usize) -> BTreeMap<Bytes, KeyRow> {
         let mut rows = BTreeMap::new();
         self.history[..revisions]
             .iter()
@@ -82,17 +83,9 @@ impl Store {
         let row = |(sub, (key, value)): (usize, (Bytes, Option<(Bytes, LeaseId)>))| {
             let (tombstone, (value, lease)) =
                 (value.is_none(), value.unwrap_or((Bytes::default(), LeaseId::NONE)));
-            RevRecord {
-                rev: KeyRev::new(revision.0, sub as _),
-                key,
-                value,
-                create: revision,
-                version: 1,
-                lease,
-                tombstone,
-            }
+            KeyRow { rev: KeyRev::new(revision.0, sub as _), key, value, lease, tombstone }
         };
-        let rows: Vec<RevRecord> = changes.into_iter().enumerate().map(row).collect();
+        let rows: Vec<KeyRow> = changes.into_iter().enumerate().map(row).collect();
         for row in &rows {
             _ = if row.tombstone {
                 self.rows.remove(&row.key)

@@ -9,9 +9,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_base::types::{Bugs, Error, LeaseId, TxnRequest};
+use solder_base::types::{Bugs, Error, LeaseId, ReservePurpose, TxnRequest};
 use solder_control::device::txn::put;
-use solder_control::device::{IfUnknown, ReservePurpose, Trigger, Wire};
+use solder_control::device::{IfUnknown, Trigger, Wire};
 
 use super::board::{Board, End};
 use super::clients::Command;

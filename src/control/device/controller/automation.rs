@@ -16,8 +16,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::cause::Cause;
 use super::driver::DriverState;
-use super::output::{Cause, Output};
+use super::output::Output;
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use super::wire::Origin;
@@ -35,12 +36,46 @@ const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 /// has just happened.
 const CLOCK_STEP_MS: u64 = 1000;
 
-const NOTE_NO_CLOCK: &str = "the board's clock is not synchronized";
-const NOTE_NO_LOCATION: &str = "the board has no `location` for sunrise and sunset";
-const NOTE_NEVER_OPENS: &str =
-    "no window opens within a year, because each would end before it starts";
-const NOTE_NO_CATCH_UP: &str =
-    "the output's safety settings keep it off until a command or the next change";
+/// Why an automation cannot work, or why its output has another level.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+enum Note {
+    #[display("{_0} is unknown")]
+    UnknownInput(DeviceName),
+    #[display("{device} is {level}")]
+    GateClosed { device: DeviceName, level: Level },
+    #[display("waiting for min-on")]
+    MinOn,
+    #[display("waiting for min-off")]
+    MinOff,
+    #[display("the board's clock is not synchronized")]
+    NoClock,
+    #[display("the board has no `location` for sunrise and sunset")]
+    NoLocation,
+    #[display("no window opens within a year, because each would end before it starts")]
+    NeverOpens,
+    #[display("the output's safety settings keep it off until a command or the next change")]
+    NoCatchUp,
+    #[display("overridden by {}", _0.name())]
+    Overridden(Cause),
+}
+
+/// The result of a runner's last poll, for the report.
+#[derive(Clone, Debug, Default)]
+struct Progress {
+    /// `None`: the inputs have not been read yet.
+    wants_on: Option<bool>,
+    /// See `AutomationStatus::until`.
+    until: String,
+    note: Option<Note>,
+}
+
+/// Tracks when an output's thresholds take over from an override.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Takeover {
+    at: Option<Duration>,
+    /// `Output::decisions` when `at` was last updated.
+    decisions_seen: u64,
+}
 
 /// The time of day.
 #[derive(Clone, Debug, Default)]
@@ -102,7 +137,7 @@ pub(super) struct AutomationRunner {
     /// A command has succeeded since the last poll. It is newer than any change that the next poll
     /// finds.
     is_overridden: bool,
-    progress: AutomationStatus,
+    progress: Progress,
 }
 
 impl AutomationRunner {
@@ -116,7 +151,7 @@ impl AutomationRunner {
             was_known: false,
             is_requested,
             is_overridden: false,
-            progress: AutomationStatus::default(),
+            progress: Progress::default(),
         }
     }
 
@@ -169,7 +204,7 @@ impl AutomationRunner {
             None => Ok(true),
             Some(gate) => match inputs.readings.get(&gate.device)? {
                 Reading::Level(is_on) => Ok(*is_on == gate.is_on),
-                _ => Err(format!("{} is unknown", gate.device)),
+                _ => Err(Note::UnknownInput(gate.device.clone())),
             },
         };
         let (rule_result, threshold) = match (self.automation.rule.clone(), part.input()) {
@@ -185,18 +220,19 @@ impl AutomationRunner {
         // `Err` holds the reason why a value is unknown.
         let (wanted, is_known, mut note) = match (&rule_result, &gate, &self.automation.gate) {
             (Ok(true) | Err(_), Ok(false), Some(gate)) => {
-                (false, true, format!("{} is {}", gate.device, Level::from(!gate.is_on)))
+                let level = Level::from(!gate.is_on);
+                (false, true, Some(Note::GateClosed { device: gate.device.clone(), level }))
             }
-            (Ok(false), ..) => (false, true, String::new()),
+            (Ok(false), ..) => (false, true, None),
             (Err(note), ..) | (_, Err(note), _) => {
                 match threshold.map(|threshold| threshold.if_unknown) {
                     Some(IfUnknown::Hold) => {
-                        (self.last_level.unwrap_or(self.rule_result), false, note.clone())
+                        (self.last_level.unwrap_or(self.rule_result), false, Some(note.clone()))
                     }
-                    fallback => (fallback == Some(IfUnknown::On), false, note.clone()),
+                    fallback => (fallback == Some(IfUnknown::On), false, Some(note.clone())),
                 }
             }
-            _ => (true, true, String::new()),
+            _ => (true, true, None),
         };
         if std::mem::take(&mut self.is_overridden) {
             self.last_level = Some(wanted);
@@ -211,9 +247,10 @@ impl AutomationRunner {
             && !is_limit
             && minimum.is_some_and(|minimum| !timer.is_due(since + minimum));
         if is_waiting {
-            note = format!("waiting for {}", if wanted { "min-off" } else { "min-on" });
+            note = Some(if wanted { Note::MinOff } else { Note::MinOn });
         }
-        (self.progress.wants, self.progress.note) = (Level::from(wanted).to_string(), note);
+        self.progress.wants_on = Some(wanted);
+        self.progress.note = note;
         let is_timely = self.was_known && !inputs.is_late;
         self.was_known = if is_waiting { self.was_known } else { is_known };
         if is_waiting {
@@ -235,9 +272,11 @@ impl AutomationRunner {
         threshold: &Threshold,
         sensor: &DeviceName,
         reading: Reading,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Note> {
         self.progress.until.clear();
-        let Reading::Number(value) = reading else { return Err(format!("{sensor} is unknown")) };
+        let Reading::Number(value) = reading else {
+            return Err(Note::UnknownInput(sensor.clone()));
+        };
         self.rule_result = threshold.wants_on(value, self.rule_result);
         self.progress.until =
             if self.rule_result { threshold.end } else { threshold.start }.to_string();
@@ -250,14 +289,14 @@ impl AutomationRunner {
         windows: &[Window],
         clock: &WallClock,
         timer: &mut Deadlines,
-    ) -> Option<Result<bool, String>> {
+    ) -> Option<Result<bool, Note>> {
         let (zero_ms, calendar) = match clock {
             WallClock::Unchecked => return None,
-            WallClock::Untrusted => return Some(self.drop_plan(NOTE_NO_CLOCK)),
+            WallClock::Untrusted => return Some(self.drop_plan(Note::NoClock)),
             WallClock::Trusted(_, Calendar { location: None, .. })
                 if windows.iter().any(Window::needs_location) =>
             {
-                return Some(self.drop_plan(NOTE_NO_LOCATION));
+                return Some(self.drop_plan(Note::NoLocation));
             }
             WallClock::Trusted(zero_ms, calendar) => (*zero_ms, calendar),
         };
@@ -279,15 +318,15 @@ impl AutomationRunner {
             self.next_change_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
         wakeup_ms.inspect(|wakeup_ms| _ = timer.is_due(Duration::from_millis(*wakeup_ms)));
         let ever_opens = self.rule_result || self.next_change_s.is_some();
-        Some(if ever_opens { Ok(self.rule_result) } else { Err(NOTE_NEVER_OPENS.to_owned()) })
+        Some(if ever_opens { Ok(self.rule_result) } else { Err(Note::NeverOpens) })
     }
 
     /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed,
     /// which ends an override.
-    fn drop_plan(&mut self, reason: &str) -> Result<bool, String> {
+    fn drop_plan(&mut self, reason: Note) -> Result<bool, Note> {
         self.last_level = self.last_level.filter(|_| self.next_change_s.take().is_none());
         (self.next_change_s, self.is_planned, self.progress.until) = (None, false, String::new());
-        Err(reason.to_owned())
+        Err(reason)
     }
 }
 
@@ -377,7 +416,8 @@ impl Output {
     /// end an override, it clears a runner's `last_level`, so that the runner acts on its next
     /// level.
     fn end_override(&mut self, timer: &mut Deadlines) {
-        let is_new = std::mem::replace(&mut self.decisions_seen, self.decisions) != self.decisions;
+        let is_new =
+            std::mem::replace(&mut self.takeover.decisions_seen, self.decisions) != self.decisions;
         let has_ended = is_new && self.has_timer_ended();
         if is_new {
             let is_override = matches!(
@@ -385,12 +425,12 @@ impl Output {
                 Cause::Command(..) | Cause::Wire(_) | Cause::Automation(KeyPart::Schedule)
             ) && matches!(self.intent.action, Action::Level(_))
                 && self.runners.values().any(AutomationRunner::is_threshold);
-            self.takeover_at = is_override.then(|| timer.now + OVERRIDE_MAX);
+            self.takeover.at = is_override.then(|| timer.now + OVERRIDE_MAX);
             let is_command = matches!(self.intent.cause, Cause::Command(..));
             self.runners.values_mut().for_each(|runner| runner.is_overridden = is_command);
         }
         let is_due =
-            !self.has_attempt() && self.takeover_at.take_if(|at| timer.is_due(*at)).is_some();
+            !self.has_attempt() && self.takeover.at.take_if(|at| timer.is_due(*at)).is_some();
         let (is_on, was_on) = (self.intent.action.level().is_on(), self.driver.on_since.is_some());
         for runner in
             self.runners.values_mut().filter(|runner| has_ended || is_due && runner.is_threshold())
@@ -406,27 +446,31 @@ impl Output {
     /// The status of each automation for the report. If the output differs from what an automation
     /// wants, a note says why.
     pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
-        let progress = |(part, runner): (&KeyPart, &AutomationRunner)| {
-            let mut progress = runner.progress.clone();
-            let level = Level::from(self.wanted().is_on());
-            let differs = runner.last_level == Some(!level.is_on())
-                && progress.wants != level.to_string()
+        let is_on = self.wanted().is_on();
+        let mut statuses = BTreeMap::new();
+
+        for (part, runner) in &self.runners {
+            let Some(wants_on) = runner.progress.wants_on else { continue };
+            let differs = runner.last_level == Some(!is_on)
+                && wants_on != is_on
                 && self.rules.pulse.is_none();
-            match self.cause() {
-                _ if !differs => {}
+            let note = match self.cause() {
+                _ if !differs => runner.progress.note.clone(),
                 Cause::Start(_) | Cause::Deadline if !self.rules.resumes_level() => {
-                    progress.note = NOTE_NO_CATCH_UP.into()
+                    Some(Note::NoCatchUp)
                 }
-                Cause::Automation(own) if own == part => progress.note = NOTE_NO_CATCH_UP.into(),
-                cause => progress.note = format!("overridden by {}", cause.name()),
-            }
-            (part.automation_id(), progress)
-        };
-        self.runners
-            .iter()
-            .filter(|(_, runner)| !runner.progress.wants.is_empty())
-            .map(progress)
-            .collect()
+                Cause::Automation(own) if own == part => Some(Note::NoCatchUp),
+                cause => Some(Note::Overridden(cause.clone())),
+            };
+
+            let status = AutomationStatus {
+                wants: Level::from(wants_on).to_string(),
+                until: runner.progress.until.clone(),
+                note: note.map(|note| note.to_string()).unwrap_or_default(),
+            };
+            statuses.insert(part.automation_id(), status);
+        }
+        statuses
     }
 }
 

@@ -13,11 +13,19 @@ const DAY_S: f64 = 86_400.0;
 /// Avoids ever shorter waits as a debt approaches its limit.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 
+/// Who pays for a write.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Account {
+    /// The write belongs to no single device.
+    Board,
+    Device(String),
+}
+
 #[derive(Debug)]
 pub(super) struct WriteBudget {
     bytes_per_s: f64,
     burst_bytes: f64,
-    debts: BTreeMap<String, f64>,
+    debts: BTreeMap<Account, f64>,
     repaid_at: Duration,
 }
 
@@ -28,9 +36,9 @@ impl WriteBudget {
     }
 
     /// Returns `now` if the device may write. Otherwise returns when to check again.
-    pub(super) fn available_at(&mut self, now: Duration, name: &str) -> Duration {
+    pub(super) fn available_at(&mut self, now: Duration, account: &Account) -> Duration {
         self.repay(now);
-        let excess = self.debts.get(name).unwrap_or(&0.0) + self.debts.values().sum::<f64>()
+        let excess = self.debts.get(account).unwrap_or(&0.0) + self.debts.values().sum::<f64>()
             - self.burst_bytes;
         if excess < 0.0 {
             return now;
@@ -40,9 +48,9 @@ impl WriteBudget {
         now + Duration::from_secs_f64((excess / (2.0 * self.bytes_per_s)).min(DAY_S)).max(WAIT_MIN)
     }
 
-    pub(super) fn spend(&mut self, now: Duration, name: &str, bytes: u64) {
+    pub(super) fn spend(&mut self, now: Duration, account: &Account, bytes: u64) {
         self.repay(now);
-        *self.debts.entry(name.to_owned()).or_default() += bytes as f64;
+        *self.debts.entry(account.clone()).or_default() += bytes as f64;
     }
 
     fn repay(&mut self, now: Duration) {
@@ -68,16 +76,18 @@ mod tests {
     fn noisy_devices_stay_within_the_budget_and_leave_room_for_a_quiet_one() {
         let (per_day, burst, block) = (4 << 20, 1 << 20, 4096);
         let mut budget = WriteBudget::new(per_day, burst);
+        let bell = Account::Device("bell".to_owned());
         let mut written = 0;
         for now in (0..86_400).map(Duration::from_secs) {
             let rings = now.as_secs() % 3600 < 10;
             assert!(
-                !rings || budget.available_at(now, "bell") == now,
+                !rings || budget.available_at(now, &bell) == now,
                 "the bell is throttled at {now:?}"
             );
             for name in ["gas", "water", "power"].into_iter().chain(rings.then_some("bell")) {
-                if budget.available_at(now, name) == now {
-                    budget.spend(now, name, block);
+                let account = Account::Device(name.to_owned());
+                if budget.available_at(now, &account) == now {
+                    budget.spend(now, &account, block);
                     written += block;
                 }
             }

@@ -8,18 +8,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_base::types::{Backoff, Bugs, Bytes, Revision};
+use solder_base::types::{Backoff, Bugs, Revision};
 
 use super::automation::Reading;
+use super::cause::Cause;
 use super::driver::LINE_RETRY;
 use super::input::{Counter, CounterSpec, GestureDetector};
-use super::output::{Cause, ERROR_PULSING, ERROR_REPLACED, Output};
-use super::publish::UtcClock;
+use super::outbox::{Outbox, UtcClock};
+use super::output::Output;
 use super::saved::SavedState;
 use super::sensor::{SensorSpec, SensorState};
+use super::status::{DeviceStatus, Fault};
+use crate::device::report::SENSOR;
 use crate::device::{
-    Action, AutomationStatus, Bias, DeviceName, Level, ListedDevice, Outcome, OutputRules, Report,
-    UNKNOWN, direction,
+    Action, Bias, DeviceName, Failure, Level, ListedDevice, Outcome, OutputRules, Report, UNKNOWN,
+    direction,
 };
 
 /// The maximum number of unpublished command results. A client is waiting for each result.
@@ -104,29 +107,6 @@ pub(super) struct Device {
     pub(super) is_changed: bool,
 }
 
-/// What the report says.
-#[derive(Default)]
-pub(super) struct DeviceStatus {
-    pub(super) level: Option<Level>,
-    pub(super) measurement: Option<String>,
-    pub(super) since: Duration,
-    by: String,
-    pub(super) presses: u64,
-    pub(super) gestures: [u64; 3],
-    pub(super) progress: BTreeMap<String, AutomationStatus>,
-    pub(super) changes: u64,
-    /// Why the hardware cannot be used.
-    pub(super) fault: Option<String>,
-    /// Why the last command failed.
-    pub(super) error: Option<String>,
-    /// Why wires are ignored.
-    pub(super) notes: Vec<String>,
-    /// The level that an output does not have yet, and why.
-    pub(super) pending: Option<(Level, &'static str)>,
-    /// When a budget or rate limit last delayed the device.
-    pub(super) throttled_at: Option<Duration>,
-}
-
 /// The state that only inputs and counters use.
 #[derive(Default)]
 pub(super) struct InputState {
@@ -160,26 +140,6 @@ pub(super) struct PendingClaim {
     pub(super) received_at: Duration,
     /// Identical commands that this one has overwritten. They share its result.
     pub(super) duplicates: Vec<Revision>,
-}
-
-/// Tracks the publishing of a device's report.
-#[derive(Default)]
-pub(super) struct Outbox {
-    pub(super) due: Option<Urgency>,
-    /// The urgency of a report that was sent, but has not come back through the watch.
-    pub(super) in_flight: Option<Urgency>,
-    /// The last report that was sent, and its bytes.
-    pub(super) last_sent: Option<(Report, Bytes)>,
-    /// The last report that was sent calls the state unknown because of an alarm.
-    pub(super) is_masked: bool,
-    /// A write has failed, and no report has reached the cluster since.
-    pub(super) has_failed: bool,
-    /// The count of presses in the cluster.
-    pub(super) published_presses: u64,
-    /// Delays all reports except immediate ones.
-    pub(super) not_before: Duration,
-    /// Delays all reports.
-    pub(super) quiet_until: Duration,
 }
 
 impl Device {
@@ -278,7 +238,7 @@ impl Device {
 
     /// Marks the hardware as unusable and its state as unknown. An output that a program switches
     /// keeps its last confirmed level.
-    pub(super) fn fail(&mut self, fault: String) {
+    pub(super) fn fail(&mut self, fault: Fault) {
         if self.status.fault.as_ref() == Some(&fault) {
             return;
         }
@@ -292,10 +252,13 @@ impl Device {
 
     /// Shows why a command has failed, unless the reason was only its timing.
     pub(super) fn set_error(&mut self, outcome: &Outcome) {
-        let is_shown = |error: &&str| {
-            *outcome != Outcome::Late && ![ERROR_REPLACED, ERROR_PULSING].contains(error)
+        self.status.error = match outcome {
+            Outcome::Done | Outcome::Late => None,
+            Outcome::Failed(failure) | Outcome::Unknown(failure) => match failure {
+                Failure::Replaced | Failure::Pulsing => None,
+                failure => Some(failure.clone()),
+            },
         };
-        self.status.error = outcome.error().filter(is_shown).map(str::to_owned);
     }
 
     /// Records the result of the command or press in this revision.
@@ -315,7 +278,7 @@ impl Device {
     pub(super) fn to_listed(&self) -> ListedDevice {
         let (kind, unit) = match &self.spec.role {
             Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) => {
-                ("sensor".to_owned(), unit.clone())
+                (SENSOR.to_owned(), unit.clone())
             }
             _ => Default::default(),
         };
@@ -343,16 +306,16 @@ impl Device {
             changes: status.changes,
             set: self.mailbox.completed.0.unsigned_abs(),
             answers: self.mailbox.outcomes.clone(),
-            wanted: status.pending.map(|(level, _)| level.to_string()).unwrap_or_default(),
-            why: status.pending.map_or("", |(_, why)| why).to_owned(),
+            wanted: status.pending.map(|pending| pending.level.to_string()).unwrap_or_default(),
+            why: status.delay_message(),
             by: status.by.clone(),
             cause: self
                 .output
                 .as_ref()
                 .map(|output| output.cause().description())
                 .unwrap_or_default(),
-            error: status.fault.clone().or_else(|| status.error.clone()).unwrap_or_default(),
-            note: status.notes.join("; "),
+            error: status.error_message(),
+            note: status.note(),
             throttled: status.throttled_at.is_some(),
             time: clock.utc(now),
         }

@@ -14,15 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use solder_base::types::{Bytes, Revision};
-use solder_core::store::RevRecord;
 
+use super::cause::{ANONYMOUS_CLIENT, StoredCause};
 use super::device::{Device, Urgency};
-use super::output::{Cause, Output};
+use super::output::Output;
 use super::saved::SavedState;
+use super::status::{IgnoreReason, IgnoredAutomation};
 use super::wire::WireRunner;
 use super::{Controller, SyncState};
 use crate::device::{
-    Action, Automation, BoardList, DeviceName, KeyPart, Level, Rule, Wire, parse_level,
+    Action, ActionError, Automation, BoardList, DeviceName, KeyPart, KeyRow, Level, Rule,
+    StoredCommand, Wire, parse_level,
 };
 
 /// The maximum number of unknown device names whose keys are tracked.
@@ -46,14 +48,19 @@ struct InputConsumer {
 /// The keys of one device.
 #[derive(Default)]
 pub(super) struct DeviceKeys {
-    pub(super) rows: BTreeMap<KeyPart, RevRecord>,
+    pub(super) rows: BTreeMap<KeyPart, KeyRow>,
     /// The parsed value of `saved`.
     pub(super) saved: Option<SavedState>,
+    /// The parsed value of `set`.
+    pub(super) command: Option<Result<StoredCommand, ActionError>>,
+    /// The parsed value of `reason`.
+    pub(super) cause: Option<StoredCause>,
 }
 
 impl KeyCache {
     pub(super) fn device(&self, name: &str) -> &DeviceKeys {
-        static EMPTY: DeviceKeys = DeviceKeys { rows: BTreeMap::new(), saved: None };
+        static EMPTY: DeviceKeys =
+            DeviceKeys { rows: BTreeMap::new(), saved: None, command: None, cause: None };
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
@@ -77,6 +84,24 @@ impl KeyCache {
 }
 
 impl DeviceKeys {
+    /// Stores or deletes a key, and parses its value.
+    fn apply(&mut self, part: &KeyPart, row: &KeyRow) {
+        let value = (!row.tombstone).then_some(&row.value[..]);
+        let text = value.map(String::from_utf8_lossy);
+        match part {
+            KeyPart::Saved => self.saved = value.and_then(|json| serde_json::from_slice(json).ok()),
+            KeyPart::Set => self.command = text.as_deref().map(StoredCommand::parse),
+            KeyPart::Reason => self.cause = text.as_deref().map(StoredCause::parse),
+            _ => {}
+        }
+
+        if row.tombstone {
+            self.rows.remove(part);
+        } else {
+            self.rows.insert(part.clone(), row.clone());
+        }
+    }
+
     /// The mod revision of a key, or 0 if it does not exist.
     pub(super) fn revision(&self, part: KeyPart) -> Revision {
         self.rows.get(&part).map_or(Revision(0), |row| row.rev.main)
@@ -87,7 +112,10 @@ impl DeviceKeys {
     }
 
     pub(super) fn action(&self) -> Option<Action> {
-        Action::parse(&self.text(KeyPart::Set)?).ok()
+        match self.command {
+            Some(Ok(StoredCommand::Action(action))) => Some(action),
+            _ => None,
+        }
     }
 
     pub(super) fn saved_version(&self) -> u64 {
@@ -108,7 +136,9 @@ impl DeviceKeys {
     /// The name of the client that wrote `set`.
     pub(super) fn client(&self) -> String {
         let is_current = self.revision(KeyPart::Asked) == self.revision(KeyPart::Set);
-        self.text(KeyPart::Asked).filter(|_| is_current).unwrap_or_else(|| "a client".to_owned())
+        self.text(KeyPart::Asked)
+            .filter(|_| is_current)
+            .unwrap_or_else(|| ANONYMOUS_CLIENT.to_owned())
     }
 }
 
@@ -123,8 +153,8 @@ pub fn is_relevant(board: &str, key: &[u8]) -> bool {
 }
 
 /// The devices of other boards that the automations of `board` read, according to these rows.
-pub fn remote_inputs_of(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
-    let inputs = |row: &RevRecord| {
+pub fn remote_inputs_of(board: &str, rows: &[KeyRow]) -> BTreeSet<DeviceName> {
+    let inputs = |row: &KeyRow| {
         let (_, part) = DeviceName::from_key(&row.key)
             .filter(|(output, part)| output.board == board && part.is_automation())?;
         let automation = Automation::parse(&part, &String::from_utf8_lossy(&row.value)).ok()?;
@@ -137,7 +167,7 @@ impl Controller {
     /// Updates `keys`. Returns the device and part, unless the row needs no further attention. Of
     /// other boards, only reports are returned, and only the wires that read this board's inputs
     /// are remembered.
-    fn cache_row(&mut self, row: &RevRecord) -> Option<(DeviceName, KeyPart)> {
+    fn cache_row(&mut self, row: &KeyRow) -> Option<(DeviceName, KeyPart)> {
         let (keys, board) = (&mut self.keys, &self.config.board);
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
             if is_relevant(board, &row.key) {
@@ -170,18 +200,15 @@ impl Controller {
         if !is_known && keys.devices.len() >= self.devices.len() + UNKNOWN_NAMES_MAX {
             return None;
         }
-        let DeviceKeys { rows, saved } = keys.devices.entry(device.name.clone()).or_default();
-        if part == KeyPart::Saved {
-            *saved = serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone);
-        }
-        _ = if row.tombstone { rows.remove(&part) } else { rows.insert(part.clone(), row.clone()) };
-        if rows.is_empty() {
+        let device_keys = keys.devices.entry(device.name.clone()).or_default();
+        device_keys.apply(&part, row);
+        if device_keys.rows.is_empty() {
             keys.devices.remove(&device.name);
         }
         Some((device, part))
     }
 
-    pub(super) fn load_keys(&mut self, now: Duration, rows: &[RevRecord]) {
+    pub(super) fn load_keys(&mut self, now: Duration, rows: &[KeyRow]) {
         self.keys = KeyCache::default();
         rows.iter().for_each(|row| drop(self.cache_row(row)));
         self.device_names().iter().for_each(|name| self.load_automations(now, name));
@@ -191,17 +218,14 @@ impl Controller {
     /// their running state. An invalid automation becomes a note in the device's report.
     pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
-        let (keys, mut wires, mut runners, mut notes) =
+        let (keys, mut wires, mut runners, mut ignored) =
             (self.keys.device(name), BTreeMap::new(), BTreeMap::new(), Vec::new());
         for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
-            let subject = part
-                .input()
-                .map_or("the schedule".to_owned(), |input| format!("the wire from {input}"));
+            let mut ignore =
+                |reason| ignored.push(IgnoredAutomation { part: part.clone(), reason });
             match (Automation::parse(part, &String::from_utf8_lossy(&row.value)), part.input()) {
-                (Err(error), _) => notes.push(format!("{subject} is ignored: {error}")),
-                _ if device.output.is_none() => {
-                    notes.push(format!("{subject} is ignored: this is not an output"))
-                }
+                (Err(error), _) => ignore(IgnoreReason::Invalid(error)),
+                _ if device.output.is_none() => ignore(IgnoreReason::NotAnOutput),
                 (Ok(Automation { is_paused: true, .. }), _) => {}
                 (Ok(Automation { rule: Rule::Wire(wire), .. }), Some(input)) => {
                     _ = wires.insert(input, (wire, row.rev.main))
@@ -209,8 +233,8 @@ impl Controller {
                 (Ok(automation), _) => drop(runners.insert(part.clone(), automation)),
             }
         }
-        if device.status.notes != notes {
-            device.status.notes = notes;
+        if device.status.ignored != ignored {
+            device.status.ignored = ignored;
             device.mark_changed(Urgency::Control);
         }
         let Some(output) = &mut device.output else { return };
@@ -237,10 +261,12 @@ impl Controller {
             // A new wire must not undo a command that is newer than the wire. `set` counts as a
             // command unless the board wrote it only to show the level from its startup or from
             // this wire.
-            let own_reasons =
-                [Cause::Start(None), Cause::Wire(input.clone())].map(|cause| Some(cause.name()));
-            let is_command =
-                keys.has_new_command() || !own_reasons.contains(&keys.text(KeyPart::Reason));
+            let only_shows_level = match &keys.cause {
+                Some(StoredCause::Startup) => true,
+                Some(StoredCause::Wire(id)) => *id == input.to_string(),
+                Some(StoredCause::Other) | None => false,
+            };
+            let is_command = keys.has_new_command() || !only_shows_level;
             let is_overridden = is_command && revision < keys.revision(KeyPart::Set);
             output.wires.insert(input.clone(), WireRunner::new(wire, value, is_overridden));
         }
@@ -272,7 +298,7 @@ impl Controller {
     ///
     /// The snapshot is *late* after a restart or a gap in the watch. Its changes then have an
     /// unknown age, so presses in it are not acted on.
-    pub fn synced(&mut self, now: Duration, rows: &[RevRecord]) {
+    pub fn synced(&mut self, now: Duration, rows: &[KeyRow]) {
         self.detect_stall(now);
         if self.link.sync != SyncState::Running || self.is_stopping {
             return;
@@ -284,7 +310,7 @@ impl Controller {
             self.finish_startup(now);
         }
         // Changes apply in the order in which they were made, so that the latest one wins.
-        let mut changes: Vec<&RevRecord> = rows.iter().collect();
+        let mut changes: Vec<&KeyRow> = rows.iter().collect();
         changes.sort_by_key(|row| row.rev);
         let mut unreported_inputs = self.remote_inputs();
         for row in changes {
@@ -317,7 +343,7 @@ impl Controller {
     }
 
     /// Changes that the watch has delivered, in order. Rows that are not relevant are ignored.
-    pub fn keys_changed(&mut self, now: Duration, rows: &[RevRecord]) {
+    pub fn keys_changed(&mut self, now: Duration, rows: &[KeyRow]) {
         self.detect_stall(now);
         // The watch delivers changes as they happen.
         let is_late = false;
@@ -330,7 +356,7 @@ impl Controller {
             let is_withdrawn =
                 || rows[index..].iter().any(|later| later.tombstone && later.key == row.key);
             // `later` changes an automation of the same output in the same transaction.
-            let is_same_change = |later: &RevRecord| {
+            let is_same_change = |later: &KeyRow| {
                 let is_sibling = |(output, part): (DeviceName, KeyPart)| {
                     output == device && part.is_automation()
                 };

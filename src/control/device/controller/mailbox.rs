@@ -19,10 +19,14 @@ use std::time::Duration;
 
 use solder_base::types::{Bug, Revision};
 
+use super::attempt::Waiter;
+use super::cause::Cause;
 use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
-use super::output::{Cause, ERROR_REPLACED, Waiter};
 use super::{Config, Controller, Effect, MAX_EVENT_AGE};
-use crate::device::{Action, Bias, KeyPart, Level, Outcome, OutputRules, parse_level};
+use crate::device::{
+    Action, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome,
+    OutputRules, StoredCommand, parse_level,
+};
 
 /// Clients can invent any number of device names. At most this many unknown names get an error
 /// report.
@@ -83,7 +87,7 @@ impl Controller {
             let waiter = Some(Waiter::Remote(revision));
             let is_too_old = is_late || now > received_at + MAX_EVENT_AGE;
             let started = match is_claimed {
-                false => Err(Outcome::Failed(ERROR_REPLACED.to_owned())),
+                false => Err(Outcome::Failed(Failure::Replaced)),
                 true if is_too_old && action.level().is_on() => Err(Outcome::Late),
                 true => self
                     .start_command(now, name, action, cause.clone(), waiter)
@@ -105,12 +109,18 @@ impl Controller {
         duplicates: &[Revision],
     ) -> Option<Outcome> {
         let keys = self.keys.device(name);
-        let (text, revision, is_leased) =
-            (keys.text(KeyPart::Set)?, keys.revision(KeyPart::Set), keys.is_leased());
+        let revision = keys.revision(KeyPart::Set);
+        let is_leased = keys.is_leased();
         let cause = Cause::Command(keys.client(), Some(revision));
-        if let Some(bias) = Bias::from_command(&text) {
-            return Some(self.use_free_line(now, name, Some(bias)).into());
-        }
+
+        let parsed = match keys.command.clone()? {
+            Ok(StoredCommand::Action(action)) => Ok(action),
+            Ok(StoredCommand::Input(bias)) => {
+                return Some(self.use_free_line(now, name, LineMode::Input(bias)).into());
+            }
+            Err(error) => Err(InvalidCommand::MalformedSet(error)),
+        };
+
         // Leases do not expire while the cluster is down, so the client of such a command may have
         // given up long ago.
         if is_late && is_leased {
@@ -121,11 +131,11 @@ impl Controller {
         if is_late && self.safe_level_if_inherited(name).is_some_and(is_unsafe) {
             return Some(Outcome::Late);
         }
-        let parsed = Action::parse(&text).map_err(|error| format!("`set` is ignored: {error}"));
+
         let action = match parsed.and_then(|action| self.interpret(now, name, action)) {
             Ok(Action::Pulse) if is_late => return Some(Outcome::Late),
             Ok(action) => action,
-            Err(error) => return Some(Outcome::Failed(error)),
+            Err(error) => return Some(Outcome::Failed(error.into())),
         };
         // Only a level that would be restored anyway can safely be executed twice.
         let is_repeatable =
@@ -155,9 +165,9 @@ impl Controller {
         now: Duration,
         name: &str,
         action: Action,
-    ) -> Result<Action, String> {
+    ) -> Result<Action, InvalidCommand> {
         if self.output(name).is_none() {
-            self.use_free_line(now, name, None)?;
+            self.use_free_line(now, name, LineMode::Output)?;
         }
         self.devices[name].interpret(action)
     }
@@ -183,9 +193,7 @@ impl Controller {
             keys.revision(KeyPart::Press),
             parse_level(&keys.text(KeyPart::Press).unwrap_or_default()),
         );
-        let level = self
-            .check_press(name)
-            .and(level.map_err(|error| format!("`press` is ignored: {error}")));
+        let level = self.check_press(name).and(level.map_err(InvalidCommand::MalformedPress));
         let Some(device) = self.device_or_missing(now, name) else { return };
         device.record_outcome(revision, level.clone().map(drop).into());
         if let Ok(level) = level {
@@ -207,61 +215,58 @@ impl Controller {
     }
 
     /// The result of [`Effect::SimulatePress`].
-    pub fn press_simulated(&mut self, name: &str, result: Result<(), String>) {
+    pub fn press_simulated(&mut self, name: &str, result: Result<(), EffectError>) {
         if let (Err(error), Some(device)) = (result, self.devices.get_mut(name)) {
-            device.record_outcome(device.mailbox.completed, Outcome::Failed(error));
+            device
+                .record_outcome(device.mailbox.completed, Outcome::Failed(Failure::Driver(error)));
         }
     }
 
     /// Checks that this device is an input, so that a press can be simulated.
-    pub fn check_press(&self, name: &str) -> Result<(), String> {
+    pub fn check_press(&self, name: &str) -> Result<(), InvalidCommand> {
         let (board, lines) = (&self.config.board, &self.config.list.lines);
         Err(match self.devices.get(name).map(|device| &device.spec.role) {
             Some(Role::Input(_) | Role::Counter(_)) => return Ok(()),
-            Some(Role::Sensor(_)) => "it is a sensor, which cannot be pressed".to_owned(),
+            Some(Role::Sensor(_)) => InvalidCommand::PressOnSensor,
             Some(Role::Missing) | None if lines.iter().any(|line| line.name == name) => {
-                format!(
-                    "it is a free line. Make it an input with `solder gpio set {board}/{name} input`"
-                )
+                InvalidCommand::PressOnFreeLine(DeviceName::new(board, name))
             }
-            Some(Role::Missing) | None => "this board has no such device or line".to_owned(),
-            Some(_) => {
-                "it is an output, which cannot be pressed. Use `solder gpio set` instead".to_owned()
-            }
+            Some(Role::Missing) | None => InvalidCommand::NoSuchDevice,
+            Some(_) => InvalidCommand::PressOnOutput,
         })
     }
 
-    /// Makes a free line an input with this bias, or else an output. A configured device cannot be
-    /// changed: asking a configured input to be an input does nothing, and all other requests fail.
+    /// Makes a free line an input or an output. A configured device cannot be changed: asking a
+    /// configured input to be an input does nothing, and all other requests fail.
     pub(super) fn use_free_line(
         &mut self,
         now: Duration,
         name: &str,
-        bias: Option<Bias>,
-    ) -> Result<(), String> {
+        mode: LineMode,
+    ) -> Result<(), InvalidCommand> {
         let Config { board, devices, list, .. } = &self.config;
         if devices.contains_key(name) {
-            return match (self.output(name), bias) {
-                (None, Some(_)) => Ok(()),
-                (None, None) => Err("it is an input, which a command cannot change".to_owned()),
-                (Some(_), _) => Err("its config makes it an output".to_owned()),
+            return match (self.output(name), mode) {
+                (None, LineMode::Input(_)) => Ok(()),
+                (None, LineMode::Output) => Err(InvalidCommand::IsInput),
+                (Some(_), _) => Err(InvalidCommand::IsOutput),
             };
         }
         if !self.config.allows_free_lines {
-            return Err(
-                "this board has no such device, and its config does not allow using free lines"
-                    .into(),
-            );
+            return Err(InvalidCommand::FreeLinesDisabled);
         }
         let line = list.lines.iter().find(|line| line.name == name);
-        let line = line.ok_or("this board has no such device or line")?;
+        let line = line.ok_or(InvalidCommand::NoSuchDevice)?;
         let owner = devices.iter().find(|(_, spec)| spec.line == name || spec.line == line.address);
         if let Some((owner, _)) = owner {
-            return Err(format!("the device {owner} uses this line. Use {board}/{owner} instead"));
+            return Err(InvalidCommand::LineInUse { owner: DeviceName::new(board, owner) });
         }
-        let role = bias.map_or(Role::Output(OutputRules::default()), Role::Input);
+        let role = match mode {
+            LineMode::Input(bias) => Role::Input(bias),
+            LineMode::Output => Role::Output(OutputRules::default()),
+        };
         if self.devices.get(name).is_none_or(|device| device.spec.role != role) {
-            self.effects.push(Effect::Configure(name.to_owned(), bias));
+            self.effects.push(Effect::Configure(name.to_owned(), mode));
             self.add(now, name, DeviceSpec::new(name, role, Dimming::Unsupported));
         }
         Ok(())

@@ -19,9 +19,11 @@
 //! | `automation` | what a threshold or a schedule wants, and when an override ends |
 //! | `input` | long and double presses, and counters |
 //! | `output`, `driver` | the level of one output, and when to retry |
+//! | `attempt` | whether a command succeeds |
+//! | `cause`, `status` | how reports explain a level or a problem |
 //! | `switching` | interlocks, and the results of commands |
 //! | `keys`, `mailbox` | what changed keys mean, and when a remote command starts |
-//! | `publish`, `budget` | what is written to the cluster, and when |
+//! | `publish`, `outbox`, `budget` | what is written to the cluster, and when |
 //! | `freshness` | when the reports of other boards cannot be trusted |
 //! | `saved`, `startup` | what survives a restart |
 //! | `inherited` | what does not survive a restore |
@@ -37,8 +39,10 @@
 //!   afterwards, such as after an outage. Wires follow the level of a late change, but do not count
 //!   it as a press.
 
+mod attempt;
 mod automation;
 mod budget;
+mod cause;
 mod device;
 mod driver;
 mod freshness;
@@ -46,11 +50,13 @@ mod inherited;
 mod input;
 mod keys;
 mod mailbox;
+mod outbox;
 mod output;
 mod publish;
 mod saved;
 mod sensor;
 mod startup;
+mod status;
 mod switching;
 mod timer;
 mod wire;
@@ -58,11 +64,11 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::types::{Bugs, LeaseId, TxnRequest};
-use solder_core::store::RevRecord;
+use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest};
 
 pub use self::automation::WallClock;
 use self::automation::{AutomationInputs, Reading};
+pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
 use self::freshness::Freshness;
@@ -74,19 +80,18 @@ use self::publish::ReportPublisher;
 use self::saved::Persistence;
 pub use self::saved::{SavedOutputs, SavedState};
 pub use self::sensor::SensorSpec;
+use self::status::Fault;
 use self::switching::PendingReply;
 use self::timer::Deadlines;
 use self::wire::Observation;
 use super::{
-    Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report, ReservePurpose,
+    BoardList, DeviceName, EffectError, KeyPart, KeyRow, Level, LineMode, ListedLine, Outcome,
+    Report,
 };
 
 /// A press or a command that is older than this is dropped, because acting on it would surprise
 /// people.
 const MAX_EVENT_AGE: Duration = Duration::from_secs(10);
-
-/// The cause of an output's level before its first command.
-pub const STARTUP_CAUSE: &str = "the start of its board";
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -116,8 +121,8 @@ pub enum Effect {
     Measure(String),
     /// Press or release a simulated input: `press_simulated`.
     SimulatePress(String, Level),
-    /// A free line is now an input with this bias, or else an output.
-    Configure(String, Option<Bias>),
+    /// A free line is now an input or an output.
+    Configure(String, LineMode),
     /// Read the relevant keys linearizably, and watch them from that revision on: `synced`, then
     /// `keys_changed`.
     Sync,
@@ -127,7 +132,7 @@ pub enum Effect {
     CheckLease(LeaseId),
     /// Propose a transaction that reports these devices: `written`. If the store is full, it may
     /// use the given reserve.
-    Write(TxnRequest, Vec<String>, Option<ReservePurpose>),
+    Write { request: TxnRequest, devices: Vec<String>, reserve: Option<ReservePurpose> },
     /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a
     /// power cut: `saved`.
     Save { all: SavedOutputs, durable: Option<SavedOutputs> },
@@ -185,7 +190,7 @@ impl Controller {
     /// the file that survives a power cut.
     pub fn new(
         config: Config,
-        rows: &[RevRecord],
+        rows: &[KeyRow],
         local: SavedOutputs,
         durable: &SavedOutputs,
     ) -> Self {
@@ -328,7 +333,7 @@ impl Controller {
     }
 
     /// The line of an input was opened and has this level, or it could not be opened.
-    pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, String>) {
+    pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, EffectError>) {
         let is_on = match result {
             Ok(is_on) => is_on,
             Err(error) => return self.line_lost(now, name, error),
@@ -372,9 +377,9 @@ impl Controller {
 
     /// Records that a device has lost its line, for example because a USB adapter was unplugged.
     /// The controller tries to reopen it.
-    pub fn line_lost(&mut self, now: Duration, name: &str, error: String) {
+    pub fn line_lost(&mut self, now: Duration, name: &str, error: EffectError) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        device.fail(error);
+        device.fail(Fault::Driver(error));
         device.input.gestures = Default::default();
         match &mut device.output {
             Some(output) => output.driver.line_lost(now),
@@ -406,7 +411,7 @@ impl Controller {
         &mut self,
         now: Duration,
         input: &DeviceName,
-        row: Option<&RevRecord>,
+        row: Option<&KeyRow>,
         is_live: bool,
     ) {
         let row = row.filter(|row| self.admit_report(input, row.lease) && !row.tombstone);

@@ -21,92 +21,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use solder_base::types::{Bug, Bugs, Revision};
+use solder_base::types::{Bug, Bugs};
 
-use super::automation::AutomationRunner;
+use super::attempt::{Attempt, Replies};
+use super::automation::{AutomationRunner, Takeover};
+use super::cause::Cause;
 use super::driver::DriverState;
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use super::wire::{Origin, WireRequest, WireRunner};
-use crate::device::remote::EXECUTION_TIMEOUT;
-use crate::device::{Action, DeviceName, KeyPart, Level, Outcome, OutputRules, Trigger};
+use crate::device::{Action, DeviceName, Failure, KeyPart, Level, OutputRules, Trigger};
 
 /// Wires may switch an output away from its safe level this often in a row. After that, they are
 /// limited to one such change per interval. This protects relays from a loop or a chattering
 /// contact.
 const WIRE_BURST: u32 = 20;
 const WIRE_INTERVAL: Duration = Duration::from_millis(750);
-
-/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer
-/// pulses are answered at their start.
-const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
-
-/// The maximum number of identical commands that wait for one attempt.
-const WAITERS_MAX: usize = 16;
-
-pub(super) const ERROR_REPLACED: &str = "another command replaced it";
-pub(super) const ERROR_PULSING: &str = "a pulse is already running";
-const ERROR_NOT_MOMENTARY: &str =
-    "it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead";
-const ERROR_MOMENTARY: &str = "it is a momentary output. Use `solder gpio pulse` instead";
-
-/// The reason why an output should have its level.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
-    /// The name of whatever switched the output before the restart, if that is known.
-    Start(Option<String>),
-    /// The client's name, and the revision of `set` unless the command was given on this board.
-    Command(String, Option<Revision>),
-    Wire(DeviceName),
-    /// The threshold or schedule in this key.
-    Automation(KeyPart),
-    /// The automation that had switched the output on was paused or removed.
-    AutomationEnded,
-    Deadline,
-    LongestOn,
-    Interlock(String),
-    Failsafe,
-    Shutdown,
-}
-
-impl Cause {
-    /// The field `by` of reports, and the value of the key `reason`.
-    pub(super) fn name(&self) -> String {
-        match self {
-            Cause::Start(None) => super::STARTUP_CAUSE.to_owned(),
-            Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
-            Cause::Wire(input) => format!("wire from {input}"),
-            Cause::Automation(KeyPart::Wire(sensor)) => format!("threshold on {sensor}"),
-            Cause::Automation(_) => "schedule".to_owned(),
-            Cause::AutomationEnded => "the end of an automation".to_owned(),
-            Cause::Deadline => "timer".to_owned(),
-            Cause::LongestOn => "rule longest-on".to_owned(),
-            Cause::Interlock(other) => format!("interlock with {other}"),
-            Cause::Failsafe => "rule failsafe".to_owned(),
-            Cause::Shutdown => "shutdown".to_owned(),
-        }
-    }
-
-    /// The field `cause` of reports.
-    pub(super) fn description(&self) -> String {
-        match self {
-            Cause::Start(_) => String::new(),
-            Cause::Command(_, Some(revision)) => format!("command of revision {revision}"),
-            Cause::Command(_, None) => "command on the board itself".to_owned(),
-            Cause::LongestOn => "it was on for the longest time that its board allows".to_owned(),
-            Cause::Failsafe => "failsafe: the board is cut off from the cluster".to_owned(),
-            other => other.name(),
-        }
-    }
-}
-
-/// The recipient of the result of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Waiter {
-    Local(u64),
-    /// The command of this revision of `set`.
-    Remote(Revision),
-}
 
 /// The level that the output should keep. See the module comment for how an attempt becomes the
 /// intent.
@@ -115,31 +45,32 @@ pub(super) struct Intent {
     /// A level, or a timed level. Pulses and hold wires are timed levels.
     pub(super) action: Action,
     /// `None` for a timed level: hold wires decide when it ends.
-    deadline: Option<Duration>,
+    pub(super) deadline: Option<Duration>,
     pub(super) cause: Cause,
 }
 
 impl Intent {
-    fn level(level: Level, cause: Cause) -> Intent {
+    pub(super) fn level(level: Level, cause: Cause) -> Intent {
         Intent { action: Action::Level(level), deadline: None, cause }
     }
 }
 
-/// A command that the hardware has not confirmed yet.
-#[derive(Clone, Debug)]
-struct Attempt {
-    action: Action,
-    cause: Cause,
-    waiters: Vec<Waiter>,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FailsafeState {
+pub(super) enum FailsafeState {
     Inactive,
     /// The board has not reached the cluster since it started. The failsafe may have been active
     /// before.
     Starting,
     Active,
+}
+
+/// When an output was last asked to switch. The failsafe and interlocks depend on this.
+#[derive(Clone, Debug)]
+pub(super) struct Activity {
+    /// The time of the last command or live change of a wire.
+    pub(super) commanded_at: Duration,
+    /// Like `commanded_at`, but thresholds and schedules count too.
+    pub(super) switched_at: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -148,33 +79,24 @@ pub(super) struct Output {
     pub(super) driver: DriverState,
     pub(super) wires: BTreeMap<DeviceName, WireRunner>,
     pub(super) runners: BTreeMap<KeyPart, AutomationRunner>,
-    /// When thresholds take over from an override.
-    pub(super) takeover_at: Option<Duration>,
-    /// `decisions` when `takeover_at` was last updated.
-    pub(super) decisions_seen: u64,
+    pub(super) takeover: Takeover,
     pub(super) intent: Intent,
-    attempt: Option<Attempt>,
-    /// The clients that wait for the end of a pulse.
-    pub(super) pulse_waiters: Vec<Waiter>,
-    /// Results that the controller has not delivered yet.
-    pub(super) results: Vec<(Waiter, Outcome)>,
-    failsafe: FailsafeState,
-    /// The time of the last command or live change of a wire.
-    commanded_at: Duration,
-    /// Like `commanded_at`, but thresholds and schedules count too.
-    pub(super) switched_at: Duration,
+    pub(super) attempt: Option<Attempt>,
+    pub(super) replies: Replies,
+    pub(super) failsafe: FailsafeState,
+    pub(super) activity: Activity,
     /// The intent has changed since the start.
     pub(super) is_decided: bool,
     /// The hardware is assumed to have its level. It is not driven until a command arrives or
     /// another level is wanted.
     pub(super) is_idle: bool,
     /// `longest-on` has expired, and the hardware has not confirmed "off" yet.
-    is_overdue: bool,
+    pub(super) is_overdue: bool,
     /// When the rate limit for wires will allow a full burst again.
     burst_refilled_at: Duration,
     /// Counts the decisions that must be saved.
     pub(super) decisions: u64,
-    bugs: Bugs,
+    pub(super) bugs: Bugs,
 }
 
 impl Output {
@@ -191,15 +113,12 @@ impl Output {
             driver: DriverState::new(is_program),
             wires: BTreeMap::new(),
             runners: BTreeMap::new(),
-            takeover_at: None,
-            decisions_seen: 0,
+            takeover: Takeover::default(),
             intent: Intent::level(rules.initial, Cause::Start(None)),
             attempt: None,
-            pulse_waiters: Vec::new(),
-            results: Vec::new(),
+            replies: Replies::default(),
             failsafe: if starts_safe { FailsafeState::Starting } else { FailsafeState::Inactive },
-            commanded_at: now,
-            switched_at: now,
+            activity: Activity { commanded_at: now, switched_at: now },
             is_decided: false,
             is_idle: false,
             is_overdue: false,
@@ -308,74 +227,11 @@ impl Output {
 
     /// Replaces the intent, and ends an attempt.
     pub(super) fn decide(&mut self, action: Action, cause: Cause) {
-        self.abort_attempt(&format!("it was overridden by {}", cause.name()));
+        self.abort_attempt(Failure::Overridden { by: cause.name() });
         self.intent = Intent { action, deadline: None, cause };
         self.is_decided = true;
         self.is_idle &= self.driver.confirmed == Some(action.level());
         self.decisions += 1;
-    }
-
-    /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the
-    /// driver is running, or the command is for the safe level and has already become the intent.
-    pub(super) fn abort_attempt(&mut self, reason: &str) {
-        let Some(attempt) = self.attempt.take() else { return };
-        let may_act = self.driver.running.is_some() || self.is_safe(attempt.action);
-        let outcome = if may_act { Outcome::Unknown } else { Outcome::Failed };
-        self.results
-            .extend(attempt.waiters.iter().map(|waiter| (*waiter, outcome(reason.to_owned()))));
-        if self.bugs.has(Bug::FailedCommandStays) {
-            self.intent = Intent::level(attempt.action.level(), attempt.cause);
-        }
-    }
-
-    fn is_safe(&self, action: Action) -> bool {
-        action.is_safe(self.rules.safe_level())
-    }
-
-    /// Checks a command against the rules, and returns what it means for this output.
-    pub(super) fn interpret(&self, action: Action) -> Result<Action, &'static str> {
-        match (action, self.rules.pulse) {
-            (Action::Pulse, None) => Err(ERROR_NOT_MOMENTARY),
-            (Action::Pulse | Action::Level(Level::ON), Some(_)) => Ok(Action::Pulse),
-            (action, Some(_)) if action.level().is_on() => Err(ERROR_MOMENTARY),
-            (action, _) => Ok(action),
-        }
-    }
-
-    /// Starts a command that `interpret` has accepted. A pulse is rejected while another runs. A
-    /// command that equals the running attempt shares its result, and any other command replaces
-    /// that attempt.
-    pub(super) fn start_command(
-        &mut self,
-        now: Duration,
-        action: Action,
-        cause: Cause,
-        waiter: Option<Waiter>,
-    ) {
-        if action == Action::Pulse && self.is_pulsing() {
-            return self
-                .results
-                .extend(waiter.map(|waiter| (waiter, Outcome::Failed(ERROR_PULSING.into()))));
-        }
-        if let Some(attempt) = &mut self.attempt
-            && attempt.action == action
-            && attempt.waiters.len() < WAITERS_MAX
-        {
-            return attempt.waiters.extend(waiter);
-        }
-        if self.is_safe(action) {
-            self.decide(Action::Level(action.level()), cause.clone());
-        }
-        self.abort_attempt(ERROR_REPLACED);
-        self.attempt = Some(Attempt { action, cause, waiters: waiter.into_iter().collect() });
-        (self.commanded_at, self.switched_at, self.is_idle) = (now, now, false);
-        self.wires.values_mut().for_each(|source| source.is_overridden = true);
-        self.driver.retry_now();
-    }
-
-    fn is_pulsing(&self) -> bool {
-        self.wanted().is_on()
-            || self.driver.running.map_or(self.driver.on_since.is_some(), Level::is_on)
     }
 
     pub(super) fn apply_wire_change(
@@ -427,11 +283,11 @@ impl Output {
             return;
         }
         if origin == Origin::Live || matches!(cause, Cause::Automation(_)) {
-            self.switched_at = now;
+            self.activity.switched_at = now;
         }
         self.decide(action, cause);
         if origin == Origin::Live {
-            (self.commanded_at, self.failsafe) = (now, FailsafeState::Inactive);
+            (self.activity.commanded_at, self.failsafe) = (now, FailsafeState::Inactive);
         }
     }
 
@@ -477,8 +333,8 @@ impl Output {
             self.failsafe = FailsafeState::Inactive;
         }
         let is_pending = !has_quorum && !self.is_in_failsafe();
-        if is_pending && timer.is_due(since.max(self.commanded_at) + failsafe.after) {
-            self.abort_attempt("the failsafe took over");
+        if is_pending && timer.is_due(since.max(self.activity.commanded_at) + failsafe.after) {
+            self.abort_attempt(Failure::Failsafe);
             if !self.rules.resumes_level() && self.requested().is_on() {
                 self.decide(Action::Level(Level::OFF), Cause::Failsafe);
             }
@@ -493,42 +349,6 @@ impl Output {
             self.failsafe = FailsafeState::Inactive;
         }
         self.is_idle &= self.driver.confirmed == Some(self.wanted());
-    }
-
-    /// Turns a confirmed attempt into the intent, and answers its waiters. The time of a timed
-    /// level starts now. An attempt that takes too long continues, but its waiters receive an
-    /// unknown outcome.
-    fn confirm_attempt(&mut self, timer: &mut Deadlines) {
-        if self.driver.is_settled_at(Level::OFF) {
-            self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Outcome::Done)));
-        }
-        let is_blocked = self.is_overdue && self.requested().is_on();
-        let is_confirmed = !is_blocked && self.driver.is_settled_at(self.requested());
-        if let Some(attempt) = self.attempt.take_if(|_| is_confirmed) {
-            let action = match (attempt.action, self.rules.pulse) {
-                (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
-                (action, _) => action,
-            };
-            self.decide(action, attempt.cause);
-            self.failsafe = FailsafeState::Inactive;
-            if let Action::Timed(_, time) = action {
-                self.intent.deadline = Some(timer.now + time);
-            }
-            if attempt.action == Action::Pulse && self.rules.pulse <= Some(AWAITED_PULSE_MAX) {
-                self.pulse_waiters = attempt.waiters;
-            } else {
-                self.results
-                    .extend(attempt.waiters.into_iter().map(|waiter| (waiter, Outcome::Done)));
-            }
-        }
-        if let Some(attempt) = &mut self.attempt
-            && timer.is_due(self.commanded_at + EXECUTION_TIMEOUT)
-        {
-            let outcome = Outcome::Unknown(
-                "the command is still waiting for a program or an interlock".into(),
-            );
-            self.results.extend(attempt.waiters.drain(..).map(|waiter| (waiter, outcome.clone())));
-        }
     }
 
     /// When the rate limit allows the next change. Each change moves `burst_refilled_at` one
@@ -581,23 +401,10 @@ impl Output {
         Some(target)
     }
 
-    /// The driver could not set `level`.
-    pub(super) fn drive_failed(&mut self, level: Level, error: &str) {
-        let retrying =
-            format!("{error}. Solder keeps trying to switch it {}", self.rules.safe_level());
-        let unknown = |waiter| (waiter, Outcome::Unknown(retrying.clone()));
-        self.results.extend(self.pulse_waiters.drain(..).map(unknown));
-        let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
-        if action.level() == level || action == Action::Pulse || self.is_overdue {
-            let is_retried = action.level() == level && self.is_safe(action);
-            self.abort_attempt(if is_retried { &retrying } else { error });
-        }
-    }
-
     /// Ends all activity before the process exits. Outputs whose safety depends on this process go
     /// to their safe level.
     pub(super) fn shut_down(&mut self) {
-        self.abort_attempt("Solder is shutting down");
+        self.abort_attempt(Failure::ShuttingDown);
         let is_timed = self.has_deadline();
         if self.bugs.has(Bug::StopLeavesOn) {
             return;

@@ -32,15 +32,17 @@
 
 use std::time::Duration;
 
-use solder_base::types::{Backoff, Bug, Bytes, Error, KeyRange, LeaseId, TxnOp, TxnRequest};
+use solder_base::types::{
+    Backoff, Bug, Bytes, Error, KeyRange, LeaseId, ReservePurpose, TxnOp, TxnRequest,
+};
 
-use super::budget::WriteBudget;
+use super::budget::{Account, WriteBudget};
 use super::device::{Device, Urgency};
-use super::keys::DeviceKeys;
+use super::outbox::UtcClock;
 use super::saved::SavedState;
 use super::timer::Deadlines;
-use super::{Controller, Effect, MAX_EVENT_AGE, SyncState};
-use crate::device::{Action, BoardList, DeviceName, KeyPart, Report, ReservePurpose, UNKNOWN, txn};
+use super::{Controller, Effect, SyncState};
+use crate::device::{BoardList, DeviceName, KeyPart, txn};
 
 /// The WAL is written in blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -65,28 +67,12 @@ const THROTTLED_TIME: Duration = Duration::from_secs(30);
 const THROTTLED_ADVICE: &str =
     "devices that report too often wear out SD cards. See --device-report-bytes";
 
-const ERROR_STORE_FULL: &str = "its state is not published while the store is full";
-
 /// These limits keep a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DEVICES_MAX: usize = 20;
 const TXN_DELETES_MAX: usize = 60;
 
 /// A clock that moves by more than this has been set.
 const CLOCK_JUMP_S: u64 = 60;
-
-/// Converts the controller's time to UTC.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct UtcClock {
-    /// Unix time at the controller's time zero. `None`: the system clock has not been set.
-    zero_s: Option<i64>,
-}
-
-impl UtcClock {
-    pub(super) fn utc(self, at: Duration) -> String {
-        let seconds = self.zero_s.and_then(|zero| u64::try_from(zero + at.as_secs() as i64).ok());
-        seconds.map_or(String::new(), solder_base::logging::format_utc)
-    }
-}
 
 pub(super) struct ReportPublisher {
     pub(super) clock: UtcClock,
@@ -129,109 +115,13 @@ impl ReportPublisher {
     }
 
     /// Charges a write of the durable file to the allowance for control traffic, unless that is
-    /// used up. Budgets are kept by device name, and the file uses the empty name.
+    /// used up.
     pub(super) fn may_write_file(&mut self, timer: &mut Deadlines) -> bool {
-        let is_allowed = timer.is_due(self.control_budget.available_at(timer.now, ""));
+        let is_allowed = timer.is_due(self.control_budget.available_at(timer.now, &Account::Board));
         if is_allowed {
-            self.control_budget.spend(timer.now, "", BLOCK_BYTES);
+            self.control_budget.spend(timer.now, &Account::Board, BLOCK_BYTES);
         }
         is_allowed
-    }
-}
-
-impl Device {
-    /// Returns whether the device was not throttled before.
-    pub(super) fn mark_throttled(&mut self, now: Duration) -> bool {
-        let is_new = self.status.throttled_at.replace(now).is_none();
-        if is_new {
-            self.mark_changed(Urgency::Control);
-        }
-        is_new
-    }
-
-    /// Returns the value to write to `set` in order to claim a command or to show the intent.
-    fn next_set(&self, keys: &DeviceKeys) -> Option<String> {
-        let output = self.output.as_ref()?;
-        if let Some(claim) = &self.mailbox.claim {
-            return Some(claim.action.to_string());
-        }
-        let action = output.intent.action;
-        let is_outdated = match keys.rows.get(&KeyPart::Set) {
-            Some(_) => keys.is_leased() || keys.action() != Some(action),
-            None => output.is_decided || action != Action::Level(output.rules.initial),
-        };
-        (is_outdated && !output.has_attempt()).then(|| action.to_string())
-    }
-
-    /// Tells whether `reason` must be written to show that the command in `set` has a result.
-    fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
-        let is_answered = self.mailbox.completed >= keys.revision(KeyPart::Set);
-        keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
-    }
-
-    /// Tells whether `set` or `reason` must be written.
-    fn must_write_command(&self, keys: &DeviceKeys) -> bool {
-        self.next_set(keys).is_some() || self.must_acknowledge(keys)
-    }
-
-    /// Tells whether a client waits for the next report.
-    fn is_answering(&self) -> bool {
-        self.mailbox.claim.is_some() || !self.mailbox.outcomes.is_empty()
-    }
-
-    /// Tells whether reports must call the state unknown. See the module comment.
-    fn needs_mask(&self, has_alarm: bool, lease: Option<LeaseId>) -> bool {
-        has_alarm && self.exists() && (self.output.is_none() || lease.is_none())
-    }
-
-    /// Tells whether the cluster has a masked report that needs no update.
-    fn is_mask_published(&self, keys: &DeviceKeys) -> bool {
-        let stored = keys.rows.get(&KeyPart::Info).map(|row| &row.value);
-        let is_stored =
-            self.outbox.last_sent.as_ref().is_some_and(|(_, sent)| stored == Some(sent));
-        self.outbox.is_masked && is_stored && !self.is_answering()
-    }
-
-    fn masked_report(&self, now: Duration, clock: UtcClock) -> Report {
-        let Report { device, presses, gestures, changes, set, answers, time, .. } =
-            self.report(now, clock);
-        let state = UNKNOWN.to_owned();
-        let error = ERROR_STORE_FULL.to_owned();
-        Report {
-            state,
-            error,
-            device,
-            presses,
-            gestures,
-            changes,
-            set,
-            answers,
-            time,
-            ..Report::default()
-        }
-    }
-
-    /// Like `report`, but adjusted for publishing: it counts late reports and preserves short
-    /// presses.
-    fn outgoing_report(
-        &mut self,
-        now: Duration,
-        clock: UtcClock,
-        published: Option<&[u8]>,
-    ) -> Report {
-        let is_late = self.input.unpublished_since.is_some_and(|since| now > since + MAX_EVENT_AGE);
-        self.input.late_reports += u64::from(is_late);
-        let mut report = self.report(now, clock);
-        // Watchers must see a short press, even if it ended while the previous report was in
-        // transit.
-        let is_missed =
-            self.status.presses > self.outbox.published_presses && published == Some(b"off");
-        let is_timely = !is_late && !report.throttled;
-        if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
-            report.state = "on".to_owned();
-            self.outbox.due = self.outbox.in_flight;
-        }
-        report
     }
 }
 
@@ -438,20 +328,18 @@ impl Controller {
         publisher.written_bytes += bytes;
         let is_shared = self.config.bugs.has(Bug::SharedBudget);
         for (name, urgency) in &due {
+            let account = Account::Device(name.clone());
             let share = bytes.div_ceil(due.len() as u64);
             match urgency {
-                _ if is_shared => publisher.report_budget.spend(timer.now, "", share),
-                Urgency::Telemetry => publisher.report_budget.spend(timer.now, name, share),
-                Urgency::Control => publisher.control_budget.spend(timer.now, name, share),
+                _ if is_shared => publisher.report_budget.spend(timer.now, &Account::Board, share),
+                Urgency::Telemetry => publisher.report_budget.spend(timer.now, &account, share),
+                Urgency::Control => publisher.control_budget.spend(timer.now, &account, share),
                 Urgency::Immediate => {}
             }
         }
         let request = TxnRequest { success: ops, ..TxnRequest::default() };
-        self.effects.push(Effect::Write(
-            request,
-            due.into_iter().map(|(name, _)| name).collect(),
-            reserve,
-        ));
+        let devices = due.into_iter().map(|(name, _)| name).collect();
+        self.effects.push(Effect::Write { request, devices, reserve });
     }
 
     /// The devices to report now, each with the class of traffic that pays for it.
@@ -474,9 +362,10 @@ impl Controller {
                 continue;
             }
 
+            let account = || Account::Device(name.clone());
             let has_recovered = |at: &mut Duration| {
                 timer.is_due(*at + THROTTLED_TIME)
-                    && timer.is_due(publisher.report_budget.available_at(now, name))
+                    && timer.is_due(publisher.report_budget.available_at(now, &account()))
             };
             if device.outbox.due.is_none()
                 && device.status.throttled_at.take_if(has_recovered).is_some()
@@ -491,18 +380,21 @@ impl Controller {
             let Some(urgency) = outbox.due.filter(is_ready) else { continue };
             let is_shared = self.config.bugs.has(Bug::SharedBudget);
             let traffic_class = match urgency {
-                _ if is_shared && !timer.is_due(publisher.report_budget.available_at(now, "")) => {
+                _ if is_shared
+                    && !timer
+                        .is_due(publisher.report_budget.available_at(now, &Account::Board)) =>
+                {
                     continue;
                 }
                 Urgency::Immediate => Urgency::Immediate,
                 _ if !timer.is_due(outbox.not_before) => continue,
                 // The first attempt has paid for this report, and the lease is waiting for it.
                 _ if outbox.has_failed => Urgency::Immediate,
-                _ if timer.is_due(publisher.report_budget.available_at(now, name)) => {
+                _ if timer.is_due(publisher.report_budget.available_at(now, &account())) => {
                     Urgency::Telemetry
                 }
                 Urgency::Control
-                    if timer.is_due(publisher.control_budget.available_at(now, name)) =>
+                    if timer.is_due(publisher.control_budget.available_at(now, &account())) =>
                 {
                     urgency
                 }
@@ -546,7 +438,9 @@ impl Controller {
             let mut success = saved(claim.map(|claim| claim.revision.0));
             success.push(write(KeyPart::Reason, reason.into_bytes(), LeaseId::NONE));
             success.extend(
-                device.next_set(keys).map(|text| write(KeyPart::Set, text.into(), LeaseId::NONE)),
+                device
+                    .next_set(keys)
+                    .map(|action| write(KeyPart::Set, action.to_string().into(), LeaseId::NONE)),
             );
             ops = vec![if_same(KeyPart::Set, success, ops)];
         }

@@ -23,8 +23,8 @@ use super::device::{Device, Urgency};
 use super::input::Counter;
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
-use crate::device::Level;
 use crate::device::report::is_zero;
+use crate::device::{EffectError, Level};
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
 const EPOCH_BITS: u32 = 32;
@@ -52,10 +52,9 @@ pub struct SavedState {
     /// The data directory from which an output's state was saved. See `inherited`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
-    /// The revision of `set` that this write has claimed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     /// The revision of `set` that this write has claimed: the board has taken that command, and
     /// will execute it.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed: Option<i64>,
     /// The Unix time of the schedule's next change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -247,7 +246,7 @@ impl Controller {
     }
 
     /// [`Effect::Save`] has finished. An error refers to the durable file.
-    pub fn saved(&mut self, now: Duration, result: Result<(), String>) {
+    pub fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
         let persistence = &mut self.persistence;
         let Some(written) = persistence.running.take().flatten() else { return };
         match result {

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
+use super::status::Fault;
 use super::timer::Deadlines;
 use super::{Controller, Effect};
+use crate::device::EffectError;
 
 /// A value expires after this many intervals without a successful read, unless one read may take
 /// longer than that.
@@ -74,7 +76,7 @@ impl Controller {
                 sensor.last_success + (STALE_INTERVALS * interval).max(interval + time_limit);
             if timer.is_due(expiry) && !self.config.bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;
-                device.fail("the sensor does not respond. Check its connection".to_owned());
+                device.fail(Fault::SensorTimeout);
             }
         }
     }
@@ -110,7 +112,7 @@ impl Controller {
 
     /// Takes the result of a read. A value is published if it is the first, or if it differs from
     /// the published value by at least `min_change`.
-    pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, String>) {
+    pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, EffectError>) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(sensor) = &mut device.sensor else { return };
         (sensor.reading_since, device.outbox.quiet_until) = (None, now);
@@ -127,8 +129,10 @@ impl Controller {
                     }
                 }
                 sensor.published = None;
-                let fault =
-                    failed.map_or_else(|error| error, |n| format!("its value {n:e} is too large"));
+                let fault = match failed {
+                    Ok(value) => Fault::ValueTooLarge(value),
+                    Err(error) => Fault::Driver(error),
+                };
                 return device.fail(fault);
             }
         };

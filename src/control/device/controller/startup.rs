@@ -21,15 +21,16 @@
 //! and older are called "releases". The files and keys that they leave behind have no version,
 //! which reads as 0.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::Revision;
-use solder_core::store::RevRecord;
 
 use super::Controller;
+use super::cause::StoredCause;
 use super::output::Output;
 use super::saved::{SavedOutputs, SavedState};
-use crate::device::{Action, Bias, BoardList, KeyPart, Level, Report};
+use crate::device::{Action, BoardList, KeyPart, KeyRow, Level, LineMode, Report, StoredCommand};
 
 impl Controller {
     /// Gives each output the level that it had before the restart. `rows` are the keys in this
@@ -39,7 +40,7 @@ impl Controller {
     /// 2. A pending command for a plain level replaces that level, if the output's rules let it
     ///    resume a level after a restart. Other commands wait for the cluster, because most must be
     ///    *claimed* first: the board rewrites `set`, so that the command cannot run twice.
-    pub(super) fn restore_at_startup(&mut self, rows: &[RevRecord], mut files: SavedOutputs) {
+    pub(super) fn restore_at_startup(&mut self, rows: &[KeyRow], mut files: SavedOutputs) {
         self.load_keys(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
@@ -132,9 +133,13 @@ impl Controller {
         let level =
             level.or(self.output(name).map(|output| output.rules.initial)).unwrap_or_default();
         // If a wire switched the output last, this level is also what that wire wanted last.
-        let reason = keys.text(KeyPart::Reason).filter(|_| !keys.has_new_command());
-        let wire = reason.as_deref().and_then(|reason| reason.strip_prefix("wire from "));
-        let wires = wire.map(|input| (input.to_owned(), level.is_on())).into_iter().collect();
+        let mut wires = BTreeMap::new();
+        if let Some(StoredCause::Wire(id)) = &keys.cause
+            && !keys.has_new_command()
+        {
+            wires.insert(id.clone(), level.is_on());
+        }
+
         let (millionths, version) = (level.as_millionths(), keys.saved_version());
         (SavedState { millionths, version, wires, ..SavedState::default() }, false)
     }
@@ -174,15 +179,18 @@ impl Controller {
         let names = self.keys.devices.keys().filter(|name| !self.devices.contains_key(*name));
         for name in names.cloned().collect::<Vec<_>>() {
             let keys = self.keys.device(&name);
-            let bias = Bias::from_command(&keys.text(KeyPart::Set).unwrap_or_default());
-            // Only the command that makes a line an input has a bias. A command on a lease may
-            // never have run, so then only `saved` proves that the line was an output.
+            // A command on a lease may never have run, so then only `saved` proves that the line
+            // was an output.
             let was_output =
                 if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() };
-            if bias.is_some() || was_output {
-                // The config may no longer allow it.
-                _ = self.use_free_line(now, &name, bias);
-            }
+            let mode = match keys.command {
+                Some(Ok(StoredCommand::Input(bias))) => LineMode::Input(bias),
+                _ if was_output => LineMode::Output,
+                _ => continue,
+            };
+
+            // The config may no longer allow it.
+            _ = self.use_free_line(now, &name, mode);
         }
     }
 

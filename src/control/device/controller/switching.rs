@@ -17,11 +17,14 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
+use super::attempt::Waiter;
+use super::cause::Cause;
 use super::device::{Device, Dimming, Urgency};
-use super::output::{Cause, Output, Waiter};
+use super::output::Output;
+use super::status::{Delay, Fault, Pending};
 use super::timer::Deadlines;
 use super::{Controller, Effect};
-use crate::device::{Action, Level, Outcome};
+use crate::device::{Action, EffectError, Failure, InvalidCommand, Level, Outcome};
 
 /// How long a local command waits for the cluster before it is saved in a file instead.
 const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,34 +52,36 @@ pub(super) struct PendingReply {
 
 impl Device {
     /// Checks that this device can execute a command, and returns what the command means for it.
-    pub(super) fn interpret(&self, action: Action) -> Result<Action, String> {
+    pub(super) fn interpret(&self, action: Action) -> Result<Action, InvalidCommand> {
         let Some(output) = &self.output else {
-            return Err("it is an input, which a command cannot change".to_owned());
+            return Err(InvalidCommand::IsInput);
         };
         let level = action.level();
         if self.spec.dimming == Dimming::Unsupported && level != level.is_on().into() {
-            return Err(format!("it can only be on or off, not {level}"));
+            return Err(InvalidCommand::NotDimmable(level));
         }
-        Ok(output.interpret(action)?)
+        output.interpret(action)
     }
 }
 
-const STARTUP_FAILSAFE: &str = "failsafe: the board has not reached the cluster since it started";
-
 impl Controller {
-    /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`]
-    /// answers it, unless it is rejected here.
+    /// Returns the action that toggles an output.
+    pub fn toggle_action(&self, name: &str) -> Action {
+        let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
+        Action::Level(Level::from(!is_on))
+    }
+
+    /// Starts a command that was given on this board. [`Effect::Reply`] answers it, unless it is
+    /// rejected here.
     pub fn command(
         &mut self,
         now: Duration,
         name: &str,
-        action: Option<Action>,
+        action: Action,
         by: &str,
         id: u64,
-    ) -> Result<(), String> {
-        let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
-        let action =
-            self.prepare_local(now, name, action.unwrap_or(Action::Level((!is_on).into())), now)?;
+    ) -> Result<(), Failure> {
+        let action = self.prepare_local(now, name, action, now)?;
         self.start_command(
             now,
             name,
@@ -87,7 +92,7 @@ impl Controller {
     }
 
     /// Sets a level for a pigpio client, which does not wait for the result.
-    pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), String> {
+    pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), Failure> {
         let action = self.prepare_local(now, name, Action::Level(level), now + BLINK_QUIET)?;
         let cause = Cause::Command("a program, by pigpio's protocol".into(), None);
         self.start_command(now, name, action, cause, None)
@@ -100,7 +105,7 @@ impl Controller {
         name: &str,
         action: Action,
         until: Duration,
-    ) -> Result<Action, String> {
+    ) -> Result<Action, InvalidCommand> {
         let action = self.interpret(now, name, action)?;
         let device = self.devices.get_mut(name).expect("it has accepted the command");
         device.outbox.quiet_until = until;
@@ -118,9 +123,9 @@ impl Controller {
         action: Action,
         cause: Cause,
         waiter: Option<Waiter>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         if self.is_stopping {
-            return Err("Solder is shutting down".to_owned());
+            return Err(Failure::ShuttingDown);
         }
         // The command should not have to wait for the next retry of an output that blocks it.
         self.for_interlocked(name, |other| other.driver.retry_now());
@@ -168,7 +173,7 @@ impl Controller {
                 output.poll_automations(&self.inputs, timer);
             }
             if output.rules.interlock.is_some() && output.wanted().is_on() {
-                interlocked.push((output.switched_at, name.clone()));
+                interlocked.push((output.activity.switched_at, name.clone()));
             }
         }
         self.inputs.is_late = false;
@@ -192,7 +197,7 @@ impl Controller {
             {
                 let why = match output.cause() {
                     Cause::Failsafe if self.is_stopping => Cause::Shutdown.description(),
-                    Cause::Failsafe if output.is_starting() => STARTUP_FAILSAFE.to_owned(),
+                    Cause::Failsafe if output.is_starting() => Delay::StartupFailsafe.to_string(),
                     cause => cause.description(),
                 };
                 log::info!("device {}: switching {level}: {why}", device.name);
@@ -224,7 +229,7 @@ impl Controller {
     }
 
     /// The driver has finished [`Effect::Drive`].
-    pub fn driven(&mut self, now: Duration, name: &str, result: Result<(), String>) {
+    pub fn driven(&mut self, now: Duration, name: &str, result: Result<(), EffectError>) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let Some(level) = output.driver.finish(now, result.is_ok()) else { return };
@@ -236,16 +241,14 @@ impl Controller {
             return device.set_level(now, level, &by);
         };
         output.drive_failed(level, &error);
-        let reason = format!(
-            "its interlock keeps it off, because {name} could not be switched off: {error}"
-        );
-        device.fail(error);
+        let reason = Failure::Interlocked { other: name.to_owned(), error: error.clone() };
+        device.fail(Fault::Driver(error));
         if !level.is_on() {
             // Drop the blocked requests. Otherwise those outputs would switch on unexpectedly when
             // this one recovers.
             self.for_interlocked(name, |other| {
                 if other.requested().is_on() && other.driver.on_since.is_none() {
-                    other.abort_attempt(&reason);
+                    other.abort_attempt(reason.clone());
                     other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
                 }
             });
@@ -256,10 +259,10 @@ impl Controller {
     pub(super) fn poll_replies(&mut self, timer: &mut Deadlines) {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
-            let results = std::mem::take(&mut output.results);
+            let results = std::mem::take(&mut output.replies.results);
             // Early 0.2.0 and older consider a command done if a report with its revision shows its
             // level.
-            if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
+            if let Some(Waiter::Remote(revision)) = output.replies.pulse_waiters.first()
                 && *revision > device.mailbox.completed
             {
                 (device.mailbox.completed, device.status.error) = (*revision, None);
@@ -339,8 +342,7 @@ impl Controller {
         {
             return Some((Outcome::Done, false));
         }
-        let error =
-            format!("it is {}, but that was not saved and may be lost in a power cut", reply.state);
+        let error = Failure::NotSaved { state: reply.state.clone() };
         let has_failed = self.persistence.failed_at >= Some(reply.since);
         (has_failed || timer.is_due(reply.since + SAVE_TIMEOUT))
             .then_some((Outcome::Unknown(error), false))
@@ -368,20 +370,25 @@ impl Controller {
 }
 
 /// The level that an output does not have yet, and why.
-fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)> {
-    let is_confirmed = output.driver.confirmed == Some(output.requested());
-    let why = match () {
-        _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => {
-            return None;
-        }
-        _ if output.is_starting() => STARTUP_FAILSAFE,
-        _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
-        _ if output.driver.running.is_some() => "its program is running",
-        _ if is_throttled => "its wires switch it too often",
-        _ if output.rules.interlock.is_some() && output.requested().is_on() => {
-            "waiting for its interlock"
-        }
-        _ => "",
+fn pending(output: &Output, is_throttled: bool) -> Option<Pending> {
+    let level = output.requested();
+    let is_confirmed = output.driver.confirmed == Some(level) && !output.driver.has_failed(level);
+    if output.is_idle || is_confirmed {
+        return None;
+    }
+
+    let delay = if output.is_starting() {
+        Some(Delay::StartupFailsafe)
+    } else if output.is_in_failsafe() {
+        Some(Delay::Failsafe)
+    } else if output.driver.running.is_some() {
+        Some(Delay::Program)
+    } else if is_throttled {
+        Some(Delay::RateLimit)
+    } else if output.rules.interlock.is_some() && level.is_on() {
+        Some(Delay::Interlock)
+    } else {
+        None
     };
-    Some((output.requested(), why))
+    Some(Pending { level, delay })
 }

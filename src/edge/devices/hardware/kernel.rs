@@ -16,7 +16,7 @@ use gpiocdev::line::{self, Direction, EdgeEvent, EdgeKind};
 use gpiocdev::{Error, Request};
 use solder_control::device::{Bias, Level, ListedLine, direction};
 
-use super::{EdgeChange, InputLine, OutputLine, line_names};
+use super::{EdgeChange, HardwareError, InputLine, OutputLine, line_names};
 use crate::devices::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The kernel truncates consumer names to this length.
@@ -25,7 +25,7 @@ const CONSUMER_BYTES_MAX: usize = 31;
 /// An open chip with the information about its lines.
 type OpenChip = (Chip, Vec<line::Info>);
 
-pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
+pub(super) fn lines() -> Result<Vec<ListedLine>, HardwareError> {
     let (all, names) = open_chips()?;
     let mut lines = Vec::new();
     for (index, (_, infos)) in all.into_iter().enumerate() {
@@ -39,17 +39,17 @@ pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
     Ok(lines)
 }
 
-/// Returns a line's unique `chip:offset` name. The error is a message for the user.
-pub(super) fn line_address(line: &str) -> Result<String, String> {
+/// Returns a line's unique `chip:offset` name.
+pub(super) fn line_address(line: &str) -> Result<String, HardwareError> {
     let (_, names) = open_chips()?;
-    line_names::find(&names, line).map(|(found, _)| line_names::address(&names, found))
+    let (position, _) = line_names::find(&names, line)?;
+    Ok(line_names::address(&names, position))
 }
 
 /// Opens all chips, and reads their names and the names of their lines.
-fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
-    let paths = chips().map_err(|error| format!("cannot list this board's GPIO chips: {error}"))?;
-    let first =
-        paths.first().ok_or("this machine has no GPIO chip. On a PC, use --gpio simulated")?;
+fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), HardwareError> {
+    let paths = chips().map_err(HardwareError::ListChips)?;
+    let first = paths.first().ok_or(HardwareError::NoChips)?;
     let read = |path: &PathBuf| {
         // Skip a chip that has just been removed.
         let chip = Chip::from_path(path).ok()?;
@@ -60,12 +60,8 @@ fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
         Some(((chip, infos), line_names::ChipNames { names, lines }))
     };
     let all: (Vec<OpenChip>, Vec<line_names::ChipNames>) = paths.iter().filter_map(read).unzip();
-    let advice = "The user that runs Solder must be in the group 'gpio'";
-    if all.0.is_empty() {
-        Err(format!("cannot open {}. {advice}", first.display()))
-    } else {
-        Ok(all)
-    }
+
+    if all.0.is_empty() { Err(HardwareError::OpenChip { path: first.clone() }) } else { Ok(all) }
 }
 
 /// Returns the name of the chip's parent device, such as the address of an I2C expander. Empty if
@@ -81,7 +77,7 @@ pub(super) fn request(
     name: &str,
     device: &DeviceConfig,
     level: Level,
-) -> Result<KernelLine, String> {
+) -> Result<KernelLine, HardwareError> {
     let (mut all, names) = open_chips()?;
     let ((index, offset), warning) = line_names::find(&names, &device.line)?;
     if let Some(warning) = warning {
@@ -117,11 +113,13 @@ pub(super) fn request(
         Bias::PullDown => drop(builder.with_bias(line::Bias::PullDown)),
     }
     let request = builder.request().map_err(|error| match chip.line_info(offset) {
-        Ok(info) if info.used => format!("{} is in use by {:?}", device.line, info.consumer),
-        _ => format!("cannot use {}: {}", device.line, io_error(error)),
+        Ok(info) if info.used => {
+            HardwareError::LineInUse { line: device.line.clone(), consumer: info.consumer }
+        }
+        _ => HardwareError::RequestLine { line: device.line.clone(), error: io_error(error) },
     })?;
-    let request =
-        Async::new(request).map_err(|error| format!("cannot watch {}: {error}", device.line))?;
+    let request = Async::new(request)
+        .map_err(|error| HardwareError::WatchLine { line: device.line.clone(), error })?;
     Ok(KernelLine { request, last_seqno: 0 })
 }
 

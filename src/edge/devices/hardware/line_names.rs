@@ -17,6 +17,34 @@ pub(super) struct ChipNames {
 /// The position of a line: the index of its chip, and its offset on that chip.
 pub(super) type LinePosition = (usize, u32);
 
+/// A name that selects no line.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LineNameError {
+    #[error("there is no GPIO chip {chip:?}. Run `solder gpio list` to see all lines")]
+    NoSuchChip { chip: String },
+    #[error("{chip} has no line {offset}")]
+    NoSuchOffset { chip: String, offset: u32 },
+    #[error("there is no line {line:?}. Run `solder gpio list` to see all lines")]
+    NoSuchLine { line: String },
+    #[error(
+        "{line:?} is not a line name. Run `solder gpio list` to see how to refer to unnamed lines"
+    )]
+    Placeholder { line: String },
+}
+
+/// A name that matches several lines. Solder uses the first line.
+#[derive(Debug, PartialEq, Eq, derive_more::Display)]
+#[display(
+    "{} lines are named {line:?}, and Solder uses {}. To choose a line, specify {}",
+    addresses.len(),
+    addresses[0],
+    addresses.join(" or ")
+)]
+pub(super) struct Ambiguity {
+    line: String,
+    addresses: Vec<String>,
+}
+
 /// Device trees use `-` for a line that is unconnected or has no name.
 fn is_nameless(name: &str) -> bool {
     matches!(name, "" | "-")
@@ -62,28 +90,23 @@ pub(super) fn name(chips: &[ChipNames], (chip, offset): LinePosition) -> String 
     name.cloned().unwrap_or_else(|| address(chips, (chip, offset)))
 }
 
-/// Resolves a line name. Also returns a warning if the name is ambiguous. The error is a message
-/// for the user.
+/// Resolves a line name. Also returns a warning if the name is ambiguous.
 pub(super) fn find(
     chips: &[ChipNames],
     line: &str,
-) -> Result<(LinePosition, Option<String>), String> {
+) -> Result<(LinePosition, Option<Ambiguity>), LineNameError> {
     let all = all(chips, line)?;
     // Version 0.1 used the first match, so an ambiguous name is only a warning and existing configs
     // keep working.
     let warning = (all.len() > 1).then(|| {
         let addresses: Vec<String> = all.iter().map(|position| address(chips, *position)).collect();
-        let (count, choices) = (addresses.len(), addresses.join(" or "));
-        format!(
-            "{count} lines are named {line:?}, and Solder uses {}. To choose a line, specify {choices}",
-            addresses[0]
-        )
+        Ambiguity { line: line.to_owned(), addresses }
     });
     Ok((all[0], warning))
 }
 
 /// Returns the lines that match this name. The result is never empty.
-fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
+fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, LineNameError> {
     let parts =
         line.rsplit_once(':').and_then(|(chip, offset)| Some((chip, offset.parse::<u32>().ok()?)));
     if let Some((chip_name, offset)) = parts {
@@ -91,28 +114,22 @@ fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
             (0..chips.len()).filter(|chip| chips[*chip].names.iter().any(|name| name == chip_name));
         let all: Vec<LinePosition> = all.map(|chip| (chip, offset)).collect();
         return match &all[..] {
-            [] => Err(format!(
-                "there is no GPIO chip {chip_name:?}. Run `solder gpio list` to see all lines"
-            )),
+            [] => Err(LineNameError::NoSuchChip { chip: chip_name.to_owned() }),
             [(chip, _)] if !chips[*chip].has_offset(offset) => {
-                Err(format!("{chip_name} has no line {offset}"))
+                Err(LineNameError::NoSuchOffset { chip: chip_name.to_owned(), offset })
             }
             _ => Ok(all),
         };
     }
     if is_nameless(line) {
-        return Err(format!(
-            "{line:?} is not a line name. Run `solder gpio list` to see how to refer to unnamed lines"
-        ));
+        return Err(LineNameError::Placeholder { line: line.to_owned() });
     }
     let lines_on =
         |chip: usize| chips[chip].offsets_named(line).into_iter().map(move |offset| (chip, offset));
     let all: Vec<LinePosition> = (0..chips.len()).flat_map(lines_on).collect();
     let header: Vec<_> = all.iter().copied().filter(|(chip, _)| chips[*chip].is_header()).collect();
     match (&all[..], &header[..]) {
-        ([], _) => {
-            Err(format!("there is no line {line:?}. Run `solder gpio list` to see all lines"))
-        }
+        ([], _) => Err(LineNameError::NoSuchLine { line: line.to_owned() }),
         // An expander may repeat the names of the header.
         (_, [position]) => Ok(vec![*position]),
         _ => Ok(all),
@@ -169,13 +186,18 @@ mod tests {
             ("relay:1", "there is no GPIO chip \"relay\""),
             ("pinctrl-rp1:6", "pinctrl-rp1 has no line 6"),
         ] {
-            assert!(find(&board, line).is_err_and(|error| error.starts_with(expected)), "{line}");
+            assert!(
+                find(&board, line).is_err_and(|error| error.to_string().starts_with(expected)),
+                "{line}"
+            );
         }
         for line in ["RELAY1", "pcf8574:1"] {
             let warning = format!(
                 "2 lines are named {line:?}, and Solder uses 1-0020:1. To choose a line, specify 1-0020:1 or 1-0021:1"
             );
-            assert_eq!(find(&board, line), Ok(((2, 1), Some(warning))));
+            let (position, ambiguity) = find(&board, line).unwrap();
+            assert_eq!(position, (2, 1));
+            assert_eq!(ambiguity.unwrap().to_string(), warning);
         }
     }
 

@@ -1,5 +1,6 @@
 //! A common interface to a board's GPIO lines, LEDs, PWM channels and sensors, real or simulated.
 
+mod error;
 mod kernel;
 mod line_names;
 mod sensor;
@@ -13,6 +14,7 @@ use std::task::{Context, Poll};
 
 use solder_control::device::{Level, ListedLine};
 
+pub use self::error::HardwareError;
 pub use self::sensor::{SensorConfig, SensorSource};
 pub use self::sensor_channels::{sensor_names, unit_of_sensor};
 use self::simulated::{SimulatedChip, SimulatedDimmer};
@@ -65,7 +67,7 @@ impl Hardware {
 
     /// Lists all lines of the board in chip order, including lines that other programs use. The
     /// error explains why no line can be used.
-    pub(super) fn lines(&self) -> Result<Vec<ListedLine>, String> {
+    pub(super) fn lines(&self) -> Result<Vec<ListedLine>, HardwareError> {
         match self {
             Hardware::Kernel => kernel::lines(),
             Hardware::Simulated(simulated) => Ok(simulated.lines()),
@@ -73,8 +75,8 @@ impl Hardware {
     }
 
     /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a
-    /// GPIO line, returns its `chip:offset` name. The error is a message for the user.
-    pub(super) fn locate(&self, device: &DeviceConfig) -> Result<Option<String>, String> {
+    /// GPIO line, returns its `chip:offset` name.
+    pub(super) fn locate(&self, device: &DeviceConfig) -> Result<Option<String>, HardwareError> {
         match (&device.kind, self) {
             (HardwareKind::Sensor(sensor), _) => sensor.source.check().map(|()| None),
             (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
@@ -87,13 +89,13 @@ impl Hardware {
         }
     }
 
-    /// Opens an output, which starts at `level`. The error is a message that names the line.
+    /// Opens an output, which starts at `level`.
     pub(super) fn open_output(
         &self,
         name: &str,
         device: &DeviceConfig,
         level: Level,
-    ) -> Result<Box<dyn OutputLine>, String> {
+    ) -> Result<Box<dyn OutputLine>, HardwareError> {
         let sys = Path::new(SYSFS_ROOT);
         Ok(match (&device.kind, self) {
             (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => {
@@ -112,7 +114,7 @@ impl Hardware {
         &self,
         name: &str,
         device: &DeviceConfig,
-    ) -> Result<Box<dyn InputLine>, String> {
+    ) -> Result<Box<dyn InputLine>, HardwareError> {
         match self {
             Hardware::Kernel => Ok(Box::new(kernel::request(name, device, Level::OFF)?)),
             Hardware::Simulated(simulated) => Ok(Box::new(simulated.request(name, device)?)),
@@ -120,9 +122,13 @@ impl Hardware {
     }
 
     /// Presses or releases the button on a simulated input. Fails for a real input.
-    pub(super) fn simulate_press(&self, device: &DeviceConfig, level: Level) -> Result<(), String> {
+    pub(super) fn simulate_press(
+        &self,
+        device: &DeviceConfig,
+        level: Level,
+    ) -> Result<(), HardwareError> {
         match self {
-            Hardware::Kernel => Err("only simulated inputs can be pressed by a command".to_owned()),
+            Hardware::Kernel => Err(HardwareError::NotSimulated),
             Hardware::Simulated(simulated) => simulated.simulate_press(device, level),
         }
     }

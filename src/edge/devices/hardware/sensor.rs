@@ -25,8 +25,9 @@ use solder_base::input;
 use solder_control::device::controller::SensorSpec;
 
 use super::SYSFS_ROOT;
-use super::sensor_channels::{self, SensorChannel};
-use crate::devices::check::{check_file, check_program};
+use super::error::{FileProblem, HardwareError, InvalidNumber, SensorError};
+use super::sensor_channels::{self, SensorChannel, SensorNameError};
+use crate::devices::check::{check_program, check_sensor_file};
 use crate::programs::{Program, ProgramRunner};
 
 /// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each
@@ -52,15 +53,20 @@ const POWER_ON_MARGIN: f64 = 10_000.0;
 /// Units are short. A longer text after the number is more likely an error message.
 const UNIT_CHARS_MAX: usize = 8;
 
-const ERROR_MISSING: &str =
-    "does not exist. Check that the sensor is connected, or that its program is running";
-const ERROR_EMPTY: &str =
-    "is empty. The program that updates it should write a temporary file, then rename that file";
-const ERROR_CHECKSUM: &str =
-    "has a wrong checksum. Check the cable and the pull-up resistor of the 1-Wire bus";
-const ERROR_GROUNDED: &str = "has only zeros. The data line of the 1-Wire bus is shorted to ground";
-const ERROR_POWER_LOSS: &str =
-    "reports 85 °C, which a 1-Wire thermometer does after losing power. Check its power supply";
+/// The result of one read, before the scale and the offset from the config apply.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(in crate::devices) struct Measurement {
+    /// The number as it was read.
+    pub(in crate::devices) raw: f64,
+    /// The number with the kernel's scale and offset.
+    pub(in crate::devices) scaled: f64,
+}
+
+impl Measurement {
+    fn unscaled(raw: f64) -> Measurement {
+        Measurement { raw, scaled: raw }
+    }
+}
 
 /// A device whose state is a number that is read periodically.
 #[derive(Clone, Debug, PartialEq)]
@@ -94,11 +100,13 @@ impl Eq for SensorConfig {}
 
 impl SensorConfig {
     /// Applies the scale and the offset, and rejects an implausible result.
-    pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, String> {
+    pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, SensorError> {
         let value = number * self.scale + self.offset;
-        let implausible =
-            || format!("the value {value:.3} is outside `min` and `max`. Check the sensor");
-        self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
+        if self.plausible.contains(&value) {
+            Ok(value)
+        } else {
+            Err(SensorError::Implausible(value))
+        }
     }
 
     pub(in crate::devices) fn spec(self) -> SensorSpec {
@@ -113,31 +121,30 @@ impl SensorConfig {
 
 impl SensorSource {
     /// Checks that the sensor exists, without reading it.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), HardwareError> {
         match self {
-            SensorSource::File(file) if file.is_absolute() => check_file(file, false),
-            SensorSource::File(name) => named_channel(name).map(drop),
+            SensorSource::File(file) if file.is_absolute() => check_sensor_file(file),
+            SensorSource::File(name) => named_channel(name).map(drop).map_err(HardwareError::from),
             SensorSource::Program(program) => check_program(program),
         }
     }
 
-    /// Returns the number as it was read, and the value with the kernel's scale. `previous` is the
-    /// previous number.
+    /// Reads the sensor. `previous` is the raw number of the previous read.
     pub(in crate::devices) async fn read(
         self,
         runner: ProgramRunner,
         name: String,
         previous: Option<f64>,
-    ) -> Result<(f64, f64), String> {
+    ) -> Result<Measurement, SensorError> {
         match self {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never
             // return.
             SensorSource::File(file) => smol::unblock(move || read_scaled(&file, previous)).await,
             SensorSource::Program(program) => match &*runner.run(name, program, None).await? {
-                "" => Err("the sensor's program printed nothing".to_owned()),
+                "" => Err(SensorError::NoOutput),
                 text => parse_number(text)
-                    .map(|number| (number, number))
-                    .map_err(|error| format!("the sensor's program printed {error}")),
+                    .map(Measurement::unscaled)
+                    .map_err(SensorError::InvalidOutput),
             },
         }
     }
@@ -145,48 +152,48 @@ impl SensorSource {
 
 /// A relative path that does not exist is the name of a sensor. It is looked up for each read,
 /// because a driver may be loaded later.
-fn named_channel(file: &Path) -> Result<Option<SensorChannel>, String> {
+fn named_channel(file: &Path) -> Result<Option<SensorChannel>, SensorNameError> {
     let is_name = file.is_relative() && !file.exists();
     is_name
         .then(|| sensor_channels::find(Path::new(SYSFS_ROOT), &file.to_string_lossy()))
         .transpose()
 }
 
-fn read_scaled(file: &Path, previous: Option<f64>) -> Result<(f64, f64), String> {
+fn read_scaled(file: &Path, previous: Option<f64>) -> Result<Measurement, SensorError> {
     let Some(channel) = named_channel(file)? else {
-        return read_number(file, previous).map(|raw| (raw, raw));
+        return read_number(file, previous).map(Measurement::unscaled);
     };
-    read_number(&channel.file, previous).map(|raw| (raw, (raw + channel.offset) * channel.scale))
+    let raw = read_number(&channel.file, previous)?;
+    Ok(Measurement { raw, scaled: (raw + channel.offset) * channel.scale })
 }
 
-fn read_number(file: &Path, previous: Option<f64>) -> Result<f64, String> {
+fn read_number(file: &Path, previous: Option<f64>) -> Result<f64, SensorError> {
     let read = read(file).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => ERROR_MISSING.to_owned(),
-        _ => format!("cannot be read: {error}"),
+        io::ErrorKind::NotFound => FileProblem::Missing,
+        _ => FileProblem::Unreadable(error),
     });
     read.and_then(|text| parse(file, &text, previous))
-        .map_err(|error| format!("{} {error}", file.display()))
+        .map_err(|problem| SensorError::File { path: file.to_owned(), problem })
 }
 
-/// Parses the content of a sensor's file, and rejects the known failures of 1-Wire thermometers. An
-/// error is the rest of a sentence that starts with the file's name.
-fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, String> {
+/// Parses the content of a sensor's file, and rejects the known failures of 1-Wire thermometers.
+fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, FileProblem> {
     let one_wire = text.split_once("crc=");
     // A grounded data line passes the checksum test, because the checksum of zeros is zero.
     let is_zero = |bytes: &str| bytes.split_whitespace().all(|byte| matches!(byte, "00" | ":"));
     let number = match one_wire {
-        _ if input::unquote(text).is_empty() => return Err(ERROR_EMPTY.to_owned()),
+        _ if input::unquote(text).is_empty() => return Err(FileProblem::Empty),
         Some((_, crc)) if crc.split_whitespace().nth(1) != Some("YES") => {
-            return Err(ERROR_CHECKSUM.to_owned());
+            return Err(FileProblem::WrongChecksum);
         }
-        Some((bytes, _)) if is_zero(bytes) => return Err(ERROR_GROUNDED.to_owned()),
+        Some((bytes, _)) if is_zero(bytes) => return Err(FileProblem::Grounded),
         _ => text.rsplit_once("t=").map_or(text, |(_, number)| number),
     };
-    let number = parse_number(number).map_err(|error| format!("contains {error}"))?;
+    let number = parse_number(number)?;
     let is_sudden = number == POWER_ON_VALUE
         && previous.is_none_or(|previous| (number - previous).abs() > POWER_ON_MARGIN);
     if is_sudden && (one_wire.is_some() || is_thermometer(file)) {
-        Err(ERROR_POWER_LOSS.to_owned())
+        Err(FileProblem::PowerLoss)
     } else {
         Ok(number)
     }
@@ -232,14 +239,10 @@ pub(super) fn is_thermometer_id(name: &str) -> bool {
     })
 }
 
-/// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. The error quotes the
-/// text and names the problem.
-fn parse_number(text: &str) -> Result<f64, String> {
+/// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`.
+fn parse_number(text: &str) -> Result<f64, InvalidNumber> {
     let text = input::unquote(text);
-    let invalid = |what: &str| {
-        let line: String = text.lines().next().unwrap_or_default().chars().take(60).collect();
-        format!("{line:?}, which {what}")
-    };
+    let excerpt = || text.lines().next().unwrap_or_default().chars().take(60).collect();
     let is_number = |char: char| char.is_ascii_digit() || "+-.,".contains(char);
     // `vcgencmd measure_temp` prints this prefix.
     let normalized = text.strip_prefix("temp=").unwrap_or(text).replace('−', "-");
@@ -256,19 +259,17 @@ fn parse_number(text: &str) -> Result<f64, String> {
         || unit.chars().count() > UNIT_CHARS_MAX
         || unit.starts_with(['x', 'X'])
     {
-        return Err(invalid("is not a number"));
+        return Err(InvalidNumber::Malformed(excerpt()));
     }
     if let Some((integer, fraction)) = digits.split_once(',')
         && fraction.len() == 3
         && fraction.bytes().all(|byte| byte.is_ascii_digit())
         && !matches!(integer.trim_start_matches(['+', '-']), "" | "0")
     {
-        return Err(invalid(
-            "has an ambiguous comma. Use a decimal point, and no thousands separator",
-        ));
+        return Err(InvalidNumber::AmbiguousComma(excerpt()));
     }
     let digits = if digits.contains('.') { digits.to_owned() } else { digits.replace(',', ".") };
-    finite(&digits).ok_or_else(|| invalid("is not a number"))
+    finite(&digits).ok_or_else(|| InvalidNumber::Malformed(excerpt()))
 }
 
 #[cfg(test)]
@@ -287,8 +288,8 @@ mod tests {
         path
     }
 
-    fn refused(result: Result<f64, String>, file: &Path, what: &str) {
-        let error = result.expect_err(what);
+    fn refused(result: Result<f64, SensorError>, file: &Path, what: &str) {
+        let error = result.expect_err(what).to_string();
         assert!(
             error.starts_with(&format!("{} ", file.display())) && error.contains(what),
             "{error}"
@@ -314,7 +315,7 @@ mod tests {
             }
             // After a similar reading, as on a boiler, 85 °C is a real temperature.
             for previous in [75_000.0, 85_000.0, 95_000.0] {
-                assert_eq!(read_number(&file, Some(previous)), Ok(85_000.0), "{name}");
+                assert_eq!(read_number(&file, Some(previous)).unwrap(), 85_000.0, "{name}");
             }
         }
         let link = dir.path().join("boiler/temperature");
@@ -323,7 +324,11 @@ mod tests {
         for name in
             ["class/thermal/thermal_zone0/temp", "26-0316a2790dd1/x", "28-12/x", "2026-12-28/x"]
         {
-            assert_eq!(read_number(&file(&dir, name, "85000\n"), None), Ok(85_000.0), "{name}");
+            assert_eq!(
+                read_number(&file(&dir, name, "85000\n"), None).unwrap(),
+                85_000.0,
+                "{name}"
+            );
         }
     }
 
@@ -334,7 +339,7 @@ mod tests {
         let damaged = file(&dir, "w1_slave", bad);
         refused(read_number(&damaged, Some(21_500.0)), &damaged, "wrong checksum");
         let good = file(&dir, "w1_slave", bad.replace("3a NO", "1c YES"));
-        assert_eq!(read_number(&good, None), Ok(21_500.0));
+        assert_eq!(read_number(&good, None).unwrap(), 21_500.0);
         let zeros = "00 00 00 00 00 00 00 00 00";
         let shorted = file(&dir, "w1_slave", format!("{zeros} : crc=00 YES\n{zeros} t=0\n"));
         refused(read_number(&shorted, None), &shorted, "shorted to ground");
@@ -364,7 +369,7 @@ mod tests {
         let utf16: Vec<u8> =
             "\u{feff}21,5 °C\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [utf16, b"\xef\xbb\xbf21.5\r\n".to_vec(), b"21.5 \xb0C\n".to_vec()] {
-            assert_eq!(read_number(&file(&dir, "level", &bytes), None), Ok(21.5), "{bytes:?}");
+            assert_eq!(read_number(&file(&dir, "level", &bytes), None).unwrap(), 21.5, "{bytes:?}");
         }
         for (text, number) in [
             ("21562\n", 21562.0),
@@ -402,13 +407,15 @@ mod tests {
             "3 unanswered",
         ] {
             assert!(
-                parse_number(text).is_err_and(|error| error.ends_with("which is not a number")),
+                parse_number(text)
+                    .is_err_and(|error| error.to_string().ends_with("which is not a number")),
                 "{text}"
             );
         }
         for text in ["1,250", "-21,562 l"] {
             assert!(
-                parse_number(text).is_err_and(|error| error.contains("ambiguous comma")),
+                parse_number(text)
+                    .is_err_and(|error| error.to_string().contains("ambiguous comma")),
                 "{text}"
             );
         }
@@ -426,10 +433,11 @@ mod tests {
                 None,
             ))
         };
-        assert_eq!(run("echo 21,5 °C"), Ok((21.5, 21.5)));
+        assert_eq!(run("echo 21,5 °C").unwrap(), Measurement::unscaled(21.5));
         assert!(
-            run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is not"))
+            run("echo nan")
+                .is_err_and(|error| error.to_string().contains("printed \"nan\", which is not"))
         );
-        assert!(run("true").is_err_and(|error| error.contains("printed nothing")));
+        assert!(run("true").is_err_and(|error| error.to_string().contains("printed nothing")));
     }
 }

@@ -17,31 +17,95 @@ use std::path::{Path, PathBuf};
 
 use super::SYSFS_ROOT;
 use super::sensor::is_thermometer_id;
+use crate::devices::names::list_or;
 
-/// A quantity's name and unit, and then its channel type and factor in IIO and in hwmon.
-type Quantity = (&'static str, &'static str, [(&'static str, f64); 2]);
+/// Something that sensors measure.
+struct Quantity {
+    name: &'static str,
+    unit: &'static str,
+    iio: Option<ChannelType>,
+    hwmon: Option<ChannelType>,
+}
+
+/// How a subsystem's files name a quantity, and the factor that converts their numbers to its unit.
+type ChannelType = (&'static str, f64);
 
 /// From the kernel's `sysfs-bus-iio` and `sysfs-class-hwmon`. A new quantity needs a row here, and
 /// one in `mqtt::classes` if Home Assistant has a class for it.
 const QUANTITIES: [Quantity; 10] = [
-    ("temperature", "°C", [("temp", 1e-3), ("temp", 1e-3)]),
-    ("humidity", "%", [("humidityrelative", 1e-3), ("humidity", 1e-3)]),
-    ("pressure", "kPa", [("pressure", 1.0), UNSUPPORTED]),
-    ("illuminance", "lx", [("illuminance", 1.0), UNSUPPORTED]),
-    ("distance", "m", [("distance", 1.0), UNSUPPORTED]),
-    ("co2", "ppm", [("concentration_co2", 1e4), UNSUPPORTED]),
-    ("voltage", "V", [("voltage", 1e-3), ("in", 1e-3)]),
-    ("current", "A", [("current", 1e-3), ("curr", 1e-3)]),
-    ("power", "W", [("power", 1e-3), ("power", 1e-6)]),
-    ("fan", "rpm", [UNSUPPORTED, ("fan", 1.0)]),
+    Quantity {
+        name: "temperature",
+        unit: "°C",
+        iio: Some(("in_temp", 1e-3)),
+        hwmon: Some(("temp", 1e-3)),
+    },
+    Quantity {
+        name: "humidity",
+        unit: "%",
+        iio: Some(("in_humidityrelative", 1e-3)),
+        hwmon: Some(("humidity", 1e-3)),
+    },
+    Quantity { name: "pressure", unit: "kPa", iio: Some(("in_pressure", 1.0)), hwmon: None },
+    Quantity { name: "illuminance", unit: "lx", iio: Some(("in_illuminance", 1.0)), hwmon: None },
+    Quantity { name: "distance", unit: "m", iio: Some(("in_distance", 1.0)), hwmon: None },
+    Quantity { name: "co2", unit: "ppm", iio: Some(("in_concentration_co2", 1e4)), hwmon: None },
+    Quantity {
+        name: "voltage",
+        unit: "V",
+        iio: Some(("in_voltage", 1e-3)),
+        hwmon: Some(("in", 1e-3)),
+    },
+    Quantity {
+        name: "current",
+        unit: "A",
+        iio: Some(("in_current", 1e-3)),
+        hwmon: Some(("curr", 1e-3)),
+    },
+    Quantity {
+        name: "power",
+        unit: "W",
+        iio: Some(("in_power", 1e-3)),
+        hwmon: Some(("power", 1e-6)),
+    },
+    Quantity { name: "fan", unit: "rpm", iio: None, hwmon: Some(("fan", 1.0)) },
 ];
-const UNSUPPORTED: (&str, f64) = ("", 0.0);
 
-/// The directory and the file prefix of IIO and of hwmon, in the order that `QUANTITIES` uses.
-const SUBSYSTEMS: [(&str, &str); 2] = [("bus/iio/devices", "in_"), ("class/hwmon", "")];
+#[derive(Clone, Copy)]
+enum Subsystem {
+    Iio,
+    Hwmon,
+}
+
+impl Subsystem {
+    fn dir(self) -> &'static str {
+        match self {
+            Subsystem::Iio => "bus/iio/devices",
+            Subsystem::Hwmon => "class/hwmon",
+        }
+    }
+
+    fn channel_type(self, quantity: &Quantity) -> Option<ChannelType> {
+        match self {
+            Subsystem::Iio => quantity.iio,
+            Subsystem::Hwmon => quantity.hwmon,
+        }
+    }
+}
 
 /// How the names of thermal zones and hwmon chips that measure the processor begin.
 const CPU_NAME_PREFIXES: [&str; 5] = ["cpu", "soc", "x86_pkg_temp", "coretemp", "k10temp"];
+
+/// A name that does not select exactly one sensor. `known` lists the names that do.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SensorNameError {
+    #[error(
+        "{name} was not found. Check its wiring and its dtoverlay line. This board has {}",
+        list_or(known, "no sensors")
+    )]
+    NotFound { name: String, known: Vec<String> },
+    #[error("{name} matches several sensors. This board has {}", known.join(", "))]
+    Ambiguous { name: String, known: Vec<String> },
+}
 
 /// A sensor's value is `(number in file + offset) * scale`.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,8 +125,8 @@ pub fn unit_of_sensor(name: &str) -> Option<&'static str> {
     };
     QUANTITIES
         .iter()
-        .find(|(quantity, ..)| is_numbered(channel, quantity))
-        .map(|(_, unit, _)| *unit)
+        .find(|quantity| is_numbered(channel, quantity.name))
+        .map(|quantity| quantity.unit)
 }
 
 /// The names of this board's sensors. It reads no values, so it does not wait for a bus.
@@ -70,18 +134,17 @@ pub fn sensor_names() -> Vec<String> {
     names(&channels(Path::new(SYSFS_ROOT)))
 }
 
-pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, String> {
+pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, SensorNameError> {
     let all = channels(sys);
     let mut found = all
         .iter()
         .filter(|channel| channel.names.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
-    let problem = match (found.next(), found.next()) {
-        (Some(channel), None) => return Ok(channel.clone()),
-        (None, _) => "was not found. Check its wiring and its dtoverlay line",
-        _ => "matches several sensors",
-    };
-    let known = if all.is_empty() { "no sensors".to_owned() } else { names(&all).join(", ") };
-    Err(format!("{name} {problem}. This board has {known}"))
+
+    match (found.next(), found.next()) {
+        (Some(channel), None) => Ok(channel.clone()),
+        (None, _) => Err(SensorNameError::NotFound { name: name.to_owned(), known: names(&all) }),
+        _ => Err(SensorNameError::Ambiguous { name: name.to_owned(), known: names(&all) }),
+    }
 }
 
 /// The shortest unique name of each channel.
@@ -120,20 +183,20 @@ fn channels(sys: &Path) -> Vec<SensorChannel> {
     all.extend(
         processors.find(|file| file.exists()).map(|file| thermometer("cpu/temperature", file)),
     );
-    for (subsystem, (dir, prefix)) in SUBSYSTEMS.into_iter().enumerate() {
-        for (_, chip) in entries(&sys.join(dir)) {
-            all.extend(channels_of_chip(&chip, subsystem, prefix));
+    for subsystem in [Subsystem::Iio, Subsystem::Hwmon] {
+        for (_, chip) in entries(&sys.join(subsystem.dir())) {
+            all.extend(channels_of_chip(&chip, subsystem));
         }
     }
     all
 }
 
-/// Lists the channels in one chip's directory. `subsystem` is an index into `SUBSYSTEMS`.
+/// Lists the channels in one chip's directory.
 ///
-/// A channel is a file `<prefix><type><number>_input`, or else `..._raw` with its offset and scale.
+/// A channel is a file `<type><number>_input`, or else `..._raw` with its offset and scale.
 /// It gets four names: with and without the chip's address, and with and without the channel's
 /// number.
-fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorChannel> {
+fn channels_of_chip(dir: &Path, subsystem: Subsystem) -> Vec<SensorChannel> {
     let (name, files) = (text(&dir.join("name")), entries(dir));
     // An IIO device is a child of its chip. An hwmon device links to it.
     let device = dir.join("device").canonicalize();
@@ -142,14 +205,16 @@ fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorCha
     let (chip, address) = name.split_once('@').unwrap_or((&name, &parent));
     let mut channels = Vec::new();
     // A 1-Wire thermometer has an hwmon device, too.
-    for (quantity, _, types) in QUANTITIES.iter().filter(|_| chip != "w1_slave_temp") {
-        let (kind, factor) = (format!("{prefix}{}", types[subsystem].0), types[subsystem].1);
-        for (file, path) in files.iter().filter(|_| types[subsystem] != UNSUPPORTED) {
-            let parts = file.rsplit_once('_').filter(|(stem, _)| is_numbered(stem, &kind));
+    for quantity in QUANTITIES.iter().filter(|_| chip != "w1_slave_temp") {
+        let Some((kind, factor)) = subsystem.channel_type(quantity) else { continue };
+        let quantity = quantity.name;
+
+        for (file, path) in &files {
+            let parts = file.rsplit_once('_').filter(|(stem, _)| is_numbered(stem, kind));
             let Some((stem, suffix)) = parts else { continue };
             // Channels of one type may share an attribute.
             let attribute = |name| {
-                [stem, &kind]
+                [stem, kind]
                     .iter()
                     .find_map(|of| text(&dir.join(format!("{of}_{name}"))).parse().ok())
             };
@@ -215,7 +280,7 @@ mod tests {
         symlink(&dir, class.join(name)).expect("a new name");
     }
 
-    fn value(sys: &TempDir, name: &str) -> Result<f64, String> {
+    fn value(sys: &TempDir, name: &str) -> Result<f64, SensorNameError> {
         let channel = find(sys.path(), name)?;
         let number: f64 = text(&channel.file).parse().expect("a number");
         Ok(((number + channel.offset) * channel.scale * 1e6).round() / 1e6)
@@ -307,7 +372,7 @@ mod tests {
                 "{name}"
             );
         }
-        let error = value(&sys, "bme280/temp").expect_err("no such channel");
+        let error = value(&sys, "bme280/temp").expect_err("no such channel").to_string();
         assert!(error.contains("was not found") && error.contains("bme280/temperature"), "{error}");
         assert_eq!([unit_of_sensor("data/level"), unit_of_sensor("level")], [None, None]);
     }
@@ -319,7 +384,7 @@ mod tests {
             bme280(&sys, first, "1-0076", "21000");
             bme280(&sys, second, "1-0077", "5000");
             assert_eq!(value(&sys, "bme280@1-0077/temperature"), Ok(5.0));
-            let error = value(&sys, "bme280/temperature").expect_err("there are two");
+            let error = value(&sys, "bme280/temperature").expect_err("there are two").to_string();
             assert!(
                 error.contains("several") && error.contains("bme280@1-0076/temperature"),
                 "{error}"

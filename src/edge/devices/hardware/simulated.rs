@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use solder_control::device::{Level, ListedLine, direction};
 
-use super::{EdgeChange, InputLine, OutputLine};
+use super::{EdgeChange, HardwareError, InputLine, OutputLine};
 use crate::devices::Bias;
 use crate::devices::settings::DeviceConfig;
 
@@ -16,15 +16,13 @@ const LABEL: &str = "simulated";
 const LINES: usize = 28;
 
 /// Accepts `GPIO17` and `simulated:17`.
-fn line_offset(line: &str) -> Result<usize, String> {
+fn line_offset(line: &str) -> Result<usize, HardwareError> {
     let found = (0..LINES)
         .find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
-    found.ok_or_else(|| {
-        format!("there is no line {line:?}. The simulated lines are GPIO0 to GPIO27")
-    })
+    found.ok_or_else(|| HardwareError::NoSuchSimulatedLine { line: line.to_owned() })
 }
 
-pub(super) fn line_address(device: &DeviceConfig) -> Result<String, String> {
+pub(super) fn line_address(device: &DeviceConfig) -> Result<String, HardwareError> {
     Ok(format!("{LABEL}:{}", line_offset(&device.line)?))
 }
 
@@ -136,10 +134,13 @@ impl SimulatedChip {
         &self,
         name: &str,
         device: &DeviceConfig,
-    ) -> Result<SimulatedLine, String> {
+    ) -> Result<SimulatedLine, HardwareError> {
         let (line, mut chip) = (line_offset(&device.line)?, self.0.borrow_mut());
         if let Some(consumer) = &chip.lines[line].consumer {
-            return Err(format!("GPIO{line} is in use by {consumer:?}"));
+            return Err(HardwareError::LineInUse {
+                line: format!("GPIO{line}"),
+                consumer: consumer.clone(),
+            });
         }
         chip.update_pin(line, |pin| {
             pin.consumer = Some(format!("solder {name}"));
@@ -159,14 +160,18 @@ impl SimulatedChip {
         name: &str,
         device: &DeviceConfig,
         level: Level,
-    ) -> Result<SimulatedLine, String> {
+    ) -> Result<SimulatedLine, HardwareError> {
         let mut opened = self.request(name, device)?;
         opened.set(level).expect("setting a simulated line cannot fail");
         Ok(opened)
     }
 
     /// Presses or releases a button that is connected to an input.
-    pub(super) fn simulate_press(&self, device: &DeviceConfig, level: Level) -> Result<(), String> {
+    pub(super) fn simulate_press(
+        &self,
+        device: &DeviceConfig,
+        level: Level,
+    ) -> Result<(), HardwareError> {
         line_offset(&device.line)
             .map(|line| self.0.borrow_mut().update_pin(line, |pin| pin.is_pressed = level.is_on()))
     }
@@ -327,7 +332,7 @@ mod tests {
         let chip = SimulatedChip::new(&[]);
         let lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
         let opened = chip.output("other", &output("GPIO22"), Level::OFF).map(drop);
-        assert_eq!(opened, Err("GPIO22 is in use by \"solder lamp\"".to_owned()));
+        assert_eq!(opened.unwrap_err().to_string(), "GPIO22 is in use by \"solder lamp\"");
         let line =
             |name: &str| chip.lines().into_iter().find(|line| line.name == name).expect("there");
         assert_eq!(line("GPIO22").consumer, "solder lamp");
@@ -336,7 +341,7 @@ mod tests {
         assert!(
             chip.request("x", &input("GPIO28"))
                 .map(drop)
-                .is_err_and(|error| error.contains("GPIO0 to GPIO27"))
+                .is_err_and(|error| error.to_string().contains("GPIO0 to GPIO27"))
         );
     }
 }

@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use solder_control::device::Level;
 
-use super::OutputLine;
 use super::sensor_channels::entries;
+use super::{HardwareError, OutputLine};
 use crate::devices::settings::Pwm;
 
 /// An LED of `/sys/class/leds`.
@@ -19,7 +19,7 @@ pub(super) struct Led {
 }
 
 impl Led {
-    pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, String> {
+    pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, HardwareError> {
         let folder = led(sys, name)?;
         let max_brightness = read_number(&folder.join("max_brightness"))?;
         // The kernel controls the LED until its trigger is set to `none`.
@@ -28,16 +28,16 @@ impl Led {
             write(&trigger, "none")?;
         }
         let mut led = Led { brightness: folder.join("brightness"), max_brightness };
-        led.set(level).map_err(|error| write_error(&led.brightness, &error))?;
+        led.set(level).map_err(|error| write_error(&led.brightness, error))?;
         Ok(led)
     }
 }
 
 /// The folder of an LED.
-pub(super) fn led(sys: &Path, name: &str) -> Result<PathBuf, String> {
+pub(super) fn led(sys: &Path, name: &str) -> Result<PathBuf, HardwareError> {
     let all = sys.join("class/leds");
     let folder = Some(all.join(name)).filter(|folder| !name.is_empty() && folder.is_dir());
-    folder.ok_or_else(|| format!("there is no LED {name:?}. This board has {}", names(&all)))
+    folder.ok_or_else(|| HardwareError::NoSuchLed { name: name.to_owned(), known: names(&all) })
 }
 
 impl OutputLine for Led {
@@ -65,7 +65,7 @@ impl PwmChannel {
         pwm: &Pwm,
         is_active_low: bool,
         level: Level,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, HardwareError> {
         let chip = chip(sys, &pwm.chip)?;
         let dir = chip.join(format!("pwm{}", pwm.channel));
         if !dir.is_dir() {
@@ -80,7 +80,7 @@ impl PwmChannel {
             write(&period, &length)?;
         }
         let mut channel = PwmChannel { dir, pwm: pwm.clone(), is_active_low };
-        channel.set(level).map_err(|error| write_error(&channel.dir, &error))?;
+        channel.set(level).map_err(|error| write_error(&channel.dir, error))?;
         write(&channel.dir.join("enable"), "1")?;
         Ok(channel)
     }
@@ -131,51 +131,49 @@ impl Pwm {
 
 /// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device
 /// (`fe20c000.pwm`).
-fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
+fn chip(sys: &Path, name: &str) -> Result<PathBuf, HardwareError> {
     let all = sys.join("class/pwm");
     let is_match = |path: &PathBuf| {
         let device = fs::read_link(path.join("device")).unwrap_or_default();
         path.ends_with(name) || device.ends_with(name)
     };
     let found = entries(&all).into_iter().map(|(_, path)| path).find(is_match);
-    found.ok_or_else(|| format!("there is no PWM chip {name:?}. This board has {}", names(&all)))
+    found.ok_or_else(|| HardwareError::NoSuchPwmChip { name: name.to_owned(), known: names(&all) })
 }
 
 /// Checks that the chip has this channel. It uses the channel count, because sysfs shows only
 /// exported channels.
-pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
+pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), HardwareError> {
     let channels = read_number(&chip(sys, &pwm.chip)?.join("npwm"))?;
-    let missing = || {
-        format!("{} has no channel {}. It has {channels}, numbered from 0", pwm.chip, pwm.channel)
-    };
-    (pwm.channel < channels).then_some(()).ok_or_else(missing)
+    if pwm.channel >= channels {
+        return Err(HardwareError::NoSuchPwmChannel {
+            chip: pwm.chip.clone(),
+            channel: pwm.channel,
+            channels,
+        });
+    }
+    Ok(())
 }
 
-fn names(folder: &Path) -> String {
-    let names = Vec::from_iter(entries(folder).into_iter().map(|(name, _)| name));
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+fn names(folder: &Path) -> Vec<String> {
+    entries(folder).into_iter().map(|(name, _)| name).collect()
 }
 
-fn read_number(path: &Path) -> Result<u32, String> {
+fn read_number(path: &Path) -> Result<u32, HardwareError> {
     let text = read(path)?;
-    text.trim()
-        .parse()
-        .map_err(|_| format!("{} does not contain a number: {text:?}", path.display()))
+    text.trim().parse().map_err(|_| HardwareError::NotANumber { path: path.to_owned(), text })
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+fn read(path: &Path) -> Result<String, HardwareError> {
+    fs::read_to_string(path).map_err(|error| HardwareError::Read { path: path.to_owned(), error })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    fs::write(path, text).map_err(|error| write_error(path, &error))
+fn write(path: &Path, text: &str) -> Result<(), HardwareError> {
+    fs::write(path, text).map_err(|error| write_error(path, error))
 }
 
-fn write_error(path: &Path, error: &io::Error) -> String {
-    let advice =
-        ". The user that runs Solder needs write access, which the package's udev rules grant";
-    let advice = if error.kind() == io::ErrorKind::PermissionDenied { advice } else { "" };
-    format!("cannot write {}: {error}{advice}", path.display())
+fn write_error(path: &Path, error: io::Error) -> HardwareError {
+    HardwareError::Write { path: path.to_owned(), error }
 }
 
 #[cfg(test)]
@@ -209,7 +207,7 @@ mod tests {
             assert_eq!(is("brightness"), brightness);
         }
         let error = Led::open(dir.path(), "PWR", Level::OFF).map(drop).expect_err("another name");
-        assert!(error.contains("This board has ACT"), "{error}");
+        assert!(error.to_string().contains("This board has ACT"), "{error}");
     }
 
     #[test]
@@ -256,7 +254,11 @@ mod tests {
             false,
             Level::OFF,
         );
-        assert!(missing.map(drop).is_err_and(|error| error.contains("This board has pwmchip0")));
+        assert!(
+            missing
+                .map(drop)
+                .is_err_and(|error| error.to_string().contains("This board has pwmchip0"))
+        );
     }
 
     #[test]
@@ -272,15 +274,21 @@ mod tests {
             period: Duration::ZERO,
             servo_range: None,
         };
-        assert_eq!(check_channel(dir.path(), &pwm("pwmchip0", 1)), Ok(()));
+        check_channel(dir.path(), &pwm("pwmchip0", 1)).expect("the channel exists");
         let missing = check_channel(dir.path(), &pwm("pwmchip0", 2));
-        assert_eq!(missing, Err("pwmchip0 has no channel 2. It has 2, numbered from 0".to_owned()));
+        assert_eq!(
+            missing.unwrap_err().to_string(),
+            "pwmchip0 has no channel 2. It has 2, numbered from 0"
+        );
         assert!(
             check_channel(dir.path(), &pwm("pwmchip1", 0))
-                .is_err_and(|error| error.contains("has pwmchip0"))
+                .is_err_and(|error| error.to_string().contains("has pwmchip0"))
         );
         assert!(led(dir.path(), "ACT").is_ok());
-        assert!(led(dir.path(), "").is_err_and(|error| error.contains("This board has ACT")));
+        assert!(
+            led(dir.path(), "")
+                .is_err_and(|error| error.to_string().contains("This board has ACT"))
+        );
         let file = |name: &str| {
             fs::read_to_string(dir.path().join("class").join(name)).expect("it is there")
         };

@@ -54,12 +54,20 @@ pub(super) struct HistoryEntry {
     pub(super) event: HistoryEvent,
 }
 
+/// A device has changed if any of these differs. The counts reveal a change that is already over.
+#[derive(PartialEq)]
+struct LastState {
+    state: String,
+    changes: u64,
+    presses: u64,
+}
+
 #[derive(Default)]
 pub(super) struct HistoryBuffer {
     /// The summary of the current interval for each sensor that has a value.
     sensors: BTreeMap<String, Sample>,
-    /// The last state of each other device, with its counts of changes and presses.
-    states: BTreeMap<String, (String, u64, u64)>,
+    /// The last state of each other device.
+    states: BTreeMap<String, LastState>,
     /// The unwritten entries, oldest first. Their times count from the start of this process.
     entries: VecDeque<HistoryEntry>,
 }
@@ -71,16 +79,22 @@ impl HistoryBuffer {
     pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
         let (sensors, states) =
             (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
-        for (name, report) in reports.iter().filter(|(_, report)| !report.device.line.is_empty()) {
-            if report.device.kind == "sensor" {
+        for (name, report) in reports.iter().filter(|(_, report)| report.device.exists()) {
+            if report.device.is_sensor() {
                 let value = report.state.parse::<f64>().ok().filter(|value| value.is_finite());
                 self.sensors.extend(
                     value.map(|value| (name.clone(), Sample::including(sensors.get(name), value))),
                 );
                 continue;
             }
-            self.states
-                .insert(name.clone(), (report.state.clone(), report.changes, report.presses));
+            self.states.insert(
+                name.clone(),
+                LastState {
+                    state: report.state.clone(),
+                    changes: report.changes,
+                    presses: report.presses,
+                },
+            );
             if self.states.get(name) != states.get(name) {
                 let by = if report.state == UNKNOWN { &report.error } else { &report.by };
                 let change = StateChange { state: report.state.clone(), by: by.clone() };

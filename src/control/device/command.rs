@@ -1,0 +1,183 @@
+//! Commands for devices, and their text forms.
+//!
+//! A client's text is parsed into a [`Command`] where it enters the server. A command for this
+//! board reaches the controller as a value. A command for another board is encoded as a
+//! [`StoredCommand`] in the key `set`, and that board parses the key when it changes.
+
+use std::fmt;
+use std::time::Duration;
+
+use solder_base::input::{self, DurationError};
+
+use super::{Action, ActionError, KeyPart};
+
+/// How long `press` holds a button by default.
+const PRESS_DEFAULT: Duration = Duration::from_millis(200);
+
+/// Longer presses are shortened, because the client's request waits for the release.
+const PRESS_MAX: Duration = Duration::from_secs(60);
+
+/// A client's command for a device of any board.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    Action(Action),
+    Toggle,
+    /// Makes a free line an input.
+    Input(Bias),
+    /// Presses a simulated input for this time.
+    Press(Duration),
+}
+
+/// A text that is not a valid command.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseCommandError {
+    #[error("{0}, or toggle or pulse")]
+    UnknownWord(ActionError),
+    #[error(transparent)]
+    Action(#[from] ActionError),
+    #[error(transparent)]
+    PressDuration(#[from] DurationError),
+}
+
+impl Command {
+    /// Parses an [`Action`], `toggle`, `input pull-up` or `press 2s`.
+    pub fn parse(raw: &str) -> Result<Command, ParseCommandError> {
+        if let Some(bias) = Bias::from_command(raw) {
+            return Ok(Command::Input(bias));
+        }
+
+        let text = input::unquote(raw).to_ascii_lowercase();
+        match text.split_once(' ').unwrap_or((&text, "")) {
+            ("toggle", "") => Ok(Command::Toggle),
+            ("press", "") => Ok(Command::Press(PRESS_DEFAULT)),
+            ("press", duration) => {
+                let duration = input::parse_duration(duration, input::SECOND)?;
+                Ok(Command::Press(duration.min(PRESS_MAX)))
+            }
+            (_, "") => {
+                Action::parse(raw).map(Command::Action).map_err(ParseCommandError::UnknownWord)
+            }
+            _ => Ok(Command::Action(Action::parse(raw)?)),
+        }
+    }
+
+    /// Returns the key that a client must be allowed to write in order to send this command.
+    pub fn key_part(self) -> KeyPart {
+        match self {
+            Command::Press(_) => KeyPart::Press,
+            Command::Action(_) | Command::Toggle | Command::Input(_) => KeyPart::Set,
+        }
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Command::Action(action) => action.fmt(f),
+            Command::Toggle => f.write_str("toggle"),
+            Command::Input(bias) => f.write_str(bias.as_command()),
+            Command::Press(duration) => write!(f, "press {}ms", duration.as_millis()),
+        }
+    }
+}
+
+/// The value of the key `set`. A toggle is resolved to a level before it is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum StoredCommand {
+    Action(Action),
+    /// Makes a free line an input.
+    #[display("{}", _0.as_command())]
+    Input(Bias),
+}
+
+impl StoredCommand {
+    pub fn parse(raw: &str) -> Result<StoredCommand, ActionError> {
+        match Bias::from_command(raw) {
+            Some(bias) => Ok(StoredCommand::Input(bias)),
+            None => Action::parse(raw).map(StoredCommand::Action),
+        }
+    }
+}
+
+/// What a command makes of a free line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LineMode {
+    Input(Bias),
+    Output,
+}
+
+/// The pull resistor of a line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Bias {
+    #[default]
+    AsIs,
+    None,
+    PullUp,
+    PullDown,
+}
+
+impl Bias {
+    /// Returns the command that makes a free line an input with this bias.
+    fn as_command(self) -> &'static str {
+        match self {
+            Bias::AsIs => "input",
+            Bias::None => "input none",
+            Bias::PullUp => "input pull-up",
+            Bias::PullDown => "input pull-down",
+        }
+    }
+
+    fn from_command(raw: &str) -> Option<Bias> {
+        let text = input::unquote(raw);
+        [Bias::AsIs, Bias::None, Bias::PullUp, Bias::PullDown]
+            .into_iter()
+            .find(|bias| bias.as_command().eq_ignore_ascii_case(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::device::Level;
+
+    #[test]
+    fn parses_commands_and_their_text_form() {
+        for (text, expected) in [
+            ("ON\n", Command::Action(Action::Level(Level::ON))),
+            ("Pulse", Command::Action(Action::Pulse)),
+            (" Toggle ", Command::Toggle),
+            ("input Pull-Up", Command::Input(Bias::PullUp)),
+            ("press", Command::Press(PRESS_DEFAULT)),
+            ("press 1.5s", Command::Press(Duration::from_millis(1500))),
+            ("press 1h", Command::Press(PRESS_MAX)),
+        ] {
+            assert_eq!(Command::parse(text), Ok(expected), "{text}");
+            assert_eq!(Command::parse(&expected.to_string()), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_commands() {
+        for text in ["", "blink", "input sideways", "press hard"] {
+            assert!(Command::parse(text).is_err(), "{text}");
+        }
+
+        let message = Command::parse("blink").unwrap_err().to_string();
+        assert!(message.ends_with("such as 40%, or toggle or pulse"), "{message}");
+    }
+
+    #[test]
+    fn stored_commands_keep_their_released_encoding() {
+        let timed = Action::Timed(Level::ON, Duration::from_secs(600));
+        for (command, text) in [
+            (StoredCommand::Action(timed), "on for 10m"),
+            (StoredCommand::Input(Bias::AsIs), "input"),
+            (StoredCommand::Input(Bias::None), "input none"),
+            (StoredCommand::Input(Bias::PullUp), "input pull-up"),
+            (StoredCommand::Input(Bias::PullDown), "input pull-down"),
+        ] {
+            assert_eq!(command.to_string(), text);
+            assert_eq!(StoredCommand::parse(text), Ok(command));
+        }
+    }
+}

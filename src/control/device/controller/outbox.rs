@@ -1,0 +1,146 @@
+//! Decides what one device publishes next: its report, and the keys `set` and `reason`. `publish`
+//! explains those keys, and decides when they are written.
+//!
+//! During an alarm, a device whose changes cannot be published gets one *masked* report, which
+//! calls its state unknown. Other boards then do not act on a stale state.
+
+use std::time::Duration;
+
+use solder_base::types::{Bytes, LeaseId};
+
+use super::MAX_EVENT_AGE;
+use super::device::{Device, Urgency};
+use super::keys::DeviceKeys;
+use crate::device::{Action, KeyPart, Report, UNKNOWN};
+
+const ERROR_STORE_FULL: &str = "its state is not published while the store is full";
+
+/// Converts the controller's time to UTC.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct UtcClock {
+    /// Unix time at the controller's time zero. `None`: the system clock has not been set.
+    pub(super) zero_s: Option<i64>,
+}
+
+impl UtcClock {
+    pub(super) fn utc(self, at: Duration) -> String {
+        let seconds = self.zero_s.and_then(|zero| u64::try_from(zero + at.as_secs() as i64).ok());
+        seconds.map_or(String::new(), solder_base::logging::format_utc)
+    }
+}
+
+/// Tracks the publishing of a device's report.
+#[derive(Default)]
+pub(super) struct Outbox {
+    pub(super) due: Option<Urgency>,
+    /// The urgency of a report that was sent, but has not come back through the watch.
+    pub(super) in_flight: Option<Urgency>,
+    /// The last report that was sent, and its bytes.
+    pub(super) last_sent: Option<(Report, Bytes)>,
+    /// The last report that was sent calls the state unknown because of an alarm.
+    pub(super) is_masked: bool,
+    /// A write has failed, and no report has reached the cluster since.
+    pub(super) has_failed: bool,
+    /// The count of presses in the cluster.
+    pub(super) published_presses: u64,
+    /// Delays all reports except immediate ones.
+    pub(super) not_before: Duration,
+    /// Delays all reports.
+    pub(super) quiet_until: Duration,
+}
+
+impl Device {
+    /// Returns whether the device was not throttled before.
+    pub(super) fn mark_throttled(&mut self, now: Duration) -> bool {
+        let is_new = self.status.throttled_at.replace(now).is_none();
+        if is_new {
+            self.mark_changed(Urgency::Control);
+        }
+        is_new
+    }
+
+    /// Returns the value to write to `set` in order to claim a command or to show the intent.
+    pub(super) fn next_set(&self, keys: &DeviceKeys) -> Option<Action> {
+        let output = self.output.as_ref()?;
+        if let Some(claim) = &self.mailbox.claim {
+            return Some(claim.action);
+        }
+        let action = output.intent.action;
+        let is_outdated = match keys.rows.get(&KeyPart::Set) {
+            Some(_) => keys.is_leased() || keys.action() != Some(action),
+            None => output.is_decided || action != Action::Level(output.rules.initial),
+        };
+        (is_outdated && !output.has_attempt()).then_some(action)
+    }
+
+    /// Tells whether `reason` must be written to show that the command in `set` has a result.
+    fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
+        let is_answered = self.mailbox.completed >= keys.revision(KeyPart::Set);
+        keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
+    }
+
+    /// Tells whether `set` or `reason` must be written.
+    pub(super) fn must_write_command(&self, keys: &DeviceKeys) -> bool {
+        self.next_set(keys).is_some() || self.must_acknowledge(keys)
+    }
+
+    /// Tells whether a client waits for the next report.
+    pub(super) fn is_answering(&self) -> bool {
+        self.mailbox.claim.is_some() || !self.mailbox.outcomes.is_empty()
+    }
+
+    /// Tells whether reports must call the state unknown. See the module comment.
+    pub(super) fn needs_mask(&self, has_alarm: bool, lease: Option<LeaseId>) -> bool {
+        has_alarm && self.exists() && (self.output.is_none() || lease.is_none())
+    }
+
+    /// Tells whether the cluster has a masked report that needs no update.
+    pub(super) fn is_mask_published(&self, keys: &DeviceKeys) -> bool {
+        let stored = keys.rows.get(&KeyPart::Info).map(|row| &row.value);
+        let is_stored =
+            self.outbox.last_sent.as_ref().is_some_and(|(_, sent)| stored == Some(sent));
+        self.outbox.is_masked && is_stored && !self.is_answering()
+    }
+
+    pub(super) fn masked_report(&self, now: Duration, clock: UtcClock) -> Report {
+        let Report { device, presses, gestures, changes, set, answers, time, .. } =
+            self.report(now, clock);
+        let state = UNKNOWN.to_owned();
+        let error = ERROR_STORE_FULL.to_owned();
+        Report {
+            state,
+            error,
+            device,
+            presses,
+            gestures,
+            changes,
+            set,
+            answers,
+            time,
+            ..Report::default()
+        }
+    }
+
+    /// Like `report`, but adjusted for publishing: it counts late reports and preserves short
+    /// presses.
+    pub(super) fn outgoing_report(
+        &mut self,
+        now: Duration,
+        clock: UtcClock,
+        published: Option<&[u8]>,
+    ) -> Report {
+        let is_late = self.input.unpublished_since.is_some_and(|since| now > since + MAX_EVENT_AGE);
+        self.input.late_reports += u64::from(is_late);
+        let mut report = self.report(now, clock);
+        // Watchers must see a short press, even if it ended while the previous report was in
+        // transit.
+        let is_missed =
+            self.status.presses > self.outbox.published_presses && published == Some(b"off");
+        let is_timely = !is_late && !report.throttled;
+        if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
+            report.state = "on".to_owned();
+            self.outbox.due = self.outbox.in_flight;
+        }
+        report
+    }
+}

@@ -1,0 +1,109 @@
+//! What a device's report says about its state and its problems. The problems become sentences only
+//! when the report is built.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use crate::device::{AutomationError, AutomationStatus, EffectError, Failure, KeyPart, Level};
+
+/// What the report says.
+#[derive(Default)]
+pub(super) struct DeviceStatus {
+    pub(super) level: Option<Level>,
+    pub(super) measurement: Option<String>,
+    pub(super) since: Duration,
+    pub(super) by: String,
+    pub(super) presses: u64,
+    pub(super) gestures: [u64; 3],
+    pub(super) progress: BTreeMap<String, AutomationStatus>,
+    pub(super) changes: u64,
+    /// Why the hardware cannot be used.
+    pub(super) fault: Option<Fault>,
+    /// Why the last command failed.
+    pub(super) error: Option<Failure>,
+    pub(super) ignored: Vec<IgnoredAutomation>,
+    pub(super) pending: Option<Pending>,
+    /// When a budget or rate limit last delayed the device.
+    pub(super) throttled_at: Option<Duration>,
+}
+
+impl DeviceStatus {
+    /// The field `error` of the report. A fault hides the failure of a command.
+    pub(super) fn error_message(&self) -> String {
+        match (&self.fault, &self.error) {
+            (Some(fault), _) => fault.to_string(),
+            (None, Some(failure)) => failure.to_string(),
+            (None, None) => String::new(),
+        }
+    }
+
+    /// The field `why` of the report.
+    pub(super) fn delay_message(&self) -> String {
+        let delay = self.pending.and_then(|pending| pending.delay);
+        delay.map(|delay| delay.to_string()).unwrap_or_default()
+    }
+
+    /// The field `note` of the report.
+    pub(super) fn note(&self) -> String {
+        let notes: Vec<String> = self.ignored.iter().map(ToString::to_string).collect();
+        notes.join("; ")
+    }
+}
+
+/// Why the hardware of a device cannot be used.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum Fault {
+    #[error(transparent)]
+    Driver(EffectError),
+    #[error("the sensor does not respond. Check its connection")]
+    SensorTimeout,
+    #[error("its value {0:e} is too large")]
+    ValueTooLarge(f64),
+}
+
+/// A level that an output does not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Pending {
+    pub(super) level: Level,
+    /// `None`: the reason is another one, such as a fault.
+    pub(super) delay: Option<Delay>,
+}
+
+/// What keeps a working output from having its requested level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub(super) enum Delay {
+    #[display("failsafe: the board has not reached the cluster since it started")]
+    StartupFailsafe,
+    #[display("failsafe: the board is cut off from the cluster")]
+    Failsafe,
+    #[display("its program is running")]
+    Program,
+    #[display("its wires switch it too often")]
+    RateLimit,
+    #[display("waiting for its interlock")]
+    Interlock,
+}
+
+/// A wire, threshold or schedule that does not run.
+#[derive(Debug, PartialEq)]
+pub(super) struct IgnoredAutomation {
+    pub(super) part: KeyPart,
+    pub(super) reason: IgnoreReason,
+}
+
+#[derive(Debug, PartialEq, derive_more::Display)]
+pub(super) enum IgnoreReason {
+    Invalid(AutomationError),
+    #[display("this is not an output")]
+    NotAnOutput,
+}
+
+impl fmt::Display for IgnoredAutomation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.part.input() {
+            Some(input) => write!(f, "the wire from {input} is ignored: {}", self.reason),
+            None => write!(f, "the schedule is ignored: {}", self.reason),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The result of a command, and the reasons why a command fails.
+//!
+//! A report carries a reason as its message, so that every version can display it:
+//!
+//! ```text
+//!   "done"    "late"    {"failed":"a pulse is already running"}    {"unknown":"..."}
+//! ```
+
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{ActionError, DeviceName, Level};
+
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    Done,
+    /// The command will never take effect.
+    Failed(Failure),
+    /// The command may have taken effect, or may still do so.
+    Unknown(Failure),
+    /// The board cannot tell how old the command is, so it has dropped it. A client that still
+    /// waits can send it again.
+    Late,
+}
+
+impl<E: Into<Failure>> From<Result<(), E>> for Outcome {
+    fn from(result: Result<(), E>) -> Outcome {
+        match result {
+            Ok(()) => Outcome::Done,
+            Err(error) => Outcome::Failed(error.into()),
+        }
+    }
+}
+
+/// Why a command has failed, or why its outcome is unknown. In the messages, "it" is the device.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    #[error(transparent)]
+    Invalid(#[from] InvalidCommand),
+    #[error("another command replaced it")]
+    Replaced,
+    #[error("a pulse is already running")]
+    Pulsing,
+    /// `by` names a client or a rule, as `Report::by` does.
+    #[error("it was overridden by {by}")]
+    Overridden { by: String },
+    #[error("the failsafe took over")]
+    Failsafe,
+    #[error("Solder is shutting down")]
+    ShuttingDown,
+    #[error("the command is still waiting for a program or an interlock")]
+    StillWaiting,
+    #[error(transparent)]
+    Driver(EffectError),
+    /// The driver has failed to set the safe level.
+    #[error("{error}. Solder keeps trying to switch it {safe_level}")]
+    Retrying { error: EffectError, safe_level: Level },
+    #[error("its interlock keeps it off, because {other} could not be switched off: {error}")]
+    Interlocked { other: String, error: EffectError },
+    #[error("it is {state}, but that was not saved and may be lost in a power cut")]
+    NotSaved { state: String },
+    /// A board that does not answer commands has reported an unexpected state.
+    #[error("it is {state}, because something else has switched it")]
+    UnexpectedState { state: String },
+    /// The message from another board's report.
+    #[error("{0}")]
+    Reported(String),
+}
+
+impl Serialize for Failure {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Failure {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Failure, D::Error> {
+        String::deserialize(deserializer).map(Failure::Reported)
+    }
+}
+
+/// A command that does not fit its device, whatever the state of the device is.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidCommand {
+    #[error("`set` is ignored: {0}")]
+    MalformedSet(ActionError),
+    #[error("`press` is ignored: {0}")]
+    MalformedPress(ActionError),
+    #[error("this board has no such device or line")]
+    NoSuchDevice,
+    #[error("this board has no such device, and its config does not allow using free lines")]
+    FreeLinesDisabled,
+    #[error("the device {} uses this line. Use {owner} instead", owner.name)]
+    LineInUse { owner: DeviceName },
+    #[error("it is an input, which a command cannot change")]
+    IsInput,
+    #[error("its config makes it an output")]
+    IsOutput,
+    #[error("it can only be on or off, not {0}")]
+    NotDimmable(Level),
+    #[error("it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead")]
+    NotMomentary,
+    #[error("it is a momentary output. Use `solder gpio pulse` instead")]
+    IsMomentary,
+    #[error("it is a sensor, which cannot be pressed")]
+    PressOnSensor,
+    #[error("it is an output, which cannot be pressed. Use `solder gpio set` instead")]
+    PressOnOutput,
+    #[error("it is a free line. Make it an input with `solder gpio set {0} input`")]
+    PressOnFreeLine(DeviceName),
+}
+
+/// The error of a line, a program, a sensor or a file. The controller does no I/O and treats all
+/// such errors alike, so it keeps only the message for its reports.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct EffectError(String);
+
+impl EffectError {
+    pub fn new(error: impl fmt::Display) -> EffectError {
+        EffectError(error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outcomes_keep_their_released_encoding() {
+        for (outcome, json) in [
+            (Outcome::Done, r#""done""#),
+            (Outcome::Late, r#""late""#),
+            (Outcome::Failed(Failure::Pulsing), r#"{"failed":"a pulse is already running"}"#),
+            (Outcome::Unknown(Failure::Failsafe), r#"{"unknown":"the failsafe took over"}"#),
+        ] {
+            assert_eq!(serde_json::to_string(&outcome).unwrap(), json);
+
+            let decoded: Outcome = serde_json::from_str(json).unwrap();
+            assert_eq!(serde_json::to_string(&decoded).unwrap(), json);
+        }
+    }
+}

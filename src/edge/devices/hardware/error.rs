@@ -1,0 +1,126 @@
+//! Errors of GPIO lines, LEDs, PWM channels, sensors and programs.
+
+use std::io;
+use std::path::PathBuf;
+
+use super::line_names::LineNameError;
+use super::sensor_channels::SensorNameError;
+use crate::devices::names::list_or;
+use crate::programs::ProgramError;
+
+/// Why the hardware of a device cannot be found, opened or driven.
+#[derive(Debug, thiserror::Error)]
+pub enum HardwareError {
+    // GPIO lines.
+    #[error("cannot list this board's GPIO chips: {0}")]
+    ListChips(gpiocdev::Error),
+    #[error("this machine has no GPIO chip. On a PC, use --gpio simulated")]
+    NoChips,
+    #[error("cannot open {path}. The user that runs Solder must be in the group 'gpio'")]
+    OpenChip { path: PathBuf },
+    #[error(transparent)]
+    LineName(#[from] LineNameError),
+    #[error("{line} is in use by {consumer:?}")]
+    LineInUse { line: String, consumer: String },
+    #[error("cannot use {line}: {error}")]
+    RequestLine { line: String, error: io::Error },
+    #[error("cannot watch {line}: {error}")]
+    WatchLine { line: String, error: io::Error },
+    #[error("cannot read {line}: {error}")]
+    ReadLine { line: String, error: io::Error },
+    #[error("the line disappeared: {0}. Solder will use it again when it returns")]
+    LineLost(io::Error),
+
+    // Simulated lines.
+    #[error("there is no line {line:?}. The simulated lines are GPIO0 to GPIO27")]
+    NoSuchSimulatedLine { line: String },
+    #[error("only simulated inputs can be pressed by a command")]
+    NotSimulated,
+    #[error("this board has no such device")]
+    NoSuchDevice,
+
+    // LEDs, PWM channels and sensors, which are all files.
+    #[error("there is no LED {name:?}. This board has {}", list_or(known, "none"))]
+    NoSuchLed { name: String, known: Vec<String> },
+    #[error("there is no PWM chip {name:?}. This board has {}", list_or(known, "none"))]
+    NoSuchPwmChip { name: String, known: Vec<String> },
+    #[error("{chip} has no channel {channel}. It has {channels}, numbered from 0")]
+    NoSuchPwmChannel { chip: String, channel: u32, channels: u32 },
+    #[error(transparent)]
+    SensorName(#[from] SensorNameError),
+    #[error("{path} is a directory, not a file that contains a number")]
+    SensorIsDirectory { path: PathBuf },
+    #[error("{path} does not contain a number: {text:?}")]
+    NotANumber { path: PathBuf, text: String },
+    #[error("cannot read {path}: {error}")]
+    Read { path: PathBuf, error: io::Error },
+    #[error("cannot write {path}: {error}{}", write_advice(error))]
+    Write { path: PathBuf, error: io::Error },
+
+    // Programs.
+    #[error("cannot run {path}: {error}")]
+    ProgramUnavailable { path: PathBuf, error: io::Error },
+    #[error("{path} is not a program")]
+    NotAProgram { path: PathBuf },
+    #[error("{path} is not executable. Run `sudo chmod +x {path}`")]
+    NotExecutable { path: PathBuf },
+    #[error(transparent)]
+    Program(#[from] ProgramError),
+}
+
+fn write_advice(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        ". The user that runs Solder needs write access, which the package's udev rules grant"
+    } else {
+        ""
+    }
+}
+
+/// Why a read of a sensor has failed.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::devices) enum SensorError {
+    #[error(transparent)]
+    Name(#[from] SensorNameError),
+    #[error("{path} {problem}")]
+    File { path: PathBuf, problem: FileProblem },
+    #[error(transparent)]
+    Program(#[from] ProgramError),
+    #[error("the sensor's program printed nothing")]
+    NoOutput,
+    #[error("the sensor's program printed {0}")]
+    InvalidOutput(InvalidNumber),
+    #[error("the value {0:.3} is outside `min` and `max`. Check the sensor")]
+    Implausible(f64),
+}
+
+/// What is wrong with the file of a sensor. Each message follows the file's path.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::devices) enum FileProblem {
+    #[error("does not exist. Check that the sensor is connected, or that its program is running")]
+    Missing,
+    #[error("cannot be read: {0}")]
+    Unreadable(io::Error),
+    #[error(
+        "is empty. The program that updates it should write a temporary file, then rename that file"
+    )]
+    Empty,
+    #[error("contains {0}")]
+    InvalidNumber(#[from] InvalidNumber),
+    #[error("has a wrong checksum. Check the cable and the pull-up resistor of the 1-Wire bus")]
+    WrongChecksum,
+    #[error("has only zeros. The data line of the 1-Wire bus is shorted to ground")]
+    Grounded,
+    #[error(
+        "reports 85 °C, which a 1-Wire thermometer does after losing power. Check its power supply"
+    )]
+    PowerLoss,
+}
+
+/// A text that is not a sensor value. Each variant holds the start of the text.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(in crate::devices) enum InvalidNumber {
+    #[error("{0:?}, which is not a number")]
+    Malformed(String),
+    #[error("{0:?}, which has an ambiguous comma. Use a decimal point, and no thousands separator")]
+    AmbiguousComma(String),
+}
