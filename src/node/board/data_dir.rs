@@ -29,7 +29,7 @@ use solder_base::types::{ClusterId, StartHistory};
 use solder_core::snapshot::clean_up_unfinished;
 use solder_core::store::FileLock;
 
-pub(crate) use super::identity::Identity;
+use super::identity::Identity;
 use super::open_error::{OpenError, UnusableStore};
 use super::swap;
 

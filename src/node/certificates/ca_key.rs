@@ -29,8 +29,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 impl Certificates {
-    /// Background task that fetches the key when this member needs it. It also finishes interrupted key
-    /// renewals.
+    /// Background task that fetches the key when this member needs it. It also finishes interrupted
+    /// key renewals.
     pub(super) async fn fetch_when_needed(&self) {
         let mut warnings = None;
         loop {

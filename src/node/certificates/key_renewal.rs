@@ -225,9 +225,9 @@ impl Certificates {
         Ok(())
     }
 
-    /// Builds the command that registers `key`. If the member's row already has a key, its hardware ID
-    /// is kept as it is. An ID that was cleared because another board has the same one must not be
-    /// restored.
+    /// Builds the command that registers `key`. If the member's row already has a key, its hardware
+    /// ID is kept as it is. An ID that was cleared because another board has the same one must not
+    /// be restored.
     pub(crate) fn identify_command(&self, key: Bytes) -> Command {
         let me = self.engine.id();
         let stored =

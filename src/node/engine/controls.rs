@@ -4,7 +4,7 @@
 use solder_base::types::NodeId;
 
 use super::Engine;
-use crate::board::data_dir::Identity;
+use crate::board::identity::Identity;
 use crate::board::open_error::OpenError;
 use crate::peer::{MemberList, PeerUrl};
 

@@ -8,7 +8,8 @@ use solder_core::store::{Backend, Store};
 
 use super::leases::Leases;
 use super::member_table::MemberTable;
-use crate::board::data_dir::{DataDir, Identity};
+use crate::board::data_dir::DataDir;
+use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::peer::TlsIdentity;
 use crate::threads::wal_thread::WalRunner;

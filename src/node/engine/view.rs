@@ -16,7 +16,7 @@ use solder_core::raft::Node;
 
 use super::member_table::MemberTable;
 use super::{Engine, MemberMetrics};
-use crate::board::data_dir::Identity;
+use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::threads::liveness::Liveness;
 

@@ -49,7 +49,7 @@ use super::member_table::MemberTable;
 use super::metrics::MemberMetrics;
 use super::watches::Watches;
 use super::{EngineEvent, EngineRequest, FatalError};
-use crate::board::data_dir::Identity;
+use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::peer::PeerEvent;
 use crate::threads::reports::ThreadReport;
