@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use solder_base::input::{Rounding, format_duration};
+use solder_base::types::NodeId;
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 
 use super::plan::Planner;
@@ -63,36 +64,47 @@ pub enum Contact {
     Unreachable,
 }
 
-impl Contact {
-    /// Parses a sentence from `role_reason` or `as_pending`. Followers receive only these
-    /// sentences, so their prefixes are part of the protocol. No other code parses them.
-    pub fn from_reason(reason: &str) -> Contact {
-        match state_of(reason) {
-            state if state.starts_with(UNREACHABLE) => Contact::Unreachable,
-            state if state.starts_with(REACHABILITY_UNKNOWN) => Contact::Pending,
-            _ => Contact::Reachable,
+/// Why a member has its role.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoleReason {
+    pub id: NodeId,
+    pub is_voter: bool,
+    pub contact: Contact,
+    /// The sentence for users. Notes may be appended, but its beginning is part of the wire format
+    /// (see `replica::codec`).
+    pub text: String,
+}
+
+impl RoleReason {
+    fn new(id: NodeId, is_voter: bool, contact: Contact, state: &str) -> RoleReason {
+        let role = if is_voter { "voter" } else { "learner" };
+        RoleReason { id, is_voter, contact, text: format!("{role}: {state}") }
+    }
+
+    /// Describes a member that has not yet responded to a leader that was only just elected.
+    pub fn pending(id: NodeId, is_voter: bool) -> RoleReason {
+        let state = format!("{REACHABILITY_UNKNOWN}: the leader was just elected");
+        RoleReason::new(id, is_voter, Contact::Pending, &state)
+    }
+
+    /// Says only whether the member responds to the leader, because an operator chose its role.
+    pub fn without_autopilot(id: NodeId, is_voter: bool, responds: bool) -> RoleReason {
+        if responds {
+            RoleReason::new(id, is_voter, Contact::Reachable, "responding")
+        } else {
+            RoleReason::new(id, is_voter, Contact::Unreachable, UNREACHABLE)
         }
     }
 }
 
-/// Rewrites an `UNREACHABLE` sentence for a leader that was only just elected.
-pub fn as_pending(reason: &str) -> String {
-    let role = reason.strip_suffix(state_of(reason)).unwrap_or_default();
-    format!("{role}{REACHABILITY_UNKNOWN}: the leader was just elected")
-}
+pub(super) fn role_reason(plan: &Planner<'_>, member: &MemberState) -> RoleReason {
+    // A board that has joined again is online, although its former member never responds.
+    let is_offline = member.unreachable_for.is_some() && member.rejoined_as.is_none();
+    let contact = if is_offline { Contact::Unreachable } else { Contact::Reachable };
 
-/// The part of a role's sentence after the role. Empty if it starts with no role.
-fn state_of(reason: &str) -> &str {
-    reason.strip_prefix("voter: ").or_else(|| reason.strip_prefix("learner: ")).unwrap_or_default()
-}
-
-/// Why the member has its role.
-pub(super) fn role_reason(plan: &Planner<'_>, member: &MemberState) -> String {
-    if member.is_voter {
-        format!("voter: {}", voter_reason(plan, member))
-    } else {
-        format!("learner: {}", learner_reason(plan, member))
-    }
+    let state =
+        if member.is_voter { voter_reason(plan, member) } else { learner_reason(plan, member) };
+    RoleReason::new(member.id, member.is_voter, contact, &state)
 }
 
 fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {

@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, Bytes, MembershipChange, NodeId};
 
-pub use self::explain::{Contact, as_pending, span};
+pub use self::explain::{Contact, RoleReason, span};
 pub use self::tracker::Autopilot;
 
 /// How long a learner must be continuously reachable and caught up before it may be promoted. A
@@ -103,7 +103,7 @@ pub struct Advice {
     /// The change, with its reason.
     pub step: Option<(MembershipStep, String)>,
     /// The reason for each member's role, ordered by member ID.
-    pub reasons: Vec<(NodeId, String)>,
+    pub reasons: Vec<RoleReason>,
     /// Members that may be promoted soon and first need the CA key. The most urgent comes first.
     pub need_ca_key: Vec<NodeId>,
     /// Learners that may be promoted soon and must first test their connections to the voters and

@@ -123,7 +123,7 @@ impl<'a> Planner<'a> {
     fn replaced(&self) -> Option<NodeId> {
         let has_successor = |id: NodeId| !self.candidates(Some(id)).is_empty();
         let disconnected =
-            || self.worst(&mut self.disconnected().filter(|voter| has_successor(voter.id)));
+            || self.worst(self.disconnected().filter(|voter| has_successor(voter.id)));
         let dead = self.longest_dead();
         dead.filter(|id| has_successor(*id)).or_else(disconnected).or(dead)
     }
@@ -258,7 +258,7 @@ impl<'a> Planner<'a> {
             return Some(MembershipStep::Remove(member.id));
         }
         if voters > self.voters_max() {
-            return self.worst(&mut self.voters()).map(MembershipStep::Demote);
+            return self.worst(self.voters()).map(MembershipStep::Demote);
         }
         match voters % 2 {
             0 => self.step_for_even(voters),
@@ -273,7 +273,7 @@ impl<'a> Planner<'a> {
             return self.promote_first(&self.next_voters());
         }
         let is_due = self.even_for >= self.settings.replace_after || self.dead().next().is_some();
-        if is_due { self.worst(&mut self.voters()).map(MembershipStep::Demote) } else { None }
+        if is_due { self.worst(self.voters()).map(MembershipStep::Demote) } else { None }
     }
 
     /// The step for an odd number of voters. A dead or disconnected voter is demoted once its
@@ -305,7 +305,7 @@ impl<'a> Planner<'a> {
     /// The best of these voters to demote, never the leader. It prefers the voter that has been
     /// unreachable for longest, then a voter that is behind, then the voter with the most missing
     /// links, then the newest. A voter with a one-way link appears reachable but never catches up.
-    fn worst(&self, voters: &mut dyn Iterator<Item = &'a MemberState>) -> Option<NodeId> {
+    fn worst(&self, voters: impl Iterator<Item = &'a MemberState>) -> Option<NodeId> {
         let rank = |voter: &&MemberState| {
             let missing_links = self.missing_links(voter, None);
             (

@@ -109,8 +109,12 @@ impl World {
     }
 
     fn why(&mut self, id: u64) -> String {
-        let whys = self.look().reasons;
-        whys.into_iter().find(|(of, _)| *of == NodeId(id)).expect("a member").1
+        let reasons = self.look().reasons;
+        let reason = reasons.into_iter().find(|reason| reason.id == NodeId(id)).expect("a member");
+
+        let bytes = postcard::to_stdvec(&reason).expect("writing to a Vec cannot fail");
+        assert_eq!(postcard::from_bytes(&bytes), Ok(reason.clone()), "followers see the same");
+        reason.text
     }
 }
 

@@ -103,7 +103,7 @@ impl Autopilot {
         let even_for =
             self.leader_view.even_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         let plan = Planner { settings, leader, members: &states, even_for };
-        let reasons = states.iter().map(|member| (member.id, explain::role_reason(&plan, member)));
+        let reasons = states.iter().map(|member| explain::role_reason(&plan, member));
         let is_distinct = |member: &&Observation| {
             !member.hardware_id.is_empty() && self.leader_view.timers[&member.id].is_distinct
         };

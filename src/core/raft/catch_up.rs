@@ -30,7 +30,7 @@ impl Node {
         if matches!(self.state, RoleState::Candidate(_)) {
             self.become_follower(self.hard_state.term, None);
         }
-        self.catching_up = true;
+        self.follower.catching_up = true;
         self.relay.defers_writes = false;
     }
 
@@ -45,7 +45,7 @@ impl Node {
     /// `membership` is the membership as of `at`.
     pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership) {
         let applied = self.log.applied();
-        assert!(self.catching_up, "a catch-up ends at {at} that never began");
+        assert!(self.follower.catching_up, "a catch-up ends at {at} that never began");
         assert!(
             self.would_advance_to(at.index),
             "a catch-up ends at {at}, {applied} was applied before"
@@ -61,7 +61,7 @@ impl Node {
         if at.term > self.hard_state.term {
             self.become_follower(at.term, None);
         }
-        self.catching_up = false;
+        self.follower.catching_up = false;
         self.maybe_finish_recovery();
         self.trim_log();
     }

@@ -22,15 +22,11 @@
 //! A leader that runs version 0.1 ignores the message and keeps sending entries. The member with
 //! the full disk then lists itself in [`Node::needed_despite_full`].
 
-use solder_base::types::{EntryId, Index, NodeId};
+use solder_base::types::NodeId;
 
 use super::node::RoleState;
 use super::progress::{Progress, ProgressState};
 use super::{Message, Node, quorum};
-
-/// A member rejects an Append with this `prev` to report that its disk is nearly full. A real
-/// rejection never has this value, since all logs match at index 0.
-pub(super) const DISK_FULL_INDEX: Index = Index(0);
 
 /// The state of this member while its disk is nearly full.
 #[derive(Debug, Default)]
@@ -45,10 +41,10 @@ impl Node {
     /// Must be called when free disk space drops to the reserve for deletes and compactions, and
     /// when it rises again.
     pub fn set_has_space(&mut self, has_space: bool) {
-        if has_space == self.disk_full.is_none() {
+        if has_space == self.space.disk_full.is_none() {
             return;
         }
-        self.disk_full = (!has_space).then(DiskFull::default);
+        self.space.disk_full = (!has_space).then(DiskFull::default);
         if let RoleState::Leader(leader) = &mut self.state {
             // Skip the usual wait, so that a voter that has long had free space can take over
             // immediately.
@@ -63,8 +59,11 @@ impl Node {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &self.state else {
             let is_recent = |ticks: u32| ticks < self.options.election_ticks;
-            let receiving =
-                self.disk_full.iter().filter(|full| full.appended_ticks.is_some_and(is_recent));
+            let receiving = self
+                .space
+                .disk_full
+                .iter()
+                .filter(|full| full.appended_ticks.is_some_and(is_recent));
             return receiving.map(|_| own_id).collect();
         };
         let voters = &self.members.latest().voters;
@@ -75,8 +74,8 @@ impl Node {
             return Vec::new();
         }
         let is_full = |id: &NodeId| match *id == own_id {
-            true => self.disk_full.is_some(),
-            false => leader.peers.get(id).is_some_and(|peer| peer.is_disk_full),
+            true => self.space.disk_full.is_some(),
+            false => leader.peers.get(id).is_some_and(|peer| peer.space.is_disk_full),
         };
         voters.iter().copied().filter(is_full).collect()
     }
@@ -86,7 +85,7 @@ impl Node {
         let RoleState::Leader(leader) = &self.state else { return false };
         let voters = &self.members.latest().voters;
         let needs_store =
-            |peer: &Progress| peer.is_disk_full && peer.stage == ProgressState::CatchUp;
+            |peer: &Progress| peer.space.is_disk_full && peer.stage == ProgressState::CatchUp;
         let is_stuck = |id: NodeId| leader.peers.get(&id).is_some_and(needs_store);
         let can_ack =
             |id: NodeId| id == self.options.id || (self.is_responsive(id) && !is_stuck(id));
@@ -96,7 +95,7 @@ impl Node {
 
     /// Leader: this peer gets no entries, because its disk is nearly full.
     pub fn is_peer_paused(&self, peer: NodeId) -> bool {
-        self.state.peer(peer).is_some_and(|progress| progress.is_paused)
+        self.state.peer(peer).is_some_and(|progress| progress.space.is_paused)
     }
 
     /// Leader: decides which peers are paused.
@@ -104,49 +103,47 @@ impl Node {
     /// A learner with a full disk is always paused. A voter with a full disk is paused only if the
     /// responsive voters with free space form a quorum.
     pub(super) fn update_paused_peers(&mut self) {
-        let (own_id, own_has_space) = (self.options.id, self.disk_full.is_none());
+        let (own_id, own_has_space) = (self.options.id, self.space.disk_full.is_none());
         let timeout_ticks = self.options.election_ticks.saturating_mul(2);
         let voters = &self.members.latest().voters;
         let RoleState::Leader(leader) = &mut self.state else { return };
         let has_space = |id| match leader.peers.get(&id) {
             _ if id == own_id => own_has_space,
             Some(peer) => {
-                !peer.is_disk_full && peer.silent_ticks.is_some_and(|ticks| ticks <= timeout_ticks)
+                !peer.space.is_disk_full
+                    && peer.silent_ticks.is_some_and(|ticks| ticks <= timeout_ticks)
             }
             None => false,
         };
         leader.quorum_has_space = quorum::has_quorum(voters, has_space);
         for (id, peer) in &mut leader.peers {
-            peer.is_paused = peer.is_disk_full && (leader.quorum_has_space || !voters.contains(id));
+            peer.space.is_paused =
+                peer.space.is_disk_full && (leader.quorum_has_space || !voters.contains(id));
         }
     }
 
     /// Leader: records whether a peer has free disk space.
     pub(super) fn on_disk_space_report(&mut self, from: NodeId, has_space: bool) {
         let Some(peer) = self.state.peer_mut(from) else { return };
-        let has_changed = peer.is_disk_full == has_space;
+        let has_changed = peer.space.is_disk_full == has_space;
         if has_changed {
-            peer.is_disk_full = !has_space;
+            peer.space.is_disk_full = !has_space;
             self.update_paused_peers();
         }
     }
 
     /// Follower: after each heartbeat, tells the leader if the disk is nearly full.
     pub(super) fn report_if_disk_full(&mut self, leader: NodeId) {
-        let Some(full) = &mut self.disk_full else { return };
+        let Some(full) = &mut self.space.disk_full else { return };
         full.reported_ticks.get_or_insert(0);
-        let hint = EntryId::default();
-        self.send(
-            leader,
-            Message::AppendRejected { prev: DISK_FULL_INDEX, hint, catching_up: false },
-        );
+        self.send(leader, Message::DiskFull);
     }
 
     /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after
     /// notifying the leader do not count, since they may already have been in flight.
     pub(super) fn record_append_while_full(&mut self) {
         let timeout_ticks = self.options.election_ticks.saturating_mul(2);
-        if let Some(full) = &mut self.disk_full
+        if let Some(full) = &mut self.space.disk_full
             && full.reported_ticks.is_some_and(|ticks| ticks > timeout_ticks)
         {
             full.appended_ticks = Some(0);
@@ -154,7 +151,7 @@ impl Node {
     }
 
     pub(super) fn tick_disk_space(&mut self) {
-        if let Some(DiskFull { reported_ticks, appended_ticks }) = &mut self.disk_full {
+        if let Some(DiskFull { reported_ticks, appended_ticks }) = &mut self.space.disk_full {
             for ticks in [reported_ticks, appended_ticks].into_iter().flatten() {
                 *ticks = ticks.saturating_add(1);
             }
@@ -164,6 +161,6 @@ impl Node {
     /// Resets the full-disk timers when the leader changes, since a new leader has not been told
     /// yet.
     pub(super) fn reset_disk_full_timers(&mut self) {
-        self.disk_full = self.disk_full.take().map(|_| DiskFull::default());
+        self.space.disk_full = self.space.disk_full.take().map(|_| DiskFull::default());
     }
 }

@@ -47,6 +47,15 @@ pub(super) struct Candidacy {
     votes: BTreeMap<NodeId, bool>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Campaign {
+    /// Asks whether the voters would elect this node, without changing any term.
+    PreVote,
+    Election,
+    /// An election that the leader has asked for. Voters respond even if they hear from a leader.
+    Transfer,
+}
+
 impl Node {
     pub(super) fn tick_election(&mut self) {
         if self.is_unchecked() {
@@ -57,14 +66,16 @@ impl Node {
         // until halfway between its own timeout and the longest possible one.
         let longest_timeout = self.options.election_ticks.saturating_mul(2);
         let learner_timeout = self
+            .election
             .timeout_ticks
-            .saturating_add(longest_timeout.saturating_sub(self.timeout_ticks) / 2);
-        if self.elapsed_ticks >= if may_campaign { self.timeout_ticks } else { learner_timeout } {
+            .saturating_add(longest_timeout.saturating_sub(self.election.timeout_ticks) / 2);
+        if self.election.elapsed_ticks
+            >= if may_campaign { self.election.timeout_ticks } else { learner_timeout }
+        {
             self.reset_election_timer();
             self.leader = None;
             if may_campaign {
-                let (pre, transfer) = (true, false);
-                self.campaign(pre, transfer);
+                self.campaign(Campaign::PreVote);
             }
         }
     }
@@ -91,7 +102,8 @@ impl Node {
         let before = |voter: &&NodeId| **voter < self.options.id && can_campaign(**voter);
         let rank = self.members.latest().voters.iter().filter(before).count() as u32;
         let wait_ticks = (1 + rank.saturating_mul(2)).min(self.options.election_ticks);
-        self.timeout_ticks = self.timeout_ticks.min(self.elapsed_ticks.saturating_add(wait_ticks));
+        self.election.timeout_ticks =
+            self.election.timeout_ticks.min(self.election.elapsed_ticks.saturating_add(wait_ticks));
     }
 
     /// Returns whether this node may campaign. A node that is catching up could not lead, and a
@@ -99,28 +111,29 @@ impl Node {
     /// is not known to be committed, because it may have the only log that can win (thesis 4.2.2,
     /// figure 4.6). Its own vote does not count then.
     fn may_campaign(&self) -> bool {
-        !self.catching_up
+        !self.follower.catching_up
             && self.is_storage_trusted()
             && self.is_log_up_to_date(self.log.last())
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
     }
 
     fn is_blocking_election(&self) -> bool {
-        self.rejected_candidates >= REJECTIONS_BEFORE_CAMPAIGN
+        self.election.rejected_candidates >= REJECTIONS_BEFORE_CAMPAIGN
             && self.members.latest().contains(self.options.id)
     }
 
     pub(super) fn on_timeout_now(&mut self) {
         if matches!(self.state, RoleState::Follower) && self.may_campaign() {
             self.reset_election_timer();
-            let (pre, transfer) = (false, true);
-            self.campaign(pre, transfer);
+            self.campaign(Campaign::Transfer);
         }
     }
 
-    /// Requests votes for the next term, or only pre-votes if `pre` is set. `transfer` marks a
-    /// leadership transfer, in which voters respond even if they hear from a leader.
-    fn campaign(&mut self, pre: bool, transfer: bool) {
+    /// Requests votes or pre-votes for the next term.
+    fn campaign(&mut self, kind: Campaign) {
+        let pre = kind == Campaign::PreVote;
+        let transfer = kind == Campaign::Transfer;
+
         let own_id = self.options.id;
         let term = self.hard_state.term.next();
         self.leader = None;
@@ -128,7 +141,7 @@ impl Node {
         let votes = BTreeMap::from([(own_id, true)]);
         self.state = RoleState::Candidate(Candidacy { pre, votes });
         if !pre {
-            self.connected_voters = None;
+            self.election.connected_voters = None;
             self.hard_state = HardState { term, vote: Some(own_id) };
             self.relay.begin_term();
         }
@@ -185,7 +198,8 @@ impl Node {
             // The response carries this node's term, so that a stale candidate learns it.
             self.send(from, Message::VoteResponse { pre, granted: false });
             if pre && last < self.log.last() {
-                self.rejected_candidates = self.rejected_candidates.saturating_add(1);
+                self.election.rejected_candidates =
+                    self.election.rejected_candidates.saturating_add(1);
                 self.announce_candidacy(from);
             }
         }
@@ -209,7 +223,8 @@ impl Node {
 
     fn has_live_leader(&self) -> bool {
         let leads = matches!(self.state, RoleState::Leader(_));
-        leads || (self.leader.is_some() && self.elapsed_ticks < self.options.election_ticks)
+        leads
+            || (self.leader.is_some() && self.election.elapsed_ticks < self.options.election_ticks)
     }
 
     fn grant_vote(&mut self, to: NodeId, term: Term, pre: bool) {
@@ -221,7 +236,7 @@ impl Node {
             return;
         }
         self.hard_state.vote = Some(to);
-        self.connected_voters = None;
+        self.election.connected_voters = None;
         self.reset_election_timer();
         if self.options.bugs.has(Bug::VoteNotSynced) {
             self.out.send.push(envelope);
@@ -260,8 +275,7 @@ impl Node {
         match (has_won, has_lost, candidacy.pre) {
             (true, _, true) => {
                 self.reset_election_timer();
-                let (pre, transfer) = (false, false);
-                self.campaign(pre, transfer);
+                self.campaign(Campaign::Election);
             }
             (true, _, false) if self.writes.durable() == self.hard_state => self.become_leader(),
             (false, true, _) => self.become_follower(self.hard_state.term, None),
@@ -272,7 +286,7 @@ impl Node {
     fn become_leader(&mut self) {
         assert_eq!(self.writes.durable(), self.hard_state, "elected by a vote that is not durable");
         self.leader = Some(self.options.id);
-        (self.elapsed_ticks, self.rejected_candidates) = (0, 0);
+        (self.election.elapsed_ticks, self.election.rejected_candidates) = (0, 0);
         let next = self.log.last().index.next();
         self.state = RoleState::Leader(Box::new(Leader::new(next)));
         self.sync_peers();
@@ -290,7 +304,7 @@ impl Node {
         self.leader = leader;
         self.reset_disk_full_timers();
         if leader.is_some() {
-            self.connected_voters = None;
+            self.election.connected_voters = None;
         }
         self.reset_election_timer();
         if let RoleState::Leader(old_leader) =

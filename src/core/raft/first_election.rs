@@ -24,7 +24,7 @@ impl Node {
         self.schedule_heartbeat(id);
         let own_id = self.options.id;
         let voters = &self.members.latest().voters;
-        let Some(connected) = &mut self.connected_voters else { return };
+        let Some(connected) = &mut self.election.connected_voters else { return };
         if id == own_id || !voters.contains(&id) {
             return;
         }
@@ -35,14 +35,14 @@ impl Node {
     /// Schedules an early campaign if a majority is connected and has no leader yet.
     pub(super) fn maybe_campaign_early(&mut self) {
         let (own_id, voters) = (self.options.id, &self.members.latest().voters);
-        let Some(connected) = &self.connected_voters else { return };
+        let Some(connected) = &self.election.connected_voters else { return };
         if quorum::has_quorum(voters, |voter| voter == own_id || connected.contains(&voter)) {
             self.schedule_campaign(None);
         }
     }
 
     pub(super) fn peer_disconnected(&mut self, id: NodeId) {
-        if let Some(connected) = &mut self.connected_voters {
+        if let Some(connected) = &mut self.election.connected_voters {
             connected.remove(&id);
         }
     }

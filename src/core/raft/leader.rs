@@ -14,9 +14,8 @@ use std::collections::BTreeMap;
 
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload};
 
-use super::disk_space::DISK_FULL_INDEX;
-use super::node::{INDEX_MAX, RoleState};
-use super::progress::Progress;
+use super::node::RoleState;
+use super::progress::{Progress, ProgressState};
 use super::proposals::SeenProposals;
 use super::reads::ReadQueue;
 use super::relay::RelayTree;
@@ -58,7 +57,7 @@ impl Node {
             // Nothing was appended, and there will soon be another leader to ask.
             return Err(RejectReason::LeaderChanged);
         }
-        if let Some(reason) = self.reject_reason {
+        if let Some(reason) = self.space.reject_reason {
             // If another voter can take over, return a retryable error.
             let has_successor = self.successor_with_space().is_some();
             return Err(if has_successor { RejectReason::TooManyRequests } else { reason });
@@ -91,8 +90,8 @@ impl Node {
     }
 
     pub(super) fn tick_leader(&mut self) {
-        if self.elapsed_ticks >= self.options.election_ticks {
-            self.elapsed_ticks = 0;
+        if self.election.elapsed_ticks >= self.options.election_ticks {
+            self.election.elapsed_ticks = 0;
             if !self.check_quorum() {
                 self.become_follower(self.hard_state.term, None);
                 return;
@@ -126,7 +125,7 @@ impl Node {
             |id| id == own_id || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
         let has_quorum = quorum::has_quorum(&self.members.latest().voters, is_active);
         for peer in leader.peers.values_mut() {
-            peer.has_space &= peer.is_active;
+            peer.space.is_available &= peer.is_active;
             peer.is_active = false;
         }
         has_quorum
@@ -142,8 +141,9 @@ impl Node {
     /// count.
     ///
     /// Responses cause most of an idle leader's wake-ups. So an idle voter that has answered the
-    /// previous round gets round 0, which needs no response. It must answer all later rounds until
-    /// a response arrives. This still leaves at least five responses for each quorum check.
+    /// previous round gets a `CommitUpdate`, which needs no response. It must answer all later
+    /// rounds until a response arrives. This still leaves at least five responses for each quorum
+    /// check.
     fn start_round(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.heartbeat_elapsed_ticks = 0;
@@ -153,13 +153,14 @@ impl Node {
             leader.age_ticks > election_ticks && election_ticks / heartbeat_ticks >= 10;
         let may_skip = is_settled && leader.reads.len() == 0;
         let is_idle = |peer: &Progress| {
-            peer.round + 1 == round && peer.has_space && peer.is_up_to_date(&self.log)
+            peer.round + 1 == round && peer.space.is_available && peer.is_up_to_date(&self.log)
         };
         let voters = &self.members.latest().voters;
         let others = leader.peers.iter_mut().filter(|(id, _)| voters.contains(id));
         let heartbeats: Vec<(NodeId, Message)> = others
             .map(|(id, peer)| {
-                (*id, peer.heartbeat(&self.log, if may_skip && is_idle(peer) { 0 } else { round }))
+                let needs_response = !(may_skip && is_idle(peer));
+                (*id, peer.heartbeat(&self.log, needs_response.then_some(round)))
             })
             .collect();
         heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
@@ -172,12 +173,12 @@ impl Node {
         let (interval, idle_interval) =
             (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
         let RoleState::Leader(leader) = &mut self.state else { return };
-        let round = leader.reads.round();
+        let round = leader.reads.latest_round();
         let voters = &self.members.latest().voters;
         let mut heartbeats = Vec::new();
         for (id, peer) in leader.peers.iter_mut().filter(|(id, _)| !voters.contains(id)) {
             peer.heartbeat_elapsed = peer.heartbeat_elapsed.saturating_add(1);
-            let is_idle = peer.is_paused || peer.is_up_to_date(&self.log);
+            let is_idle = peer.space.is_paused || peer.is_up_to_date(&self.log);
             if peer.heartbeat_elapsed >= if is_idle { idle_interval } else { interval } {
                 peer.heartbeat_elapsed = 0;
                 heartbeats.push((*id, peer.heartbeat(&self.log, round)));
@@ -208,15 +209,14 @@ impl Node {
                 messages.push((*id, append));
             }
             if peer.needs_commit_update(&self.log) {
-                // Round 0 only announces the commit index, and is not answered.
-                messages.push((*id, peer.heartbeat(&self.log, 0)));
+                messages.push((*id, peer.heartbeat(&self.log, None)));
             }
         }
         messages.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
     /// Records that a peer has responded, and returns its progress.
-    fn mark_active(&mut self, id: NodeId) -> Option<&mut Progress> {
+    pub(super) fn mark_active(&mut self, id: NodeId) -> Option<&mut Progress> {
         let peer = self.state.peer_mut(id)?;
         peer.mark_active();
         Some(peer)
@@ -235,9 +235,7 @@ impl Node {
         }
     }
 
-    /// Handles a rejected Append. Two values of `prev` are reports instead: `DISK_FULL_INDEX` means
-    /// that the peer's disk is nearly full, and `INDEX_MAX` that its storage was rolled back (it
-    /// lost synced data). With `catching_up`, the peer asks for a copy of the store.
+    /// Handles a rejected Append. With `catching_up`, the peer asks for a copy of the store.
     pub(super) fn on_append_rejected(
         &mut self,
         from: NodeId,
@@ -245,19 +243,35 @@ impl Node {
         hint: EntryId,
         catching_up: bool,
     ) {
-        if prev == DISK_FULL_INDEX && !catching_up {
-            let has_space = false;
-            return self.on_disk_space_report(from, has_space);
-        }
         let Some(peer) = self.state.peer_mut(from) else { return };
         peer.mark_active();
-        peer.is_rolled_back |= prev == INDEX_MAX;
+
         if !catching_up {
             let lost = peer.on_rejected(prev, hint, &self.log);
             self.report_lost_entries(from, lost);
         } else if peer.is_current_rejection(prev) {
             peer.enter_catch_up();
             self.out.catch_up.push(from);
+        }
+    }
+
+    /// Handles a peer's report that its storage has lost synced data. With `catching_up`, the peer
+    /// asks for a copy of the store.
+    pub(super) fn on_rollback_report(&mut self, from: NodeId, catching_up: bool) {
+        let Some(peer) = self.mark_active(from) else { return };
+        peer.is_rolled_back = true;
+
+        if !catching_up {
+            peer.probe_if_replicating();
+        } else if peer.stage == ProgressState::Replicate {
+            peer.enter_catch_up();
+            self.out.catch_up.push(from);
+        }
+    }
+
+    pub(super) fn on_probe_request(&mut self, from: NodeId) {
+        if let Some(peer) = self.mark_active(from) {
+            peer.probe_if_replicating();
         }
     }
 
@@ -272,12 +286,12 @@ impl Node {
     /// quorum.
     pub(super) fn on_heartbeat_ack(&mut self, from: NodeId, round: u64, has_space: bool) {
         let RoleState::Leader(leader) = &self.state else { return };
-        let started = leader.reads.round();
+        let is_started = leader.reads.has_started(round);
         if let Some(peer) = self.mark_active(from)
-            && (1..=started).contains(&round)
+            && is_started
         {
             peer.is_rolled_back = false;
-            peer.has_space = has_space;
+            peer.space.is_available = has_space;
             peer.round = peer.round.max(round);
             peer.on_heartbeat_ack();
             if has_space {

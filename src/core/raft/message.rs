@@ -1,15 +1,11 @@
-//! The messages between nodes. They are encoded with postcard, so the order of fields and variants
-//! is part of the wire format. Add new ones at the end, and never reorder or reuse them.
+//! The messages between nodes. `codec` defines their wire format.
 
-use std::fmt;
-
-use serde::de::{Error as _, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId, ProposalId, Term, limits,
+    Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId, ProposalId, Term,
 };
 
-/// A message with its addresses.
+/// A message with its addresses. The order of the fields is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     pub from: NodeId,
@@ -20,7 +16,7 @@ pub struct Envelope {
     pub message: Message,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// With `pre`, asks whether the receiver would vote for the sender, without changing any term
     /// (Raft thesis 9.6). With `transfer`, the leader asked for this election, so voters do not
@@ -38,7 +34,6 @@ pub enum Message {
     /// commit index.
     Append {
         prev: EntryId,
-        #[serde(deserialize_with = "bounded_entries")]
         entries: Vec<Entry>,
         commit: Index,
     },
@@ -49,24 +44,42 @@ pub enum Message {
     /// The Append after `prev` does not match. `hint` is the last entry up to `prev` that may
     /// match.
     ///
-    /// With `catching_up`, the sender cannot use Appends until it has received the store. With
-    /// `prev` 0 and without `catching_up`, the message means that the sender's disk is nearly full
-    /// (see `disk_space`).
+    /// With `catching_up`, the sender cannot use Appends until it has received the store.
     AppendRejected {
         prev: Index,
         hint: EntryId,
         catching_up: bool,
     },
-    /// `commit` never exceeds what the receiver has acknowledged, possibly before a restart. Round
-    /// 0 only carries the commit index and needs no response.
+    /// The sender's disk is nearly full (see `disk_space`).
+    DiskFull,
+    /// The sender's storage was rolled back, and its log ends at `last` (see `rollback`). It needs
+    /// Appends or, with `catching_up`, a copy of the store.
+    RolledBack {
+        last: EntryId,
+        catching_up: bool,
+    },
+    /// Asks the leader to compare logs. The sender's log ends at `last`.
+    ProbeRequest {
+        last: EntryId,
+    },
+    /// `commit` never exceeds what the receiver has acknowledged, possibly before a restart. Rounds
+    /// are numbered from 1.
     Heartbeat {
         commit: Index,
         round: u64,
     },
-    /// Round 0 acknowledges nothing. It shows a stale leader the newer term. `has_room` means that
-    /// the sender would accept proposals if it were the leader.
+    /// Like `Heartbeat`, but belongs to no round and needs no response.
+    CommitUpdate {
+        commit: Index,
+    },
+    /// `has_room` means that the sender would accept proposals if it were the leader.
     HeartbeatAck {
         round: u64,
+        has_room: bool,
+    },
+    /// Like `HeartbeatAck`, but acknowledges nothing. It shows that the sender is running, and
+    /// tells a stale leader the newer term.
+    Alive {
         has_room: bool,
     },
     /// A proposal that a follower forwards to the leader. A request is forwarded at most once.
@@ -100,7 +113,7 @@ pub enum Message {
 }
 
 /// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a
-/// fixed-size wire form of the errors that Raft can cause.
+/// fixed-size wire form of the errors that Raft can cause, so add new variants at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RejectReason {
     TooManyRequests,
@@ -122,35 +135,6 @@ pub enum RejectReason {
     TooManyLearners,
 }
 
-/// Deserializes a list of entries, and fails as soon as it exceeds `APPEND_ENTRIES_MAX`. An entry
-/// can be as small as three bytes on the wire, but takes far more memory.
-pub(super) fn bounded_entries<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Vec<Entry>, D::Error> {
-    struct Entries;
-
-    impl<'de> Visitor<'de> for Entries {
-        type Value = Vec<Entry>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "at most {} entries", limits::APPEND_ENTRIES_MAX)
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Vec<Entry>, A::Error> {
-            let mut entries = Vec::new();
-            while let Some(entry) = seq.next_element()? {
-                if entries.len() == limits::APPEND_ENTRIES_MAX {
-                    return Err(A::Error::custom("too many entries"));
-                }
-                entries.push(entry);
-            }
-            Ok(entries)
-        }
-    }
-
-    deserializer.deserialize_seq(Entries)
-}
-
 impl From<RejectReason> for Error {
     fn from(reason: RejectReason) -> Error {
         match reason {
@@ -170,29 +154,5 @@ impl From<RejectReason> for Error {
             RejectReason::PeerUrlExists => Error::PeerUrlExists,
             RejectReason::TooManyLearners => Error::TooManyLearners,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use solder_base::types::Payload;
-
-    use super::*;
-
-    #[test]
-    fn an_append_with_too_many_entries_is_refused() {
-        let entry = Entry { id: EntryId::new(1, 1), payload: Payload::Empty };
-        let append = |count| Message::Append {
-            prev: EntryId::default(),
-            entries: vec![entry.clone(); count],
-            commit: Index(0),
-        };
-        let read = |message: &Message| {
-            let bytes = postcard::to_stdvec(message).expect("writing to a Vec cannot fail");
-            postcard::from_bytes::<Message>(&bytes)
-        };
-        let most = append(limits::APPEND_ENTRIES_MAX);
-        assert_eq!(read(&most), Ok(most));
-        assert!(read(&append(limits::APPEND_ENTRIES_MAX + 1)).is_err());
     }
 }

@@ -9,7 +9,8 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `node` | the node's state, inputs and accessors |
+//! | `node`, `status` | the node's state and inputs; its accessors |
+//! | `requests` | client requests, and forwarding them to the leader |
 //! | `election`, `first_election` | pre-votes and votes; a faster first election after startup |
 //! | `leader`, `progress`, `quorum` | the leader's side of replication; per-peer flow control; quorum checks |
 //! | `replication` | the follower's side of replication |
@@ -21,6 +22,7 @@
 //! | `disk_space` | members with a full disk |
 //! | `relay` | learners that receive entries from a member other than the leader |
 //! | `outbox`, `ready`, `message`, `options` | the node's output, messages and configuration |
+//! | `codec` | the wire format of messages |
 //!
 //! These invariants hold even if messages are lost, duplicated, delayed or reordered, and members
 //! crash:
@@ -36,6 +38,7 @@
 //! commands in the log are opaque bytes.
 
 mod catch_up;
+mod codec;
 mod disk_space;
 mod election;
 mod first_election;
@@ -54,14 +57,17 @@ mod reads;
 mod ready;
 mod relay;
 mod replication;
+mod requests;
 mod rollback;
+mod status;
 mod transfer;
 mod writes;
 
 pub use message::{Envelope, Message, RejectReason};
-pub use node::{Node, PeerStatus, Role, Status};
+pub use node::Node;
 pub use options::{InitialState, Options};
 pub use progress::ProgressState;
 pub use ready::{Notice, Persist, ReadReady, Ready, Rejection, WriteTicket};
 pub use relay::{RelayMessage, RelayRequest, ReplicationStatus};
 pub use rollback::PeerMemory;
+pub use status::{PeerStatus, Role, Status};

@@ -36,7 +36,7 @@ impl Node {
     }
 
     fn can_apply(&self) -> bool {
-        !self.catching_up && self.log.has_unapplied(self.options.apply_bytes_max)
+        !self.follower.catching_up && self.log.has_unapplied(self.options.apply_bytes_max)
     }
 
     fn has_messages(&self) -> bool {

@@ -48,10 +48,7 @@ pub(super) struct Progress {
     pub(super) is_active: bool,
     /// Ticks since the peer was heard from. `None`: this leader never heard from it.
     pub(super) silent_ticks: Option<u32>,
-    /// The peer last reported that it would accept proposals. `has_space_ticks` counts how long
-    /// that has been true.
-    pub(super) has_space: bool,
-    pub(super) has_space_ticks: u32,
+    pub(super) space: PeerSpace,
     /// The latest round of heartbeats that the peer answered.
     pub(super) round: u64,
     /// Set during a catch-up. Entries after this index stay in memory until the peer has
@@ -59,15 +56,7 @@ pub(super) struct Progress {
     pub(super) pinned: Option<Index>,
     /// For learners: ticks since the last regular heartbeat.
     pub(super) heartbeat_elapsed: u32,
-    /// Unacknowledged Appends of this stage: the last index of each, and its bytes.
-    in_flight: VecDeque<(Index, u64)>,
-    in_flight_bytes: u64,
-    /// Probe: an Append is in flight.
-    probe_in_flight: bool,
-    /// Probe: an acknowledgement up to here or further answers the last Append.
-    probed: Index,
-    /// Send an Append even if there are no new entries or the window is full.
-    append_due: bool,
+    flow: FlowControl,
     /// The peer acknowledged something since its last answer to a heartbeat.
     has_advanced: bool,
     /// The highest commit index that the peer was sent.
@@ -81,6 +70,29 @@ pub(super) struct Progress {
     /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see
     /// `rollback`).
     pub(super) is_rolled_back: bool,
+}
+
+/// The Appends that are in flight. It is reset whenever a stage begins.
+#[derive(Debug, Default)]
+struct FlowControl {
+    /// Unacknowledged Appends of this stage: the last index of each, and its bytes.
+    in_flight: VecDeque<(Index, u64)>,
+    in_flight_bytes: u64,
+    /// Probe: an Append is in flight.
+    probe_in_flight: bool,
+    /// Probe: an acknowledgement up to here or further answers the last Append.
+    probed: Index,
+    /// Send an Append even if there are no new entries or the window is full.
+    append_due: bool,
+}
+
+/// What the peer has reported about its free space.
+#[derive(Debug, Default)]
+pub(super) struct PeerSpace {
+    /// The peer last reported that it would accept proposals. `available_ticks` counts how long
+    /// that has been true.
+    pub(super) is_available: bool,
+    pub(super) available_ticks: u32,
     /// The peer's disk is nearly full. If `is_paused` is also set, the leader sends it no entries
     /// (see `disk_space`).
     pub(super) is_disk_full: bool,
@@ -93,7 +105,7 @@ impl Progress {
         Progress {
             stage: ProgressState::Probe,
             next,
-            probed: next,
+            flow: FlowControl { probed: next, ..FlowControl::default() },
             is_active: true,
             ..Progress::default()
         }
@@ -112,11 +124,18 @@ impl Progress {
     fn enter(&mut self, stage: ProgressState, next: Index) {
         self.stage = stage;
         self.next = next;
-        self.in_flight.clear();
-        self.in_flight_bytes = 0;
-        self.probe_in_flight = false;
-        self.probed = next;
-        self.append_due = false;
+        self.flow.in_flight.clear();
+        self.flow.in_flight_bytes = 0;
+        self.flow.probe_in_flight = false;
+        self.flow.probed = next;
+        self.flow.append_due = false;
+    }
+
+    /// Stops pipelining and compares logs again. The other stages compare them anyway.
+    pub(super) fn probe_if_replicating(&mut self) {
+        if self.stage == ProgressState::Replicate {
+            self.enter(ProgressState::Probe, self.matched.next());
+        }
     }
 
     /// Probes the peer after it has connected. It may have restarted on storage that was rolled
@@ -133,7 +152,7 @@ impl Progress {
     /// copy of the store, so it qualifies for as long as it can continue from the log, even after a
     /// reconnect or a short silence.
     pub(super) fn needs_log(&self, log: &RaftLog, ticks: u32) -> bool {
-        if self.is_disk_full {
+        if self.space.is_disk_full {
             return self.stage != ProgressState::CatchUp && self.next > log.before().index;
         }
         self.stage == ProgressState::Replicate
@@ -141,7 +160,9 @@ impl Progress {
     }
 
     pub(super) fn needs_catch_up(&self, log: &RaftLog) -> bool {
-        self.stage != ProgressState::CatchUp && !self.is_paused && self.next <= log.before().index
+        self.stage != ProgressState::CatchUp
+            && !self.space.is_paused
+            && self.next <= log.before().index
     }
 
     pub(super) fn enter_catch_up(&mut self) {
@@ -168,20 +189,21 @@ impl Progress {
             ProgressState::CatchUp => false,
             // A paused peer only gets empty probes, which tell it which of its entries are
             // committed.
-            _ if self.is_paused => {
+            _ if self.space.is_paused => {
                 self.stage == ProgressState::Probe
-                    && !self.probe_in_flight
+                    && !self.flow.probe_in_flight
                     && self.next > log.before().index
             }
-            ProgressState::Probe => !self.probe_in_flight,
+            ProgressState::Probe => !self.flow.probe_in_flight,
             ProgressState::Replicate => {
-                self.append_due || (self.has_window(window_bytes) && self.next <= log.last().index)
+                self.flow.append_due
+                    || (self.has_window(window_bytes) && self.next <= log.last().index)
             }
         }
     }
 
     fn has_window(&self, window_bytes: u64) -> bool {
-        self.in_flight.is_empty() || self.in_flight_bytes < window_bytes
+        self.flow.in_flight.is_empty() || self.flow.in_flight_bytes < window_bytes
     }
 
     /// The next Append, if one may be sent. The entry before `next` must be in memory.
@@ -193,21 +215,21 @@ impl Progress {
             return None;
         }
         let prev = EntryId { index: self.next.prev(), term: log.term_at(self.next.prev())? };
-        let may_send = !self.is_paused
+        let may_send = !self.space.is_paused
             && (self.stage == ProgressState::Probe || self.has_window(options.window_bytes));
         let entries =
             if may_send { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
         let last = entries.last().map_or(prev.index, |entry| entry.id.index);
         if self.stage == ProgressState::Probe {
-            self.probe_in_flight = true;
-            self.probed = if entries.is_empty() { prev.index } else { self.next };
+            self.flow.probe_in_flight = true;
+            self.flow.probed = if entries.is_empty() { prev.index } else { self.next };
         } else if last > prev.index {
             let bytes = log.bytes_between(prev.index, last);
-            self.in_flight.push_back((last, bytes));
-            self.in_flight_bytes += bytes;
+            self.flow.in_flight.push_back((last, bytes));
+            self.flow.in_flight_bytes += bytes;
             self.next = last.next();
         }
-        self.append_due = false;
+        self.flow.append_due = false;
         self.sent_commit = self.sent_commit.max(log.commit().min(last));
         Some(Message::Append { prev, entries, commit: log.commit() })
     }
@@ -222,10 +244,15 @@ impl Progress {
         self.stage == ProgressState::Replicate && self.sent_commit < self.safe_commit(log)
     }
 
-    pub(super) fn heartbeat(&mut self, log: &RaftLog, round: u64) -> Message {
+    /// Returns a `Heartbeat` of `round`, or a `CommitUpdate` if there is no round to answer.
+    pub(super) fn heartbeat(&mut self, log: &RaftLog, round: Option<u64>) -> Message {
         let commit = self.safe_commit(log);
         self.sent_commit = self.sent_commit.max(commit);
-        Message::Heartbeat { commit, round }
+
+        match round {
+            Some(round) => Message::Heartbeat { commit, round },
+            None => Message::CommitUpdate { commit },
+        }
     }
 
     /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had
@@ -249,14 +276,14 @@ impl Progress {
         self.matched = matched;
         match self.stage {
             ProgressState::CatchUp => return lost,
-            ProgressState::Probe if matched < self.probed => {}
+            ProgressState::Probe if matched < self.flow.probed => {}
             ProgressState::Probe => self.enter(ProgressState::Replicate, matched.next()),
             ProgressState::Replicate => {
                 self.next = self.next.max(matched.next());
                 while let Some((_, bytes)) =
-                    pop_front_if(&mut self.in_flight, |(last, _)| *last <= matched)
+                    pop_front_if(&mut self.flow.in_flight, |(last, _)| *last <= matched)
                 {
-                    self.in_flight_bytes -= bytes;
+                    self.flow.in_flight_bytes -= bytes;
                 }
             }
         }
@@ -343,8 +370,8 @@ impl Progress {
     /// none was acknowledged since the previous heartbeat, one may be lost, so the leader sends
     /// another to find out.
     pub(super) fn on_heartbeat_ack(&mut self) {
-        self.probe_in_flight = false;
-        self.append_due |= self.stage == ProgressState::Replicate
+        self.flow.probe_in_flight = false;
+        self.flow.append_due |= self.stage == ProgressState::Replicate
             && !self.has_advanced
             && self.matched < self.next.prev();
         self.has_advanced = false;

@@ -54,8 +54,13 @@ impl ReadQueue {
         !self.waiting.is_empty() && !self.is_round_in_flight()
     }
 
-    pub(super) fn round(&self) -> u64 {
-        self.round
+    /// The last round that was started, if any.
+    pub(super) fn latest_round(&self) -> Option<u64> {
+        (self.round > 0).then_some(self.round)
+    }
+
+    pub(super) fn has_started(&self, round: u64) -> bool {
+        (1..=self.round).contains(&round)
     }
 
     pub(super) fn start_round(&mut self) -> u64 {
@@ -142,7 +147,7 @@ impl Node {
         if id.origin != self.options.id || self.on_confirmation(id, Some(index)) {
             return;
         }
-        if self.catching_up {
+        if self.follower.catching_up {
             let is_certain = true;
             self.reject(self.options.id, id, RejectReason::NoLeader, is_certain);
         } else {

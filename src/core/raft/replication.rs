@@ -27,11 +27,11 @@ impl Node {
     /// Accepts `from` as the leader of the current term and resets the election timer. Returns
     /// false if the term already has another leader. The caller then ignores the message.
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
-        self.rejected_candidates = 0;
+        self.election.rejected_candidates = 0;
         match (&self.state, self.leader) {
             (RoleState::Leader(_), _) => return false,
             (RoleState::Follower, Some(leader)) if leader != from => return false,
-            (RoleState::Follower, Some(_)) => self.elapsed_ticks = 0,
+            (RoleState::Follower, Some(_)) => self.election.elapsed_ticks = 0,
             (RoleState::Follower, None) | (RoleState::Candidate(_), _) => {
                 self.become_follower(self.hard_state.term, Some(from));
             }
@@ -41,8 +41,8 @@ impl Node {
     }
 
     /// Commits up to `commit` if this log is known to match that far. Otherwise a healthy member
-    /// asks the leader to compare logs. Round 0 only announces a commit index and gets no response.
-    pub(super) fn on_heartbeat(&mut self, from: NodeId, commit: Index, round: u64) {
+    /// asks the leader to compare logs. A `CommitUpdate` has no `round`, and gets no response.
+    pub(super) fn on_heartbeat(&mut self, from: NodeId, commit: Index, round: Option<u64>) {
         if !self.accept_leader(from) || !self.may_follow(from) {
             return;
         }
@@ -53,12 +53,13 @@ impl Node {
         if is_matched {
             self.commit_to(commit);
         }
-        if round > 0 {
-            self.ack_heartbeat(from, round);
+        if let Some(round) = round {
+            self.send(from, Message::HeartbeatAck { round, has_room: self.space.is_available() });
             self.report_if_disk_full(from);
             self.request_appends(from);
-            if !is_matched && self.is_storage_trusted() && !self.catching_up {
-                self.request_probe(from);
+            if !is_matched && self.is_storage_trusted() && !self.follower.catching_up {
+                // An idle leader sends no Append to a member that it believes is up to date.
+                self.send(from, Message::ProbeRequest { last: self.log.last() });
             }
         }
     }
@@ -71,24 +72,15 @@ impl Node {
         if last.term == term {
             return last.index;
         }
-        let (matched_term, index) = self.matched;
+        let (matched_term, index) = self.follower.matched;
         // A faulty leader may have replaced matched entries with fewer ones.
         self.log.commit().max(if matched_term == term { index.min(last.index) } else { Index(0) })
     }
 
     /// Records that the log equals the current leader's up to `index`.
     pub(super) fn record_match(&mut self, index: Index) {
-        self.matched = self.matched.max((self.hard_state.term, index));
+        self.follower.matched = self.follower.matched.max((self.hard_state.term, index));
         self.maybe_finish_recovery();
-    }
-
-    /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes
-    /// is up to date, but leaders of all versions send one after a rejection beyond the end of
-    /// their log.
-    fn request_probe(&mut self, leader: NodeId) {
-        // `INDEX_MAX` itself would report rolled-back storage, of which there is no proof.
-        let (prev, hint) = (INDEX_MAX.prev(), self.log.last());
-        self.send(leader, Message::AppendRejected { prev, hint, catching_up: false });
     }
 
     /// Handles an Append in these steps:
@@ -113,8 +105,8 @@ impl Node {
             return;
         }
         self.record_append();
-        self.leader_commit = self.leader_commit.max(commit.min(INDEX_MAX));
-        if self.catching_up {
+        self.follower.leader_commit = self.follower.leader_commit.max(commit.min(INDEX_MAX));
+        if self.follower.catching_up {
             let needs_store = true;
             self.reject_append(from, prev, needs_store);
             return;

@@ -76,10 +76,13 @@ impl Node {
     pub(super) fn tick_no_space_transfer(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         for peer in leader.peers.values_mut() {
-            peer.has_space_ticks =
-                if peer.has_space { peer.has_space_ticks.saturating_add(1) } else { 0 };
+            peer.space.available_ticks = if peer.space.is_available {
+                peer.space.available_ticks.saturating_add(1)
+            } else {
+                0
+            };
         }
-        let is_full = self.reject_reason.is_some() || self.disk_full.is_some();
+        let is_full = self.space.reject_reason.is_some() || self.space.disk_full.is_some();
         leader.no_space_ticks = if is_full { leader.no_space_ticks.saturating_add(1) } else { 0 };
         if leader.no_space_ticks >= self.options.election_ticks && leader.transfer.is_none() {
             leader.no_space_ticks = 0;
@@ -98,7 +101,7 @@ impl Node {
         let RoleState::Leader(leader) = &self.state else { return None };
         let has_space = |peer: &Progress| {
             peer.stage == ProgressState::Replicate
-                && peer.has_space_ticks >= self.options.election_ticks
+                && peer.space.available_ticks >= self.options.election_ticks
         };
         let voters = &self.members.latest().voters;
         if !quorum::has_quorum(voters, |id| leader.peers.get(&id).is_some_and(has_space)) {

@@ -60,8 +60,7 @@ pub struct Replica {
     /// The leader after the previous event, to detect a leader change.
     last_leader: Option<NodeId>,
     reads: ReadBatcher,
-    /// An unanswered read is sent to the leader again after this time.
-    read_retry_ticks: u64,
+    limits: Limits,
     sender: TransferSender,
     receiver: TransferReceiver,
     /// Messages that may be sent only once the log has synced their ticket, in the order of the
@@ -70,13 +69,26 @@ pub struct Replica {
     /// The ticket of the last write that was handed out.
     last_ticket: WriteTicket,
     marks: CommitMarks,
-    mark_idle_ticks: u64,
-    requests_max: usize,
     now_tick: u64,
     /// The term of the last entry that was applied since the start.
     term_applied: Term,
-    wal_has_space: bool,
-    store_has_space: bool,
+    free_space: FreeSpace,
+}
+
+/// The limits from `Options` that the replica enforces itself.
+#[derive(Debug)]
+struct Limits {
+    /// An unanswered read is sent to the leader again after this time.
+    read_retry_ticks: u64,
+    mark_idle_ticks: u64,
+    requests_max: usize,
+}
+
+/// Where there is space for new entries.
+#[derive(Clone, Copy, Debug)]
+struct FreeSpace {
+    in_wal: bool,
+    in_store: bool,
 }
 
 impl Replica {
@@ -95,18 +107,19 @@ impl Replica {
             pending_proposals: PendingProposals::new(PENDING_PROPOSALS_BYTES_MAX),
             last_leader: None,
             reads: ReadBatcher::default(),
-            read_retry_ticks,
+            limits: Limits {
+                read_retry_ticks,
+                mark_idle_ticks,
+                requests_max: options.requests_max,
+            },
             sender,
             receiver,
             unsynced_messages: VecDeque::new(),
             last_ticket: WriteTicket(0),
             marks,
-            mark_idle_ticks,
-            requests_max: options.requests_max,
             now_tick: 0,
             term_applied: Term(0),
-            wal_has_space: true,
-            store_has_space: true,
+            free_space: FreeSpace { in_wal: true, in_store: true },
             node,
         }
     }
@@ -117,8 +130,8 @@ impl Replica {
         self.node.set_relay_check_ticks(options.raft.relay_check_ticks);
         self.requests.set_timeout(options.request_timeout_ticks, self.now_tick);
         self.sender.set_timeouts(options);
-        self.read_retry_ticks = options.raft.election_ticks.into();
-        self.mark_idle_ticks = options.mark_idle_ticks;
+        self.limits.read_retry_ticks = options.raft.election_ticks.into();
+        self.limits.mark_idle_ticks = options.mark_idle_ticks;
     }
 
     /// Must be called before any event: returns the entries to apply that were committed before the
@@ -160,8 +173,10 @@ impl Replica {
     /// may deliver these ticks late, but must deliver those that are due before any other event.
     /// The simulator checks this promise.
     pub fn idle_ticks(&self) -> u32 {
-        let until_mark =
-            self.marks.due_tick(&self.node, self.mark_idle_ticks).saturating_sub(self.now_tick + 1);
+        let until_mark = self
+            .marks
+            .due_tick(&self.node, self.limits.mark_idle_ticks)
+            .saturating_sub(self.now_tick + 1);
         let is_idle = self.requests.len() == 0 && self.reads.is_idle();
         if is_idle { until_mark.min(self.node.idle_ticks().into()) as u32 } else { 0 }
     }
@@ -195,8 +210,10 @@ impl Replica {
             Event::Read { request } => self.read(request, effects),
             Event::TransferLeader { request, to } => self.transfer_leader(request, to, effects),
             Event::Persisted(ticket) => self.on_persisted(ticket, effects),
-            Event::WalSpace(has_space) => self.set_has_space(has_space, self.store_has_space),
-            Event::StoreSpace(has_space) => self.set_has_space(self.wal_has_space, has_space),
+            Event::WalSpace(in_wal) => self.set_free_space(FreeSpace { in_wal, ..self.free_space }),
+            Event::StoreSpace(in_store) => {
+                self.set_free_space(FreeSpace { in_store, ..self.free_space })
+            }
             Event::DiskSpace(has_space) => self.node.set_has_space(has_space),
             Event::Corrupt(is_corrupt) => self.node.set_corrupt(is_corrupt),
             Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),
@@ -241,7 +258,7 @@ impl Replica {
         self.reads.tick();
         self.retry_reads();
         self.sender.tick(&mut self.node, effects);
-        let mark = self.marks.due(&self.node, self.now_tick, self.mark_idle_ticks);
+        let mark = self.marks.due(&self.node, self.now_tick, self.limits.mark_idle_ticks);
         effects.extend(mark.map(|committed| self.append_mark(committed)));
     }
 
@@ -324,7 +341,7 @@ impl Replica {
     }
 
     fn retry_reads(&mut self) {
-        if let Some(id) = self.reads.retry_due(self.node.leader(), self.read_retry_ticks) {
+        if let Some(id) = self.reads.retry_due(self.node.leader(), self.limits.read_retry_ticks) {
             self.node.read_index(id);
         }
     }
@@ -371,7 +388,7 @@ impl Replica {
         kind: RequestKind,
         effects: &mut Vec<Effect>,
     ) -> Option<ProposalId> {
-        if self.requests.len() >= self.requests_max {
+        if self.requests.len() >= self.limits.requests_max {
             effects.push(Effect::Respond {
                 request,
                 answer: RequestResult::Refused(Error::TooManyRequests),
@@ -394,12 +411,13 @@ impl Replica {
 
     /// Tells Raft why a leader must reject proposals, if at all. A full WAL takes precedence over a
     /// full store.
-    fn set_has_space(&mut self, wal_has_space: bool, store_has_space: bool) {
-        (self.wal_has_space, self.store_has_space) = (wal_has_space, store_has_space);
-        let reason = match (wal_has_space, store_has_space) {
-            (true, true) => None,
-            (false, _) => Some(RejectReason::NoSpace),
-            (true, false) => Some(RejectReason::TooManyRequests),
+    fn set_free_space(&mut self, free_space: FreeSpace) {
+        self.free_space = free_space;
+
+        let reason = match free_space {
+            FreeSpace { in_wal: false, .. } => Some(RejectReason::NoSpace),
+            FreeSpace { in_store: false, .. } => Some(RejectReason::TooManyRequests),
+            _ => None,
         };
         self.node.set_reject_reason(reason);
     }

@@ -75,8 +75,9 @@ pub enum Event {
     Transfer(TransferDone),
 }
 
-/// The messages between members.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The messages between members. `codec` defines their wire format. The replica handles `Raft` and
+/// `Transfer`, and its caller handles the others.
+#[derive(Clone, Debug)]
 pub enum PeerMessage {
     Raft(raft::Envelope),
     Transfer {
@@ -85,8 +86,7 @@ pub enum PeerMessage {
         session: TransferSession,
         message: TransferMessage,
     },
-    /// The replica's caller handles `Request`, `Response` and `Digest`. The requester chooses
-    /// `number`.
+    /// The requester chooses `number`, which is at least `REQUEST_NUMBER_MIN`.
     Request {
         from: NodeId,
         to: NodeId,
@@ -98,6 +98,19 @@ pub enum PeerMessage {
         to: NodeId,
         number: u64,
         response: PeerResponse,
+    },
+    /// To the leader: the members that the sender cannot reach, each with a non-empty reason.
+    LinkReport {
+        from: NodeId,
+        to: NodeId,
+        broken: Vec<(NodeId, String)>,
+    },
+    /// From the leader: one or more members that the receiver must try to reach, because they may
+    /// soon vote together.
+    LinkTest {
+        from: NodeId,
+        to: NodeId,
+        peers: Vec<NodeId>,
     },
     /// A checksum of a member's state, for comparison.
     Digest {
@@ -129,6 +142,8 @@ impl PeerMessage {
             PeerMessage::Transfer { from, to, .. }
             | PeerMessage::Request { from, to, .. }
             | PeerMessage::Response { from, to, .. }
+            | PeerMessage::LinkReport { from, to, .. }
+            | PeerMessage::LinkTest { from, to, .. }
             | PeerMessage::Digest { from, to, .. } => (*from, *to),
         }
     }

@@ -15,6 +15,7 @@
 //! - `requests`: pending client requests and their deadlines.
 //! - `pending_proposals`, `reads`: proposals that wait for a leader; batches of linearizable reads.
 //! - `peer_request`: requests between members that bypass Raft.
+//! - `codec`: the wire format of the messages between members.
 //! - `catch_up`: sends the leader's store to a member that is too far behind for the log.
 //! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
 //! - `commit_marks`: decides when to write the commit index to the WAL.
@@ -26,6 +27,7 @@
 
 pub mod boot;
 mod catch_up;
+mod codec;
 mod commit_marks;
 mod core;
 mod effect;
@@ -42,4 +44,4 @@ pub use self::event::{
     DigestScope, Event, PeerMessage, RequestId, TransferChunk, TransferDone, TransferMessage,
     TransferSession,
 };
-pub use self::peer_request::{PeerRequest, PeerResponse, UNSOLICITED};
+pub use self::peer_request::{PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};

@@ -3,7 +3,12 @@
 //! caller sends and answers them.
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{LeaseId, NodeId};
+use solder_base::types::LeaseId;
+
+use crate::autopilot::RoleReason;
+
+/// The lowest `number` of a request. The wire format reserves 0 (see `codec`).
+pub const REQUEST_NUMBER_MIN: u64 = 1;
 
 /// A request to another member. Every request is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +45,8 @@ pub enum PeerResponse {
     TimeLeft(Option<(i64, i64)>),
     /// In order of expiry.
     Leases(Vec<LeaseId>),
-    /// In the order of the ids, with a sentence for users about each.
-    Roles(Vec<(NodeId, String)>),
+    /// Ordered by member ID.
+    Roles(Vec<RoleReason>),
     /// Tells whether the asked member has the key now.
     CaKey(bool),
     /// The user, and the auth revision at which the password was checked. `None`: the token is
@@ -52,11 +57,3 @@ pub enum PeerResponse {
     Conditions(String),
     HasRetention(bool),
 }
-
-/// The `number` of an unsolicited `PeerResponse::Roles`. The first 0.1.0 (commit 952b495) ignores
-/// it, like any reply that it is not waiting for. The content depends on the direction:
-///
-/// - To the leader: the members that the sender cannot reach, each with the reason.
-/// - From the leader: the members that the receiver must try to reach, because they may soon vote
-///   together.
-pub const UNSOLICITED: u64 = 0;

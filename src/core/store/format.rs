@@ -149,7 +149,10 @@ pub(super) fn decode_prefix(prefix: &[u8]) -> Result<Bytes, StoreError> {
             (0, &[code, ..]) if usize::from(code) <= ZEROS_MAX => usize::from(code),
             (0, &[code, ..]) if code < 0xff => usize::from(0xff - code),
             (0, _) => {
-                return Err(corrupt(format!("the key \"{}\" in table keys", prefix.escape_ascii())));
+                return Err(corrupt(format!(
+                    "the key \"{}\" in table keys",
+                    prefix.escape_ascii()
+                )));
             }
             _ => {
                 key.push(byte);

@@ -84,8 +84,8 @@ impl Applier<'_> {
     /// Sets the Raft timeouts, and raises the cluster's protocol level. The level never decreases.
     pub(super) fn update_cluster(&mut self, change: &ClusterChange) -> Result<Outcome, ApplyError> {
         self.change_cluster(|row| {
-            if let Some(timeouts) = change.timeouts_ms {
-                (row.heartbeat_ms, row.election_ms) = timeouts;
+            if let Some(timeouts) = change.timeouts {
+                row.timeouts = timeouts;
             }
             row.level = row.level.max(change.level.unwrap_or(0));
         })

@@ -20,8 +20,8 @@ pub enum WalError {
     Full { directory: String, needed_bytes: u64, reason: String },
     /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never
     /// retried.
-    #[error("{verb} {file} failed: {reason}. {}", io_advice(verb))]
-    Io { verb: &'static str, file: String, reason: String },
+    #[error("{operation} {file} failed: {reason}. {}", operation.advice())]
+    Io { operation: DiskOperation, file: String, reason: String },
     /// Data that was already synced is corrupt.
     #[error(
         "the WAL is damaged: {file} at offset {offset}: {what}. In a cluster, remove this member and join \
@@ -54,16 +54,35 @@ pub enum WalError {
     Foreign { file: String, cluster: ClusterId, member: NodeId },
 }
 
-fn io_advice(verb: &str) -> &'static str {
-    match verb {
-        "reading" | "listing" => "Check the file's permissions and the disk",
-        _ => "The state of the data is unknown. Check the disk, then restart Solder",
+/// The disk operation that failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum DiskOperation {
+    #[display("reading")]
+    Read,
+    #[display("listing")]
+    List,
+    #[display("writing")]
+    Write,
+    #[display("syncing")]
+    Sync,
+    #[display("removing")]
+    Remove,
+    #[display("allocating a segment in")]
+    Allocate,
+}
+
+impl DiskOperation {
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Read | Self::List => "Check the file's permissions and the disk",
+            _ => "The state of the data is unknown. Check the disk, then restart Solder",
+        }
     }
 }
 
 impl WalError {
-    pub(super) fn io(verb: &'static str, file: String, error: &io::Error) -> WalError {
-        WalError::Io { verb, file, reason: error.to_string() }
+    pub(super) fn io(operation: DiskOperation, file: String, error: &io::Error) -> WalError {
+        WalError::Io { operation, file, reason: error.to_string() }
     }
 
     /// Converts a write error. A full disk becomes the retryable `Full`, and anything else becomes
@@ -75,7 +94,7 @@ impl WalError {
         error: &io::Error,
     ) -> WalError {
         if !is_full(error) {
-            return WalError::io("writing", disk.file(slot), error);
+            return WalError::io(DiskOperation::Write, disk.file(slot), error);
         }
         let (directory, reason) = (disk.directory(), error.to_string());
         WalError::Full { directory, needed_bytes: bytes as u64, reason }
@@ -86,7 +105,7 @@ impl WalError {
     pub(super) fn into_fatal(self) -> WalError {
         match self {
             WalError::Full { directory, reason, .. } => {
-                WalError::Io { verb: "writing", file: directory, reason }
+                WalError::Io { operation: DiskOperation::Write, file: directory, reason }
             }
             error => error,
         }

@@ -233,7 +233,7 @@ impl Inspector<'_> {
             let record = record.map_err(|at| batch.invalid_record(disk, cursor, at))?;
             summary.add_record(&record);
             (self.on_item)(WalItem::Record(&record));
-            replay.push(record).map_err(|what| batch.corruption(disk, cursor, &what))?;
+            replay.push(record).map_err(|gap| batch.corruption(disk, cursor, &gap.to_string()))?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@
 
 use super::batch::claimed_sequence;
 use super::disk::{Disk, Slot};
-use super::error::WalError;
+use super::error::{DiskOperation, WalError};
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN};
 use super::header::{HeaderCopy, SegmentHeader};
 
@@ -53,8 +53,9 @@ pub(super) struct SegmentLayout {
 
 impl SegmentLayout {
     pub(super) fn load<D: Disk>(disk: &mut D) -> Result<SegmentLayout, WalError> {
-        let slots =
-            disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+        let slots = disk
+            .list()
+            .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
         let mut layout = SegmentLayout::default();
         for (slot, bytes) in slots {
             layout.add(disk, slot, bytes)?;
@@ -136,8 +137,9 @@ pub(super) struct ReadableSegments {
 
 impl ReadableSegments {
     pub(super) fn load<D: Disk>(disk: &mut D) -> Result<ReadableSegments, WalError> {
-        let slots =
-            disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+        let slots = disk
+            .list()
+            .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
         let (mut layout, mut headerless, mut damage) = (SegmentLayout::default(), Vec::new(), None);
         for (slot, bytes) in slots {
             match layout.add(disk, slot, bytes) {
@@ -224,6 +226,6 @@ pub(super) fn read<D: Disk>(
 ) -> Result<Vec<u8>, WalError> {
     let mut buffer = vec![0; usize::try_from(bytes).expect("one read fits in memory")];
     disk.read(slot, offset, &mut buffer)
-        .map_err(|error| WalError::io("reading", disk.file(slot), &error))?;
+        .map_err(|error| WalError::io(DiskOperation::Read, disk.file(slot), &error))?;
     Ok(buffer)
 }

@@ -24,7 +24,7 @@ use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Member
 use super::PendingSegment;
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use super::disk::{Disk, Slot};
-use super::error::WalError;
+use super::error::{DiskOperation, WalError};
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, VERSION};
 use super::header::SegmentHeader;
 use super::layout::read;
@@ -92,6 +92,13 @@ pub(super) struct WalTail {
     pub next_batch: u64,
     pub last: EntryId,
     pub hard_state: HardState,
+}
+
+/// Whole blocks to write to a segment, at the offset `start`.
+struct BlockWrite {
+    slot: Slot,
+    start: u64,
+    bytes: Vec<u8>,
 }
 
 impl<D: Disk> Wal<D> {
@@ -217,7 +224,7 @@ impl<D: Disk> Wal<D> {
         }
         let written =
             self.pack(&[Record::Committed(committed)], true).iter().try_for_each(|mark| {
-                let (slot, start, bytes) = self.encode_batch(mark)?;
+                let BlockWrite { slot, start, bytes } = self.encode_batch(mark)?;
                 self.disk
                     .write(slot, start, &bytes)
                     .map_err(|error| WalError::from_write(&self.disk, slot, bytes.len(), &error))
@@ -381,7 +388,7 @@ impl<D: Disk> Wal<D> {
         if self.disk_bytes(&batch.payload) > self.segment_remaining() {
             self.roll(members)?;
         }
-        let (slot, start, bytes) = self.encode_batch(&batch)?;
+        let BlockWrite { slot, start, bytes } = self.encode_batch(&batch)?;
         if let Err(error) = self.disk.write(slot, start, &bytes) {
             if self.ring.usable_spares(self.options.segment_bytes) > 0 {
                 // If this segment accepts no more data, the next one may.
@@ -396,8 +403,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Encodes the next batch as whole blocks. Returns the slot, the offset and the bytes to write.
-    fn encode_batch(&mut self, batch: &PackedBatch) -> Result<(Slot, u64, Vec<u8>), WalError> {
+    /// Encodes the next batch as whole blocks.
+    fn encode_batch(&mut self, batch: &PackedBatch) -> Result<BlockWrite, WalError> {
         let slot = self.ring.current();
         let start = self.end / BLOCK * BLOCK;
         let mut bytes =
@@ -416,7 +423,7 @@ impl<D: Disk> Wal<D> {
         .encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
         bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
-        Ok((slot, start, bytes))
+        Ok(BlockWrite { slot, start, bytes })
     }
 
     /// Starts the next segment. All earlier batches must be durable. The new header is durable when
@@ -454,7 +461,9 @@ impl<D: Disk> Wal<D> {
 
     fn sync_segment(&mut self) -> Result<(), WalError> {
         let slot = self.ring.current();
-        self.disk.sync(slot).map_err(|error| WalError::io("syncing", self.disk.file(slot), &error))
+        self.disk
+            .sync(slot)
+            .map_err(|error| WalError::io(DiskOperation::Sync, self.disk.file(slot), &error))
     }
 }
 

@@ -64,7 +64,7 @@ mod text;
 pub use batch::BatchHeader;
 pub use directory::{PendingSegment, WalDirectory};
 pub use disk::{Disk, Slot};
-pub use error::WalError;
+pub use error::{DiskOperation, WalError};
 pub(crate) use format::crc;
 pub use format::{BATCHES_START, BLOCK, VERSION};
 pub use header::SegmentHeader;

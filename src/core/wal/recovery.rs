@@ -14,7 +14,7 @@ use std::fmt;
 use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership};
 
 use super::disk::{Disk, Slot};
-use super::error::{WalError, is_full};
+use super::error::{DiskOperation, WalError, is_full};
 use super::format::BLOCK;
 use super::header::SegmentHeader;
 use super::layout::{Segment, SegmentLayout, read};
@@ -126,7 +126,7 @@ pub(super) fn recover<D: Disk>(
         return create(disk, options, checkpoint, rng, SegmentRing::new(Vec::new(), spares));
     }
     check_no_gap(&disk, &checkpoint, &layout)?;
-    let (replay, mut tail, warning) =
+    let ChainContents { replay, mut tail, warning } =
         read_chain(&mut disk, &options, checkpoint.applied, &layout.chain)?;
     let repaired = repair(&mut disk, &layout.chain, &mut tail, warning.is_some())?;
     if !layout.chain.last().is_some_and(|last| disk.is_overwritten_in_place(last.slot)) {
@@ -149,7 +149,8 @@ pub fn peek<D: Disk>(
     let SegmentHeader { segment_bytes, cluster, member, .. } = newest.header;
     check_no_gap(disk, &checkpoint, &layout)?;
     let options = Options { segment_bytes, cluster, member, bugs: Bugs::default() };
-    let (replay, tail, warning) = read_chain(disk, &options, checkpoint.applied, &layout.chain)?;
+    let ChainContents { replay, tail, warning } =
+        read_chain(disk, &options, checkpoint.applied, &layout.chain)?;
     Ok(Some((tail.header, recovered(replay, warning, Vec::new()))))
 }
 
@@ -166,10 +167,11 @@ fn recovered(
 /// Syncs all slots, so that recovery does not rely on data that an earlier process left in the page
 /// cache.
 fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
-    let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+    let slots =
+        disk.list().map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
     for (slot, _) in slots {
         disk.sync_and_drop_cache(slot)
-            .map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
+            .map_err(|error| WalError::io(DiskOperation::Sync, disk.file(slot), &error))?;
     }
     Ok(())
 }
@@ -224,10 +226,15 @@ fn create<D: Disk>(
     Ok((wal, recovered(replay, None, Vec::new())))
 }
 
-type ChainContents = (Replay, WalTail, Option<TornTail>);
+/// The result of replaying all segments.
+struct ChainContents {
+    replay: Replay,
+    /// Where writing continues.
+    tail: WalTail,
+    warning: Option<TornTail>,
+}
 
-/// Replays all segments, oldest first. Returns the replayed state, where writing continues, and a
-/// torn tail, if any.
+/// Replays all segments, oldest first.
 fn read_chain<D: Disk>(
     disk: &mut D,
     options: &Options,
@@ -246,9 +253,14 @@ fn read_chain<D: Disk>(
         }
         let warning = read_segment(disk, &mut cursor, &mut replay, next, options)?;
         if next.is_none() {
-            let (last, hard_state) = (replay.last, replay.hard_state);
-            let (header, end, next_batch) = (segment.header.clone(), cursor.offset, cursor.number);
-            return Ok((replay, WalTail { header, end, next_batch, last, hard_state }, warning));
+            let tail = WalTail {
+                header: segment.header.clone(),
+                end: cursor.offset,
+                next_batch: cursor.number,
+                last: replay.last,
+                hard_state: replay.hard_state,
+            };
+            return Ok(ChainContents { replay, tail, warning });
         }
     }
     unreachable!("the last segment has no next")
@@ -303,7 +315,9 @@ fn read_batch<D: Disk>(
 ) -> Result<(), WalError> {
     for record in records(&batch.payload) {
         let pushed = match record {
-            Ok(record) => replay.push(record).map_err(|what| batch.corruption(disk, cursor, &what)),
+            Ok(record) => {
+                replay.push(record).map_err(|gap| batch.corruption(disk, cursor, &gap.to_string()))
+            }
             Err(at) => Err(batch.invalid_record(disk, cursor, at)),
         };
         match pushed {
@@ -352,8 +366,10 @@ fn overwrite<D: Disk>(
 ) -> Result<bool, WalError> {
     match disk.write(slot, offset, bytes) {
         Err(error) if is_full(&error) => return Ok(false),
-        written => written.map_err(|error| WalError::io("writing", disk.file(slot), &error))?,
+        written => {
+            written.map_err(|error| WalError::io(DiskOperation::Write, disk.file(slot), &error))?
+        }
     }
-    disk.sync(slot).map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
+    disk.sync(slot).map_err(|error| WalError::io(DiskOperation::Sync, disk.file(slot), &error))?;
     Ok(true)
 }

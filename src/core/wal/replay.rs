@@ -12,6 +12,14 @@ use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index};
 
 use super::record::Record;
 
+/// An entry cannot follow the earlier ones.
+#[derive(Debug, thiserror::Error)]
+#[error("entry {entry} follows entry {last}")]
+pub(super) struct EntryGap {
+    entry: EntryId,
+    last: EntryId,
+}
+
 /// The state rebuilt from the records so far.
 #[derive(Clone, Debug)]
 pub(super) struct Replay {
@@ -39,8 +47,8 @@ impl Replay {
         Replay { hard_state, start: preceding, entries, last: preceding, marks, applied, bugs }
     }
 
-    /// Adds the next record. An error says why it cannot follow the earlier ones.
-    pub(super) fn push(&mut self, record: Record) -> Result<(), String> {
+    /// Adds the next record.
+    pub(super) fn push(&mut self, record: Record) -> Result<(), EntryGap> {
         match record {
             Record::HardState(state) => self.hard_state = state,
             Record::LogStart(id) => self.restart(id),
@@ -87,10 +95,10 @@ impl Replay {
         self.last = id;
     }
 
-    fn push_entry(&mut self, entry: Entry) -> Result<(), String> {
+    fn push_entry(&mut self, entry: Entry) -> Result<(), EntryGap> {
         let id = entry.id;
         if id.index > self.last.index.next() || id.index == Index(0) {
-            return Err(format!("entry {id} follows entry {}", self.last));
+            return Err(EntryGap { entry: id, last: self.last });
         }
         if id.index <= self.start.index || id.index <= self.applied {
             // The store has this entry and all before it. Or the store is being copied from a peer,
@@ -190,7 +198,8 @@ mod tests {
     #[test]
     fn a_gap_is_an_error() {
         let mut replay = replay(0, vec![entry(1, 1)]);
-        assert_eq!(replay.push(entry(1, 3)), Err("entry 3@1 follows entry 1@1".into()));
+        let gap = replay.push(entry(1, 3)).expect_err("entry 2 is missing");
+        assert_eq!(gap.to_string(), "entry 3@1 follows entry 1@1");
         assert!(replay.push(entry(1, 0)).is_err());
     }
 }

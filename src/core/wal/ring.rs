@@ -19,7 +19,7 @@ use solder_base::types::Index;
 
 use super::PendingSegment;
 use super::disk::{Disk, Slot};
-use super::error::{WalError, is_full};
+use super::error::{DiskOperation, WalError, is_full};
 
 /// The number of spare segments that are never deleted as surplus. One is for the next segment
 /// switch. The other keeps a slightly lagging store from forcing an allocation at every second
@@ -196,7 +196,7 @@ impl SegmentRing {
                 return Err(WalError::Full { directory, needed_bytes: bytes, reason });
             }
             Err(error) => {
-                return Err(WalError::io("allocating a segment in", disk.directory(), &error));
+                return Err(WalError::io(DiskOperation::Allocate, disk.directory(), &error));
             }
         }
         Ok(())
@@ -213,7 +213,8 @@ impl SegmentRing {
 
     fn remove_oldest<D: Disk>(&mut self, disk: &mut D) -> Result<(), WalError> {
         if let Some((slot, _)) = self.spares.pop_front() {
-            disk.remove(slot).map_err(|error| WalError::io("removing", disk.file(slot), &error))?;
+            disk.remove(slot)
+                .map_err(|error| WalError::io(DiskOperation::Remove, disk.file(slot), &error))?;
         }
         Ok(())
     }

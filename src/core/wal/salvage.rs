@@ -21,7 +21,7 @@ use std::io;
 use solder_base::types::Bugs;
 
 use super::disk::{Disk, Slot};
-use super::error::WalError;
+use super::error::{DiskOperation, WalError};
 use super::format::{BATCHES_START, BLOCK};
 use super::header::{HeaderCopy, SegmentHeader};
 use super::inspect::{Inspector, WalItem, WalSummary};
@@ -96,7 +96,8 @@ impl SalvagePlan {
     pub fn execute<D: Disk>(&self, disk: &mut D) -> Result<(), WalError> {
         let mut disk = PaddedDisk(disk);
         for &slot in &self.remove {
-            disk.remove(slot).map_err(|error| WalError::io("removing", disk.file(slot), &error))?;
+            disk.remove(slot)
+                .map_err(|error| WalError::io(DiskOperation::Remove, disk.file(slot), &error))?;
         }
         for zeros in &self.zeros {
             zeros.write(&mut disk)?;
@@ -108,17 +109,18 @@ impl SalvagePlan {
 impl ZeroRange {
     /// Writes from the end backwards, so that the damage disappears last.
     fn write<D: Disk>(&self, disk: &mut PaddedDisk<'_, D>) -> Result<(), WalError> {
-        let failed = |verb, file, error| WalError::io(verb, file, &error);
+        let failed = |operation, file, error| WalError::io(operation, file, &error);
         let mut end = self.to;
         while end > self.from {
             let start = (self.from / BLOCK * BLOCK).max(end.saturating_sub(READ_BYTES));
             let mut bytes = read(disk, self.slot, start, end - start)?;
             bytes[self.from.saturating_sub(start) as usize..].fill(0);
             disk.write(self.slot, start, &bytes)
-                .map_err(|error| failed("writing", disk.file(self.slot), error))?;
+                .map_err(|error| failed(DiskOperation::Write, disk.file(self.slot), error))?;
             end = start;
         }
-        disk.sync(self.slot).map_err(|error| failed("syncing", disk.file(self.slot), error))
+        disk.sync(self.slot)
+            .map_err(|error| failed(DiskOperation::Sync, disk.file(self.slot), error))
     }
 }
 
@@ -132,7 +134,7 @@ fn truncated_ranges<D: Disk>(
         let to = u64::from(header.segment_bytes);
         let from = disk
             .real_size(*slot)
-            .map_err(|error| WalError::io("listing", disk.directory(), &error))?;
+            .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
         if from < to {
             error.get_or_insert(wrong_size(disk, *slot, from, to));
             zeros.push(ZeroRange { slot: *slot, from, to });

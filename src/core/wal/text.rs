@@ -126,7 +126,8 @@ fn command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         }
         Command::UpdateCluster(change) => {
             f.write_str("update-cluster")?;
-            if let Some((heartbeat, election)) = change.timeouts_ms {
+            if let Some(timeouts) = change.timeouts {
+                let (heartbeat, election) = timeouts.to_stored();
                 write!(f, " heartbeat_ms={heartbeat} election_ms={election}")?;
             }
             change.level.map_or(Ok(()), |level| write!(f, " level={level}"))
@@ -172,7 +173,7 @@ fn autopilot(f: &mut fmt::Formatter<'_>, change: &AutopilotChange) -> fmt::Resul
         ("voters_max", voters_max),
         ("replace_after_s", replace_after_s),
         ("learners_max", learners_max),
-        ("forming", forming),
+        ("forming", &forming.map(u32::from)),
     ];
     for (name, value) in fields {
         value.map_or(Ok(()), |value| write!(f, " {name}={value}"))?;

@@ -122,7 +122,7 @@ impl<E: HubEvent> Hub<E> {
     /// Tells whether `scan` would return something.
     pub fn has_scan(&self) -> bool {
         let CatchUp { waiting_streams, in_flight, slice: active, .. } = &self.catch_up;
-        let has_updates = self.interest_shrank || self.pin_changed;
+        let has_updates = self.interest.has_shrunk || self.pins.has_changed;
         (!waiting_streams.is_empty() || has_updates) && in_flight.is_none() && active.is_none()
     }
 
@@ -140,9 +140,10 @@ impl<E: HubEvent> Hub<E> {
         }
         let from = lowest.unwrap_or(start_of(self.revision.next()));
         let (compacted, pinned_from) = (self.compacted, self.pinned_from());
-        let scan = Scan { from, read, interest: self.interest.clone(), compacted, pinned_from };
-        (self.interest_shrank, self.pin_changed) = (false, false);
-        self.store_has_pin = pinned_from.is_some();
+        let scan =
+            Scan { from, read, interest: self.interest.keys.clone(), compacted, pinned_from };
+        (self.interest.has_shrunk, self.pins.has_changed) = (false, false);
+        self.pins.store_has_pin = pinned_from.is_some();
         self.catch_up.in_flight = Some(scan.clone());
         Some(scan)
     }

@@ -67,21 +67,33 @@ pub struct Hub<E> {
     /// The watchers that are `InWindow`, by cursor: the window reaches back to the first.
     pub(super) in_window: BTreeSet<(Revision, WatcherSlot)>,
     pub(super) catch_up: CatchUp<E>,
-    /// Covers all watchers, and perhaps some that have been removed.
-    pub(super) interest: KeyInterest,
-    /// The number of removed watchers that `interest` may still cover.
-    removed_watchers: usize,
-    /// `interest` has shrunk, and the store has not been told.
-    pub(super) interest_shrank: bool,
-    /// How many watchers that are behind have pinned history.
-    pub(super) pinned_watchers: usize,
-    /// The store has been told to keep some compacted history.
-    pub(super) store_has_pin: bool,
-    /// The compacted revision or the pinned history has changed, and the store has not been told.
-    pub(super) pin_changed: bool,
+    pub(super) interest: InterestState,
+    pub(super) pins: PinState,
     /// When to look at the watchers that want progress notifications.
     timers: BTreeSet<(Duration, WatcherSlot)>,
     pub(super) woken: Vec<StreamId>,
+}
+
+/// Tracks the keys whose changes the store must report.
+#[derive(Default)]
+pub(super) struct InterestState {
+    /// Covers all watchers, and perhaps some that have been removed.
+    pub(super) keys: KeyInterest,
+    /// The number of removed watchers that `keys` may still cover.
+    removed_watchers: usize,
+    /// `keys` has shrunk, and the store has not been told.
+    pub(super) has_shrunk: bool,
+}
+
+/// Tracks the compacted history that the store must keep for watchers.
+#[derive(Debug, Default)]
+pub(super) struct PinState {
+    /// How many watchers that are behind have pinned history.
+    pub(super) watchers: usize,
+    /// The store has been told to keep some compacted history.
+    pub(super) store_has_pin: bool,
+    /// The compacted revision or the pinned history has changed, and the store has not been told.
+    pub(super) has_changed: bool,
 }
 
 impl<E: HubEvent> Hub<E> {
@@ -97,12 +109,8 @@ impl<E: HubEvent> Hub<E> {
             window: Window::default(),
             in_window: BTreeSet::new(),
             catch_up: CatchUp::default(),
-            interest: KeyInterest::default(),
-            removed_watchers: 0,
-            interest_shrank: false,
-            pinned_watchers: 0,
-            store_has_pin: false,
-            pin_changed: false,
+            interest: InterestState::default(),
+            pins: PinState::default(),
             timers: BTreeSet::new(),
             woken: Vec::new(),
         }
@@ -191,7 +199,7 @@ impl<E: HubEvent> Hub<E> {
         self.watchers[slot].group = self.index.add(&range, slot);
         self.streams[stream.0].add(id, slot);
         self.timers.extend(due.map(|due| (due, slot)));
-        self.interest.add(&range, prev_kv);
+        self.interest.keys.add(&range, prev_kv);
         self.update_state(slot);
     }
 
@@ -225,17 +233,17 @@ impl<E: HubEvent> Hub<E> {
     /// Counts a removed watcher. Recomputes the interest once the removed watchers outnumber the
     /// remaining ones.
     fn shrink_interest(&mut self) {
-        self.removed_watchers += 1;
-        if self.removed_watchers <= self.watchers.len() {
+        self.interest.removed_watchers += 1;
+        if self.interest.removed_watchers <= self.watchers.len() {
             return;
         }
-        self.removed_watchers = 0;
-        self.interest_shrank = true;
-        self.interest = KeyInterest::default();
+        self.interest.removed_watchers = 0;
+        self.interest.has_shrunk = true;
+        self.interest.keys = KeyInterest::default();
         let active =
             self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted);
         for (_, watcher) in active {
-            self.interest.add(self.index.range(watcher.group), watcher.filter.prev_kv);
+            self.interest.keys.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
     }
 
@@ -431,7 +439,7 @@ impl<E: HubEvent> Hub<E> {
     /// History before `compacted` can no longer be read, except what is pinned.
     pub fn compact(&mut self, compacted: Revision) {
         self.compacted = self.compacted.max(compacted);
-        self.pin_changed = true;
+        self.pins.has_changed = true;
         let is_late = |watcher: &Watcher| {
             watcher.state == WatcherState::Behind
                 && watcher.cursor.main < self.compacted

@@ -23,14 +23,14 @@ impl<E: HubEvent> Hub<E> {
     /// Makes the store keep the history that this watcher has yet to send.
     pub(super) fn pin_history(&mut self, slot: WatcherSlot) {
         let is_pinned = &mut self.watchers[slot].is_pinned;
-        self.pinned_watchers += usize::from(!std::mem::replace(is_pinned, true));
+        self.pins.watchers += usize::from(!std::mem::replace(is_pinned, true));
     }
 
     /// Unpins a watcher's history, because the watcher has caught up or is being dropped.
     pub(super) fn unpin_history(&mut self, slot: WatcherSlot) {
         if std::mem::take(&mut self.watchers[slot].is_pinned) {
-            self.pinned_watchers -= 1;
-            self.pin_changed |= self.pinned_watchers == 0 && self.store_has_pin;
+            self.pins.watchers -= 1;
+            self.pins.has_changed |= self.pins.watchers == 0 && self.pins.store_has_pin;
         }
     }
 
@@ -38,7 +38,7 @@ impl<E: HubEvent> Hub<E> {
     /// compacted. It covers the watchers that are behind or may fall behind.
     pub(super) fn pinned_from(&self) -> Option<Revision> {
         let in_window = self.in_window.first().map(|&(cursor, _)| cursor);
-        let first = if self.pinned_watchers == 0 {
+        let first = if self.pins.watchers == 0 {
             in_window
         } else {
             let pinned = self.watchers.iter().filter(|(_, watcher)| watcher.is_pinned);

@@ -5,7 +5,7 @@ use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
     Term,
 };
-use solder_core::raft::{Envelope, Message, Options, RejectReason, RelayMessage};
+use solder_core::raft::{Envelope, Message, Options, RejectReason, RelayMessage, RelayRequest};
 
 use crate::raft::board::{Board, Disk, Store};
 
@@ -137,7 +137,7 @@ fn message(u: &mut Unstructured, board: &Board) -> Result<Message> {
     let index = Index(near(u, last.index.0)?);
     let id = EntryId { term: Term(near(u, last.term.0)?), index };
     let (pre, yes) = (u.arbitrary()?, u.arbitrary()?);
-    Ok(match u.int_in_range(0..=19)? {
+    Ok(match u.int_in_range(0..=24)? {
         0 => Message::VoteRequest { pre, last: id, transfer: yes },
         1 => Message::VoteResponse { pre, granted: yes },
         2..=4 => append(u, board)?,
@@ -162,13 +162,18 @@ fn message(u: &mut Unstructured, board: &Board) -> Result<Message> {
             is_certain: u.arbitrary()?,
         },
         14 => Message::TimeoutNow,
+        15 => Message::DiskFull,
+        16 => Message::RolledBack { last: id, catching_up: yes },
+        17 => Message::ProbeRequest { last: id },
+        18 => Message::CommitUpdate { commit: index },
+        19 => Message::Alive { has_room: yes },
         _ => Message::Relay(relay(u, board, index)?),
     })
 }
 
 fn relay(u: &mut Unstructured, board: &Board, index: Index) -> Result<RelayMessage> {
     let (number, other) = (near(u, 1)?, NodeId(u.int_in_range(0..=6)?));
-    let request = (number, near(u, 0)?);
+    let request = RelayRequest { assignment: number, responses: near(u, 0)? };
     Ok(match (u.int_in_range(0..=7)?, append(u, board)?) {
         (0 | 1, _) => RelayMessage::Assign { number, source: u.ratio(4, 5)?.then_some(other) },
         (2, _) => RelayMessage::Position { number, is_fed: u.arbitrary()?, commit: index },

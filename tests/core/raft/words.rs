@@ -2,8 +2,12 @@
 
 use std::fmt::Write as _;
 
-use solder_base::types::{Entry, Index, Membership, MembershipChange, NodeId, Payload};
+use solder_base::types::{Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload};
 use solder_core::raft::{Envelope, Message, PeerStatus, Persist, Status};
+
+// Scripts show each message in its wire form, in which these reports are rejected Appends.
+const ROLLED_BACK_PREV: Index = Index(1 << 62);
+const PROBE_REQUEST_PREV: Index = Index((1 << 62) - 1);
 
 pub(crate) fn envelope(envelope: &Envelope) -> String {
     let Envelope { from, to, term, message } = envelope;
@@ -18,9 +22,12 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::VoteResponse { pre: false, .. } => "VoteResponse",
         Message::Append { .. } => "Append",
         Message::AppendAccepted { .. } => "AppendAccepted",
-        Message::AppendRejected { .. } => "AppendRejected",
-        Message::Heartbeat { .. } => "Heartbeat",
-        Message::HeartbeatAck { .. } => "HeartbeatAck",
+        Message::AppendRejected { .. }
+        | Message::DiskFull
+        | Message::RolledBack { .. }
+        | Message::ProbeRequest { .. } => "AppendRejected",
+        Message::Heartbeat { .. } | Message::CommitUpdate { .. } => "Heartbeat",
+        Message::HeartbeatAck { .. } | Message::Alive { .. } => "HeartbeatAck",
         Message::Propose { .. } => "Propose",
         Message::ChangeMembers { .. } => "ChangeMembers",
         Message::ReadIndex { .. } => "ReadIndex",
@@ -44,16 +51,18 @@ fn words(message: &Message) -> String {
             format!("{kind} {prev}{} commit {commit}", run(entries))
         }
         Message::AppendAccepted { matched } => format!("{kind} {matched}"),
-        Message::AppendRejected { prev: Index(0), catching_up: false, .. } => {
-            format!("{kind} for lack of room")
-        }
         Message::AppendRejected { prev, hint, catching_up } => {
-            format!("{kind} {prev} hint {hint}{}", if *catching_up { " catching up" } else { "" })
+            rejection(*prev, *hint, *catching_up)
         }
+        Message::DiskFull => format!("{kind} for lack of room"),
+        Message::RolledBack { last, catching_up } => {
+            rejection(ROLLED_BACK_PREV, *last, *catching_up)
+        }
+        Message::ProbeRequest { last } => rejection(PROBE_REQUEST_PREV, *last, false),
         Message::Heartbeat { commit, round } => format!("{kind} commit {commit} round {round}"),
-        Message::HeartbeatAck { round, has_room } => {
-            format!("{kind} round {round}{}", if *has_room { "" } else { ", no room" })
-        }
+        Message::CommitUpdate { commit } => format!("{kind} commit {commit} round 0"),
+        Message::HeartbeatAck { round, has_room } => heartbeat_ack(*round, *has_room),
+        Message::Alive { has_room } => heartbeat_ack(0, *has_room),
         Message::Propose { id, .. } | Message::ReadIndex { id } => format!("{kind} {id}"),
         Message::ChangeMembers { id, change, .. } => {
             format!("{kind} {id} {}", self::change(*change))
@@ -66,6 +75,16 @@ fn words(message: &Message) -> String {
         Message::TimeoutNow => kind.to_string(),
         Message::Relay(relay) => format!("{relay:?}"),
     }
+}
+
+fn rejection(prev: Index, hint: EntryId, catching_up: bool) -> String {
+    let suffix = if catching_up { " catching up" } else { "" };
+    format!("AppendRejected {prev} hint {hint}{suffix}")
+}
+
+fn heartbeat_ack(round: u64, has_room: bool) -> String {
+    let suffix = if has_room { "" } else { ", no room" };
+    format!("HeartbeatAck round {round}{suffix}")
 }
 
 fn run(entries: &[Entry]) -> String {

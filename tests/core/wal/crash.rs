@@ -3,7 +3,7 @@
 //! appear.
 
 use solder_base::types::{Bug, Bugs, EntryId};
-use solder_core::wal::{Options, Record, Recovered, Wal, WalError};
+use solder_core::wal::{DiskOperation, Options, Record, Recovered, Wal, WalError};
 
 use crate::support::seeds;
 use crate::support::sim_disk::{Faults, SimDisk};
@@ -115,7 +115,7 @@ impl Board {
         wal.write(&records, &members())?;
         if self.rng.u8(..10) == 0 {
             return Err(WalError::Io {
-                verb: "killed",
+                operation: DiskOperation::Write,
                 file: String::new(),
                 reason: String::new(),
             });

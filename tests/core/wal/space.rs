@@ -1,7 +1,7 @@
 //! Full disks, failing disks, and segments that are reused often.
 
 use solder_base::types::{Bugs, EntryId, Index};
-use solder_core::wal::{Options, Record, SPARES_MAX, Slot, WalError};
+use solder_core::wal::{DiskOperation, Options, Record, SPARES_MAX, Slot, WalError};
 
 use crate::support::sim_disk::{Faults, SimDisk};
 use crate::wal::fixture::{Model, entry, hard_state, members, open, options};
@@ -174,7 +174,7 @@ fn a_failed_sync_is_final() {
     twin.set_faults(Faults { sync_fails: true, ..Faults::default() });
     let failed = wal.sync().expect_err("the disk fails");
     assert!(
-        matches!(&failed, WalError::Io { verb: "syncing", file, .. } if file == "wal/00.seg"),
+        matches!(&failed, WalError::Io { operation: DiskOperation::Sync, file, .. } if file == "wal/00.seg"),
         "{failed}"
     );
     // The disk works again, but it is unknown what was lost meanwhile.
@@ -223,13 +223,16 @@ fn failing_writes_and_reads_are_final() {
     let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("an empty disk");
     twin.set_faults(Faults { write_fails: true, ..Faults::default() });
     let failed = wal.write(&[entry(1, 1, 10)], &members()).expect_err("the disk fails");
-    assert!(matches!(failed, WalError::Io { verb: "writing", .. }), "{failed}");
+    assert!(matches!(failed, WalError::Io { operation: DiskOperation::Write, .. }), "{failed}");
     twin.set_faults(Faults::default());
     assert_eq!(wal.sync(), Err(failed));
     drop(wal);
     twin.set_faults(Faults { read_fails: true, ..Faults::default() });
     let unread = open(twin, &options, 0, 1).map(|_| ());
-    assert!(matches!(unread, Err(WalError::Io { verb: "reading", .. })), "{unread:?}");
+    assert!(
+        matches!(unread, Err(WalError::Io { operation: DiskOperation::Read, .. })),
+        "{unread:?}"
+    );
 }
 
 #[test]

@@ -40,10 +40,10 @@ use self::source::{RelayThrottle, Subscriber};
 use self::subscription::Subscription;
 pub(super) use self::tree::RelayTree;
 pub use self::tree::ReplicationStatus;
-use super::message::bounded_entries;
+use super::codec::bounded_entries;
 use super::{Message, Node};
 
-/// A relay message. The order of fields and variants is part of the wire format, as in `Message`.
+/// A relay message. The order of fields and variants is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayMessage {
     /// Leader to learner: get entries from this source, or from the leader if `None`. `number`
@@ -71,9 +71,15 @@ pub enum RelayMessage {
     Silent { number: u64, learner: NodeId },
 }
 
-/// Identifies a learner's request, to detect late and duplicate messages: the number of the
-/// assignment, and the count of requests under it.
-pub type RelayRequest = (u64, u64);
+/// Identifies a learner's request, to detect late and duplicate messages. Later requests are
+/// greater. The order of the fields is part of the wire format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RelayRequest {
+    /// The `number` of the `Assign` message.
+    pub assignment: u64,
+    /// The count of responses that the learner has received under this assignment.
+    pub responses: u64,
+}
 
 /// The relay state of a member, both as a source and as a subscriber.
 #[derive(Debug, Default)]
@@ -170,8 +176,8 @@ impl Node {
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
         let is_healthy =
-            self.is_storage_trusted() && self.disk_full.is_none() && !self.relay.is_corrupt;
-        follows && is_healthy && !self.catching_up
+            self.is_storage_trusted() && self.space.disk_full.is_none() && !self.relay.is_corrupt;
+        follows && is_healthy && !self.follower.catching_up
     }
 
     /// The time between two heartbeats of an idle learner.

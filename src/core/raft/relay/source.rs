@@ -6,8 +6,8 @@
 //!
 //! A *source* is a member that sends entries to learners in place of the leader, and those learners
 //! are its *subscribers*. A *root* is a source that gets its own entries from the leader. A
-//! `RelayRequest` is a pair: the number of the leader's assignment (`request.0`), and the count of
-//! requests under it.
+//! `RelayRequest` is a pair: the number of the leader's assignment (`request.assignment`), and the
+//! count of requests under it.
 
 use solder_base::types::{Bug, EntryId, Index, NodeId};
 
@@ -67,18 +67,20 @@ impl Node {
         };
         match self.relay.subscribers.get_mut(&from) {
             Some(existing) if request <= existing.request => {}
-            Some(existing) if request.0 == existing.request.0 => {
+            Some(existing) if request.assignment == existing.request.assignment => {
                 (existing.request, existing.after) = (request, Some(after))
             }
             _ if may_subscribe => {
                 self.relay.subscribers.insert(from, subscriber);
             }
-            _ => self.send_relay(from, RelayMessage::End { number: request.0 }),
+            _ => self.send_relay(from, RelayMessage::End { number: request.assignment }),
         }
     }
 
     pub(super) fn on_subscriber_end(&mut self, from: NodeId, number: u64) {
-        self.relay.subscribers.retain(|id, existing| (*id, existing.request.0) != (from, number));
+        self.relay
+            .subscribers
+            .retain(|id, existing| (*id, existing.request.assignment) != (from, number));
     }
 
     /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max`
@@ -91,7 +93,7 @@ impl Node {
     /// Returns whether this member is healthy and has heard from the leader within an election
     /// timeout.
     fn may_feed(&self) -> bool {
-        self.may_relay() && self.elapsed_ticks < self.options.election_ticks
+        self.may_relay() && self.election.elapsed_ticks < self.options.election_ticks
     }
 
     /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick,
@@ -115,7 +117,11 @@ impl Node {
         self.relay.subscribers.retain(|id, sub| {
             sub.quiet_ticks = sub.quiet_ticks.saturating_add(1);
             let is_silent = sub.after.is_none() && sub.quiet_ticks > timeout_ticks;
-            ended.extend((is_silent || !may_feed).then_some((*id, sub.request.0, is_silent)));
+            ended.extend((is_silent || !may_feed).then_some((
+                *id,
+                sub.request.assignment,
+                is_silent,
+            )));
             may_feed && !is_silent
         });
         for (learner, number, is_silent) in ended {
@@ -184,12 +190,13 @@ impl Node {
                     if let Some(sub) = self.relay.subscribers.get_mut(&id) {
                         sub.sent = sent;
                     }
-                    let (prev, silent_ticks) = (EntryId { term, index }, self.elapsed_ticks);
+                    let (prev, silent_ticks) =
+                        (EntryId { term, index }, self.election.elapsed_ticks);
                     RelayMessage::Entries { request, leader, silent_ticks, prev, entries }
                 }
                 _ => {
                     self.relay.subscribers.remove(&id);
-                    RelayMessage::End { number: request.0 }
+                    RelayMessage::End { number: request.assignment }
                 }
             };
             self.send_relay(id, answer);

@@ -89,7 +89,8 @@ impl Node {
             return self.return_to_leader();
         }
         self.relay.subscription.waited_ticks = 0;
-        let want = RelayMessage::Want { request: (number, responses), after: self.log.commit() };
+        let request = RelayRequest { assignment: number, responses };
+        let want = RelayMessage::Want { request, after: self.log.commit() };
         self.send_relay(source, want);
     }
 
@@ -128,7 +129,8 @@ impl Node {
 
     pub(super) fn is_current_request(&self, from: NodeId, request: RelayRequest) -> bool {
         let Subscription { number, stage, .. } = self.relay.subscription;
-        matches!(stage, Subscribed { source, responses } if (source, (number, responses)) == (from, request))
+        let Subscribed { source, responses } = stage else { return false };
+        source == from && request == RelayRequest { assignment: number, responses }
     }
 
     /// Appends the source's response and requests more. The response also counts as a heartbeat
@@ -146,7 +148,7 @@ impl Node {
         {
             return self.return_to_leader();
         }
-        self.elapsed_ticks = self.elapsed_ticks.min(silent_ticks);
+        self.election.elapsed_ticks = self.election.elapsed_ticks.min(silent_ticks);
         self.forward_heartbeat();
         if let Subscribed { responses, .. } = &mut self.relay.subscription.stage {
             *responses += 1;
@@ -179,7 +181,7 @@ impl Node {
         }
         let last = entries.last().map_or(prev.index, Entry::index);
         let matched = self.append_entries(prev, entries, last);
-        self.leader_commit = self.leader_commit.max(matched);
+        self.follower.leader_commit = self.follower.leader_commit.max(matched);
         self.commit_to(matched);
         // A quorum already has these entries, so a small amount may wait for the next tick and
         // share one WAL write.
@@ -204,7 +206,8 @@ impl Node {
             }
             Subscribed { .. } | Returning => return 0,
         };
-        let silent_ticks = silent_ticks.max(self.elapsed_ticks).max(self.subscribers_quiet_ticks());
+        let silent_ticks =
+            silent_ticks.max(self.election.elapsed_ticks).max(self.subscribers_quiet_ticks());
         (self.source_timeout_ticks() - 1).saturating_sub(silent_ticks)
     }
 

@@ -363,7 +363,7 @@ impl Node {
                 && peer.stage == ProgressState::Replicate
                 && peer.matched >= due
                 && !peer.is_rolled_back
-                && !peer.is_disk_full
+                && !peer.space.is_disk_full
                 && self.supports_relay(**id)
         };
         let peers = self.as_leader().into_iter().flat_map(|leader| &leader.peers);

@@ -22,29 +22,28 @@
 #![allow(unsafe_code)]
 
 mod copy;
+mod error;
+mod txn;
 mod txn_gate;
 
 use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind;
-use std::ops::{Bound, Deref};
+use std::ops::Deref;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use heed::types::Bytes;
-use heed::{
-    CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls,
-};
+use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, WithoutTls};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use solder_base::system::{disable_copy_on_write, is_copy_on_write, restrict_to_owner};
 
-use self::txn_gate::{ReadGuard, TxnGate};
-use super::{
-    Backend, CopyCheck, FileLock, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody,
-    Usage,
-};
+use self::error::{db_error, disk_full, io_error, is_eio, is_map_full, map_full};
+use self::txn::{ReadTxn, TxnError, WriteTxn};
+use self::txn_gate::TxnGate;
+use super::{Backend, CopyCheck, FileLock, Snapshot, StoreError, Table, TxnBody, Usage};
 
 /// How the database is opened.
 #[derive(Clone, Debug)]
@@ -478,162 +477,4 @@ fn map_size(bytes: u64, page_bytes: u32) -> Result<usize, StoreError> {
     usize::try_from(bytes.next_multiple_of(unit)).map_err(|_| StoreError::Full {
         what: format!("a memory map of {bytes} bytes is more than this board can address"),
     })
-}
-
-fn io_error(path: &Path, what: &str, error: std::io::Error) -> StoreError {
-    StoreError::Io { what: format!("{} {what}", path.display()), error }
-}
-
-fn disk_full(dir: &Path) -> StoreError {
-    StoreError::Full { what: format!("the disk of {} is full. Free some space", dir.display()) }
-}
-
-fn map_full(dir: &Path) -> StoreError {
-    let dir = dir.display();
-    StoreError::Full {
-        what: format!("the memory map of {dir} is full. Compact, delete keys, or raise the quota"),
-    }
-}
-
-fn is_full(error: &std::io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-}
-
-fn is_map_full(error: &heed::Error) -> bool {
-    matches!(error, heed::Error::Mdb(MdbError::MapFull))
-}
-
-fn is_eio(error: &std::io::Error) -> bool {
-    error.raw_os_error() == Some(Errno::IO.raw_os_error())
-}
-
-/// Converts an LMDB error into a `StoreError` that tells the operator what to do.
-fn db_error(path: &Path, error: heed::Error) -> StoreError {
-    let dir = path.display();
-    match error {
-        heed::Error::Mdb(MdbError::MapFull) => map_full(path),
-        heed::Error::Io(error) if is_full(&error) => disk_full(path),
-        heed::Error::Mdb(MdbError::Invalid | MdbError::VersionMismatch) => StoreError::Foreign {
-            what: format!(
-                "{dir}/data.mdb cannot be opened on this board. It is damaged, or was created with another \
-                 word size (32 or 64 bits) or LMDB version. Clear the data directory and join the cluster \
-                 again, or restore a snapshot"
-            ),
-        },
-        heed::Error::EnvAlreadyOpened => StoreError::InUse { path: dir.to_string().into() },
-        heed::Error::Io(error) => StoreError::Io { what: dir.to_string(), error },
-        error @ heed::Error::Mdb(MdbError::PageNotFound | MdbError::Corrupted) => {
-            StoreError::Corrupt { what: format!("{dir}: {error}") }
-        }
-        error => StoreError::Io {
-            what: dir.to_string(),
-            error: std::io::Error::other(error.to_string()),
-        },
-    }
-}
-
-struct ReadTxn<'a> {
-    /// Holds its own reference to the environment, so it does not borrow from `_open`.
-    txn: RoTxn<'static, WithoutTls>,
-    tables: Tables,
-    dir: &'a Path,
-    /// Declared after `txn`, so that it is dropped after it. `None` for a defragmented copy, which
-    /// only one thread has open.
-    _guard: Option<ReadGuard<'a>>,
-    _open: Option<EnvGuard<'a>>,
-}
-
-struct WriteTxn<'a> {
-    txn: RwTxn<'a>,
-    tables: &'a Tables,
-    dir: &'a Path,
-    /// The last change failed because the map is full.
-    map_is_full: bool,
-}
-
-impl WriteTxn<'_> {
-    /// Converts the result of a change, and remembers whether it failed because the map is full.
-    fn check<T>(&mut self, result: heed::Result<T>) -> Result<(), StoreError> {
-        result.map(|_| ()).map_err(|error| {
-            self.map_is_full = is_map_full(&error);
-            db_error(self.dir, error)
-        })
-    }
-}
-
-/// Why a transaction failed.
-struct TxnError {
-    error: StoreError,
-    /// The map was full, so a retry with a larger map may succeed.
-    map_is_full: bool,
-}
-
-impl From<StoreError> for TxnError {
-    fn from(error: StoreError) -> TxnError {
-        TxnError { error, map_is_full: false }
-    }
-}
-
-/// Implements `Snapshot` for a read or write transaction.
-macro_rules! snapshot {
-    ($view:ident) => {
-        impl Snapshot for $view<'_> {
-            fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-                self.tables[table as usize]
-                    .get(&self.txn, key)
-                    .map_err(|error| db_error(self.dir, error))
-            }
-
-            fn seek(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
-                let table = &self.tables[table as usize];
-                let row = if key.is_empty() {
-                    table.first(&self.txn)
-                } else {
-                    table.get_greater_than_or_equal_to(&self.txn, key)
-                };
-                row.map_err(|error| db_error(self.dir, error))
-            }
-
-            fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
-                let row = self.tables[table as usize].get_lower_than(&self.txn, key);
-                row.map_err(|error| db_error(self.dir, error))
-            }
-
-            fn pages(&self, table: Table) -> Result<u64, StoreError> {
-                let stat = self.tables[table as usize]
-                    .stat(&self.txn)
-                    .map_err(|error| db_error(self.dir, error))?;
-                Ok((stat.branch_pages + stat.leaf_pages + stat.overflow_pages) as u64)
-            }
-
-            fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
-                // LMDB has no empty keys.
-                let from = if key.is_empty() { Bound::Unbounded } else { Bound::Included(key) };
-                let bounds = (from, Bound::Unbounded);
-                let rows = self.tables[table as usize].range(&self.txn, &bounds);
-                let rows = rows.map_err(|error| db_error(self.dir, error))?;
-                Ok(Box::new(rows.map(move |row| row.map_err(|error| db_error(self.dir, error)))))
-            }
-        }
-    };
-}
-
-snapshot!(ReadTxn);
-snapshot!(WriteTxn);
-
-impl Transaction for WriteTxn<'_> {
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let result = self.tables[table as usize].put(&mut self.txn, key, value);
-        self.check(result)
-    }
-
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        let result = self.tables[table as usize].delete(&mut self.txn, key);
-        self.check(result)
-    }
-
-    fn clear(&mut self, table: Table) -> Result<(), StoreError> {
-        let result = self.tables[table as usize].clear(&mut self.txn);
-        self.check(result)
-    }
 }

@@ -208,7 +208,10 @@ impl Chance {
             },
             2 => Command::UpdateMember { member, peer_urls: self.texts(3) },
             3 => Command::UpdateCluster(ClusterChange {
-                timeouts_ms: self.rng.bool().then(|| (self.rng.u32(..500), self.rng.u32(..9000))),
+                timeouts: self
+                    .rng
+                    .bool()
+                    .then(|| Timeouts::from_stored((self.rng.u32(..500), self.rng.u32(..9000)))),
                 level: self.rng.bool().then(|| self.rng.u32(..4)),
             }),
             4 => Command::Identify {
@@ -220,7 +223,7 @@ impl Chance {
                 voters_max: self.rng.bool().then(|| self.rng.u32(..9)),
                 replace_after_s: self.rng.bool().then(|| self.rng.u32(..900)),
                 learners_max: self.rng.bool().then(|| self.rng.u32(..100)),
-                forming: self.rng.bool().then(|| self.rng.u32(..5)),
+                forming: self.rng.bool().then(|| self.rng.u32(..5).into()),
             }),
             6 => Command::Amend {
                 members: vec![member, NodeId(self.rng.u64(..5))],

@@ -258,10 +258,9 @@ impl Model {
                 }
                 Outcome::ClusterChanged { revision }
             }
-            Command::UpdateCluster(ClusterChange { timeouts_ms, level }) => {
+            Command::UpdateCluster(ClusterChange { timeouts, level }) => {
                 let mut row = self.cluster_row();
-                (row.heartbeat_ms, row.election_ms) =
-                    timeouts_ms.unwrap_or((row.heartbeat_ms, row.election_ms));
+                row.timeouts = timeouts.unwrap_or(row.timeouts);
                 row.level = row.level.max(level.unwrap_or_default());
                 self.members.insert(NodeId(0), row.encode());
                 Outcome::ClusterChanged { revision }

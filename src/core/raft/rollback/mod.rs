@@ -32,7 +32,7 @@
 //!
 //! **Unchecked.** Until the handshakes have arrived, for at most one election timeout, a member
 //! takes no part in Raft. It holds back its response to vote requests. It answers heartbeats with
-//! round 0, which shows that it is running but confirms nothing.
+//! `Alive`, which shows that it is running but confirms nothing.
 //!
 //! **Rolled back.** The member neither votes nor campaigns. It acknowledges nothing until it has
 //! confirmed the leader, which it does by requesting a read index. The leader responds once a
@@ -95,15 +95,20 @@
 //! 0.1. When the member recovers, it records its vote in that term for the current leader, since it
 //! may have voted for that leader before.
 
+mod memory;
+mod recovery;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProcessStart, ProposalId,
-    StartHistory, Term,
+    Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProcessStart, StartHistory, Term,
 };
 
-use super::node::{INDEX_MAX, RoleState, TERM_MAX};
+pub use self::memory::PeerMemory;
+use self::recovery::ConfirmationRequest;
+pub(super) use self::recovery::RepeatedProbe;
+use super::node::{RoleState, TERM_MAX};
+use super::requests::is_term_independent;
 use super::{Envelope, Message, Node, Notice};
 
 /// The vote that marks rolled-back storage. A random or hashed 64-bit member ID has this value
@@ -116,87 +121,6 @@ const CANDIDATES_MAX: usize = 32;
 
 /// For this many election timeouts after a start, votes go to the longest log only.
 const RESTART_TIMEOUTS: u32 = 5;
-
-/// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged
-/// entry was lost (later versions probe further back). After this many identical probes, the member
-/// asks for the store.
-const REPEATED_PROBES_MAX: u32 = 4;
-
-/// What a member remembers about a peer, plus some local state. It is sent when the two connect,
-/// and again when `is_one_of_two` or `is_rolled_back` changes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerMemory {
-    /// The newest start of the other member that was known before this connection.
-    pub start: ProcessStart,
-    /// The highest term in which the other member promised something.
-    pub term: Term,
-    /// How far the other member accepted Appends in that term.
-    pub index: Index,
-    /// The end of the log of the member that sends this.
-    pub last: EntryId,
-    /// The sender believes that the other member is one of just two voters.
-    pub is_one_of_two: bool,
-    /// The sender's own storage was rolled back, so it does not vote.
-    pub is_rolled_back: bool,
-    /// The sender's version supports `relay`. Only handshakes carry it.
-    #[serde(skip)]
-    pub relays: bool,
-    /// The entry at `index` is from `term`, not from an earlier term. Only handshakes carry it.
-    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
-    #[serde(skip)]
-    pub is_entry_of_term: bool,
-    /// The sender's [`Node::last_candidacy`]. Only handshakes carry it.
-    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
-    #[serde(skip)]
-    pub last_candidacy: Term,
-}
-
-impl PeerMemory {
-    pub const NONE: PeerMemory = PeerMemory {
-        start: ProcessStart::NONE,
-        term: Term(0),
-        index: Index(0),
-        last: EntryId::new(0, 0),
-        is_one_of_two: false,
-        is_rolled_back: false,
-        relays: false,
-        is_entry_of_term: false,
-        last_candidacy: Term(0),
-    };
-
-    /// Updates the memory with a message from the other member. `term_start` is this member's
-    /// [`Node::term_start`].
-    pub fn observe(&mut self, envelope: &Envelope, term_start: Option<EntryId>) {
-        let index = match envelope.message {
-            Message::VoteRequest { pre: false, .. }
-            | Message::VoteResponse { pre: false, granted: true } => Index(0),
-            Message::AppendAccepted { matched } => matched,
-            _ => return,
-        };
-        if envelope.term > self.term {
-            (self.term, self.index, self.is_entry_of_term) = (envelope.term, Index(0), false);
-        }
-        if envelope.term == self.term {
-            self.index = self.index.max(index);
-            self.is_entry_of_term |= term_start
-                .is_some_and(|start| start.term == self.term && start.index <= self.index);
-        }
-    }
-
-    /// Returns whether a log that ends at `last` lacks the entry that was accepted in the term of
-    /// the promise.
-    ///
-    /// It does if it is too short, or if the accepted entry is from that term and the log ends in
-    /// an earlier term.
-    fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
-        // Version 0.1 and the first 0.2.0 do not send the flag.
-        // The end of their log gives the answer if the member had accepted all of it.
-        let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
-        let is_of_term =
-            (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
-        self.index > last.index || (is_of_term && last.term < self.term)
-    }
-}
 
 /// Whether this member's storage can be trusted. The module header describes the states.
 #[derive(Debug)]
@@ -221,8 +145,7 @@ pub(super) struct RollbackRecovery {
     /// The highest known promise that is not on this disk.
     term: Term,
     index: Index,
-    /// A read index request to the leader of this term, with its age in ticks.
-    read_request: Option<(ProposalId, Term, u32)>,
+    read_request: Option<ConfirmationRequest>,
     /// Set once the leader is confirmed. The member has recovered when its log reaches this index.
     recovered_at: Option<Index>,
     /// An Append has arrived since the last heartbeat.
@@ -374,7 +297,7 @@ impl Node {
     /// Returns whether a candidate whose log ends at `last` is up to date enough to be elected, as
     /// far as is known.
     pub(super) fn is_log_up_to_date(&self, last: EntryId) -> bool {
-        last >= self.log.last().max(self.longest_log()) && last.index >= self.leader_commit
+        last >= self.log.last().max(self.longest_log()) && last.index >= self.follower.leader_commit
     }
 
     /// Tells whether this voter's log is too short to be elected, as far as is known.
@@ -408,8 +331,8 @@ impl Node {
                 self.maybe_finish_check();
             }
             StorageState::RolledBack(recovery) => {
-                if let Some((_, _, ticks)) = &mut recovery.read_request {
-                    *ticks = ticks.saturating_add(1);
+                if let Some(request) = &mut recovery.read_request {
+                    request.age_ticks = request.age_ticks.saturating_add(1);
                 }
             }
             StorageState::Trusted => {}
@@ -567,103 +490,15 @@ impl Node {
                 }
                 false
             }
-            (StorageState::Unchecked(_), Message::Heartbeat { round, .. }) => {
-                if *round > 0 && envelope.term >= own_term {
-                    let message = Message::HeartbeatAck { round: 0, has_room: false };
+            (StorageState::Unchecked(_), Message::Heartbeat { .. }) => {
+                if envelope.term >= own_term {
+                    let message = Message::Alive { has_room: false };
                     let (from, to) = (self.options.id, envelope.from);
                     self.out.send.push(Envelope { from, to, term: envelope.term, message });
                 }
                 false
             }
-            (StorageState::Unchecked(_), message) => super::node::is_term_independent(message),
+            (StorageState::Unchecked(_), message) => is_term_independent(message),
         }
-    }
-
-    /// Returns whether a message from the leader may be processed. If the storage is rolled back
-    /// and the leader is not confirmed yet, requests a read index from it.
-    pub(super) fn may_follow(&mut self, leader: NodeId) -> bool {
-        if self.is_leader_confirmed() {
-            return true;
-        }
-        let (own_id, term) = (self.options.id, self.hard_state.term);
-        let retry_ticks = self.options.election_ticks;
-        let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
-        if recovery
-            .read_request
-            .is_none_or(|(_, asked, ticks)| asked != term || ticks >= retry_ticks)
-        {
-            let id = ProposalId { origin: own_id, number: self.rng.u64(..) };
-            recovery.read_request = Some((id, term, 0));
-            self.send(leader, Message::ReadIndex { id });
-        }
-        false
-    }
-
-    /// Consumes the response to the read index request from `may_follow`. Returns false if `id` is
-    /// another request. `index` is the leader's read index, or `None` if the leader rejected the
-    /// request.
-    pub(super) fn on_confirmation(&mut self, id: ProposalId, index: Option<Index>) -> bool {
-        let own_term = self.hard_state.term;
-        let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
-        let request = recovery.read_request.filter(|(request_id, ..)| *request_id == id);
-        let Some((_, term, _)) = request else { return false };
-        if let Some(index) = index
-            && term == own_term
-            && recovery.recovered_at.is_none()
-        {
-            let accepted = if recovery.term == own_term { recovery.index } else { Index(0) };
-            recovery.recovered_at = Some(index.max(accepted));
-        }
-        true
-    }
-
-    /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so
-    /// the member rejects an Append to correct it.
-    pub(super) fn request_appends(&mut self, leader: NodeId) {
-        let StorageState::RolledBack(recovery) = &mut self.storage else { return };
-        if std::mem::take(&mut recovery.has_new_append) {
-            return;
-        }
-        let (hint, catching_up) = (self.log.last(), self.catching_up);
-        // No real Append follows `INDEX_MAX`. The leader takes it as a report of rolled-back
-        // storage.
-        self.send(leader, Message::AppendRejected { prev: INDEX_MAX, hint, catching_up });
-    }
-
-    pub(super) fn record_append(&mut self) {
-        if let StorageState::RolledBack(recovery) = &mut self.storage {
-            recovery.has_new_append = true;
-        }
-    }
-
-    /// Leaves the rolled-back state once all lost entries are durable again.
-    pub(super) fn maybe_finish_recovery(&mut self) {
-        let StorageState::RolledBack(recovery) = &self.storage else { return };
-        let Some(recovered_at) = recovery.recovered_at else { return };
-        if self.catching_up
-            || self.matched_index() < recovered_at
-            || self.log.durable() < recovered_at
-        {
-            return;
-        }
-        self.storage = StorageState::Trusted;
-        self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
-        // Peers that were offline for long still remember the lost state, so reset the list of
-        // starts.
-        self.startup.starts.reset();
-        (self.startup.term, self.startup.last) = (self.hard_state.term, self.log.last());
-        self.out.notices.push(Notice::StorageIsWhole { last: self.log.last() });
-    }
-
-    /// Counts Appends whose `prev` is not in this log. Returns true if the leader keeps sending the
-    /// same one. The leader then relies on an acknowledgement that this disk has lost, and only a
-    /// copy of the store helps.
-    pub(super) fn count_repeated_probe(&mut self, leader: NodeId, prev: Index) -> bool {
-        let asked = (leader, self.hard_state.term, prev);
-        let times = if self.repeated_probe.0 == asked { self.repeated_probe.1 + 1 } else { 1 };
-        self.repeated_probe = (asked, times);
-        // Duplicated messages may look the same, so this does not prove that the storage is rolled
-        // back.
-        times.is_multiple_of(REPEATED_PROBES_MAX)
     }
 }

@@ -1,0 +1,155 @@
+//! Routes client requests. A leader handles them itself, and any other member forwards them to the
+//! leader.
+//!
+//! A rejection is *certain* if the request has not taken effect and never will. A member whose
+//! storage has lost synced data must *confirm* its leader before it forwards (see `rollback`).
+
+use solder_base::types::{Bytes, MembershipChange, NodeId, Payload, ProposalId, Term};
+
+use super::node::RoleState;
+use super::{Message, Node, RejectReason, Rejection};
+
+/// A request to a leader.
+pub(super) enum LeaderRequest {
+    Command(Bytes),
+    Change(MembershipChange, Bytes),
+    Read,
+}
+
+/// Returns true for forwarded client requests and their responses. They stay valid in any term.
+pub(super) fn is_term_independent(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Propose { .. }
+            | Message::ChangeMembers { .. }
+            | Message::ReadIndex { .. }
+            | Message::ReadIndexAt { .. }
+            | Message::Refuse { .. }
+    )
+}
+
+impl Node {
+    /// Proposes a command. If it becomes an entry, this node's `Ready::apply` shows it; if it is
+    /// refused, `Ready::refused` does. If messages are lost or the leader changes, there may be no
+    /// answer at all.
+    pub fn propose(&mut self, id: ProposalId, data: Bytes) {
+        self.submit(self.options.id, id, LeaderRequest::Command(data));
+    }
+
+    /// Proposes a membership change. The result is reported as for `propose`.
+    pub fn change_members(&mut self, id: ProposalId, change: MembershipChange, info: Bytes) {
+        self.submit(self.options.id, id, LeaderRequest::Change(change, info));
+    }
+
+    /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or
+    /// `Ready::refused`; there is none if messages are lost.
+    pub fn read_index(&mut self, id: ProposalId) {
+        self.submit(self.options.id, id, LeaderRequest::Read);
+    }
+
+    /// Tells whether a proposal would reach a leader, as far as this node knows.
+    pub fn accepts_proposals(&self) -> bool {
+        match &self.state {
+            RoleState::Leader(leader) => leader.transfer.is_none(),
+            RoleState::Follower | RoleState::Candidate(_) => {
+                self.leader.is_some() && !self.follower.catching_up && self.is_leader_confirmed()
+            }
+        }
+    }
+
+    /// Handles or forwards a request of this member. If that fails, the request went nowhere, so
+    /// the rejection is certain.
+    fn submit(&mut self, own_id: NodeId, id: ProposalId, request: LeaderRequest) {
+        let result = match self.state {
+            RoleState::Leader(_) => self.handle(own_id, id, request),
+            RoleState::Follower | RoleState::Candidate(_) => self.forward(id, request),
+        };
+        if let Err(reason) = result {
+            let is_certain = true;
+            self.reject(own_id, id, reason, is_certain);
+        }
+    }
+
+    /// Handles a request that a follower has forwarded. It is never forwarded again, because it
+    /// could loop or be proposed twice.
+    ///
+    /// Messages may be duplicated, and a command that is proposed twice takes effect twice. So a
+    /// proposal is accepted only in the term in which it was sent, and only once. A rejection is
+    /// certain only in that term, since in another term an earlier copy may have been accepted. A
+    /// read may be answered or rejected any number of times.
+    pub(super) fn on_forwarded(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        id: ProposalId,
+        request: LeaderRequest,
+    ) {
+        let is_read = matches!(request, LeaderRequest::Read);
+        let own_term = self.hard_state.term;
+        let result = match &mut self.state {
+            RoleState::Leader(_) if is_read => self.handle(from, id, request),
+            RoleState::Leader(leader) if term == own_term => {
+                let members = &self.members;
+                let is_new =
+                    leader.proposals.insert(id, |origin| members.latest().contains(origin));
+                if is_new { self.handle(from, id, request) } else { return }
+            }
+            _ => return self.reject(from, id, RejectReason::NotLeader, is_read),
+        };
+        if let Err(reason) = result {
+            let is_certain = true;
+            self.reject(from, id, reason, is_certain);
+        }
+    }
+
+    fn handle(
+        &mut self,
+        from: NodeId,
+        id: ProposalId,
+        request: LeaderRequest,
+    ) -> Result<(), RejectReason> {
+        match request {
+            LeaderRequest::Command(data) => self.append_proposal(Payload::Command { id, data }),
+            LeaderRequest::Change(change, info) => self.append_change(id, change, info),
+            LeaderRequest::Read => self.queue_read(from, id),
+        }
+    }
+
+    /// Forwards a request to the leader. The outcome is known only when the command is applied or
+    /// the leader rejects it. If the leader changes first, the outcome is unknown and there is no
+    /// response.
+    fn forward(&mut self, id: ProposalId, request: LeaderRequest) -> Result<(), RejectReason> {
+        // While catching up, this node applies nothing, so it could never see the outcome.
+        let can_forward = !self.follower.catching_up && self.is_leader_confirmed();
+        let leader = self.leader.filter(|_| can_forward).ok_or(RejectReason::NoLeader)?;
+        let message = match request {
+            LeaderRequest::Command(data) => Message::Propose { id, data },
+            LeaderRequest::Change(change, info) => Message::ChangeMembers { id, change, info },
+            LeaderRequest::Read => Message::ReadIndex { id },
+        };
+        self.send(leader, message);
+        Ok(())
+    }
+
+    pub(super) fn reject(
+        &mut self,
+        from: NodeId,
+        id: ProposalId,
+        reason: RejectReason,
+        is_certain: bool,
+    ) {
+        if from == self.options.id {
+            self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
+        } else {
+            self.send(from, Message::Refuse { id, reason, is_certain });
+        }
+    }
+
+    /// Passes the leader's rejection to the caller. The exception is the read that `rollback` sent
+    /// to confirm the leader, which `on_confirmation` consumes.
+    pub(super) fn on_refuse(&mut self, id: ProposalId, reason: RejectReason, is_certain: bool) {
+        if id.origin == self.options.id && !self.on_confirmation(id, None) {
+            self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
+        }
+    }
+}

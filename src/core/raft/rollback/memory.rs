@@ -1,0 +1,85 @@
+//! What a member remembers about a peer, so that the peer can detect rolled-back storage.
+//!
+//! A *promise* is a message that is sent only after a sync: a vote, a vote request or an Append
+//! acknowledgement. A *start* is one run of a member's process.
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{Bug, Bugs, EntryId, Index, ProcessStart, Term};
+
+use crate::raft::{Envelope, Message};
+
+/// What a member remembers about a peer, plus some local state. It is sent when the two connect,
+/// and again when `is_one_of_two` or `is_rolled_back` changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerMemory {
+    /// The newest start of the other member that was known before this connection.
+    pub start: ProcessStart,
+    /// The highest term in which the other member promised something.
+    pub term: Term,
+    /// How far the other member accepted Appends in that term.
+    pub index: Index,
+    /// The end of the log of the member that sends this.
+    pub last: EntryId,
+    /// The sender believes that the other member is one of just two voters.
+    pub is_one_of_two: bool,
+    /// The sender's own storage was rolled back, so it does not vote.
+    pub is_rolled_back: bool,
+    /// The sender's version supports `relay`. Only handshakes carry it.
+    #[serde(skip)]
+    pub relays: bool,
+    /// The entry at `index` is from `term`, not from an earlier term. Only handshakes carry it.
+    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
+    #[serde(skip)]
+    pub is_entry_of_term: bool,
+    /// The sender's `Node::last_candidacy`. Only handshakes carry it.
+    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
+    #[serde(skip)]
+    pub last_candidacy: Term,
+}
+
+impl PeerMemory {
+    pub const NONE: PeerMemory = PeerMemory {
+        start: ProcessStart::NONE,
+        term: Term(0),
+        index: Index(0),
+        last: EntryId::new(0, 0),
+        is_one_of_two: false,
+        is_rolled_back: false,
+        relays: false,
+        is_entry_of_term: false,
+        last_candidacy: Term(0),
+    };
+
+    /// Updates the memory with a message from the other member. `term_start` is this member's
+    /// `Node::term_start`.
+    pub fn observe(&mut self, envelope: &Envelope, term_start: Option<EntryId>) {
+        let index = match envelope.message {
+            Message::VoteRequest { pre: false, .. }
+            | Message::VoteResponse { pre: false, granted: true } => Index(0),
+            Message::AppendAccepted { matched } => matched,
+            _ => return,
+        };
+        if envelope.term > self.term {
+            (self.term, self.index, self.is_entry_of_term) = (envelope.term, Index(0), false);
+        }
+        if envelope.term == self.term {
+            self.index = self.index.max(index);
+            self.is_entry_of_term |= term_start
+                .is_some_and(|start| start.term == self.term && start.index <= self.index);
+        }
+    }
+
+    /// Returns whether a log that ends at `last` lacks the entry that was accepted in the term of
+    /// the promise.
+    ///
+    /// It does if it is too short, or if the accepted entry is from that term and the log ends in
+    /// an earlier term.
+    pub(super) fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
+        // Version 0.1 and the first 0.2.0 do not send the flag.
+        // The end of their log gives the answer if the member had accepted all of it.
+        let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
+        let is_of_term =
+            (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
+        self.index > last.index || (is_of_term && last.term < self.term)
+    }
+}

@@ -1,0 +1,224 @@
+//! The wire format of `PeerMessage`, which is `postcard(WireMessage)`.
+//!
+//! ```text
+//! RoleReason   | id | text |     the beginning of the text gives the role and the contact
+//! LinkReport   Response number 0: Roles, with the reason for each broken link as its text
+//! LinkTest     Response number 0: Roles, not empty, with an empty text for each peer
+//! ```
+//!
+//! The first 0.1.0 (commit 952b495) has no link messages. It ignores them like any response that it
+//! is not waiting for, whereas an unknown variant would make it close the connection.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use solder_base::types::NodeId;
+use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
+
+use super::{
+    DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferMessage, TransferSession,
+};
+use crate::autopilot::{Contact, RoleReason};
+use crate::raft::Envelope;
+
+/// No request has this number.
+const UNSOLICITED: u64 = 0;
+
+/// The order of variants and fields is part of the wire format, here and in the types of the
+/// fields. Add new ones at the end, and never reorder or reuse them.
+#[derive(Serialize, Deserialize)]
+enum WireMessage<'a> {
+    Raft(Cow<'a, Envelope>),
+    Transfer {
+        from: NodeId,
+        to: NodeId,
+        session: TransferSession,
+        message: Cow<'a, TransferMessage>,
+    },
+    Request {
+        from: NodeId,
+        to: NodeId,
+        number: u64,
+        request: Cow<'a, PeerRequest>,
+    },
+    Response {
+        from: NodeId,
+        to: NodeId,
+        number: u64,
+        response: Cow<'a, PeerResponse>,
+    },
+    Digest {
+        from: NodeId,
+        to: NodeId,
+        of: DigestScope,
+        hash: u32,
+    },
+}
+
+impl<'a> WireMessage<'a> {
+    fn new(message: &'a PeerMessage) -> Self {
+        match *message {
+            PeerMessage::Raft(ref envelope) => Self::Raft(Cow::Borrowed(envelope)),
+            PeerMessage::Transfer { from, to, session, ref message } => {
+                Self::Transfer { from, to, session, message: Cow::Borrowed(message) }
+            }
+            PeerMessage::Request { from, to, number, ref request } => {
+                Self::Request { from, to, number, request: Cow::Borrowed(request) }
+            }
+            PeerMessage::Response { from, to, number, ref response } => {
+                Self::Response { from, to, number, response: Cow::Borrowed(response) }
+            }
+            PeerMessage::LinkReport { from, to, ref broken } => {
+                encode_links(from, to, broken.iter().cloned())
+            }
+            PeerMessage::LinkTest { from, to, ref peers } => {
+                encode_links(from, to, peers.iter().map(|&id| (id, String::new())))
+            }
+            PeerMessage::Digest { from, to, of, hash } => Self::Digest { from, to, of, hash },
+        }
+    }
+
+    fn into_message(self) -> PeerMessage {
+        match self {
+            Self::Raft(envelope) => PeerMessage::Raft(envelope.into_owned()),
+            Self::Transfer { from, to, session, message } => {
+                PeerMessage::Transfer { from, to, session, message: message.into_owned() }
+            }
+            Self::Request { from, to, number, request } => {
+                PeerMessage::Request { from, to, number, request: request.into_owned() }
+            }
+            Self::Response { from, to, number, response } => match response.into_owned() {
+                PeerResponse::Roles(rows) if number == UNSOLICITED => decode_links(from, to, rows),
+                response => PeerMessage::Response { from, to, number, response },
+            },
+            Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
+        }
+    }
+}
+
+fn encode_links<'a>(
+    from: NodeId,
+    to: NodeId,
+    links: impl Iterator<Item = (NodeId, String)>,
+) -> WireMessage<'a> {
+    let rows = links.map(|(id, text)| role_from_text(id, text)).collect();
+    let response = Cow::Owned(PeerResponse::Roles(rows));
+    WireMessage::Response { from, to, number: UNSOLICITED, response }
+}
+
+fn decode_links(from: NodeId, to: NodeId, rows: Vec<RoleReason>) -> PeerMessage {
+    let is_test = !rows.is_empty() && rows.iter().all(|row| row.text.is_empty());
+    if is_test {
+        let peers = rows.iter().map(|row| row.id).collect();
+        PeerMessage::LinkTest { from, to, peers }
+    } else {
+        let broken = rows.into_iter().map(|row| (row.id, row.text)).collect();
+        PeerMessage::LinkReport { from, to, broken }
+    }
+}
+
+/// Recovers the fields that the wire format carries only as the beginning of the text.
+fn role_from_text(id: NodeId, text: String) -> RoleReason {
+    let voter_state = text.strip_prefix("voter: ");
+    let is_voter = voter_state.is_some();
+
+    let contact = match voter_state.or_else(|| text.strip_prefix("learner: ")) {
+        Some(state) if state.starts_with(UNREACHABLE) => Contact::Unreachable,
+        Some(state) if state.starts_with(REACHABILITY_UNKNOWN) => Contact::Pending,
+        _ => Contact::Reachable,
+    };
+    RoleReason { id, is_voter, contact, text }
+}
+
+impl Serialize for PeerMessage {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        WireMessage::new(self).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for PeerMessage {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        WireMessage::deserialize(deserializer).map(WireMessage::into_message)
+    }
+}
+
+impl Serialize for RoleReason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.id, &self.text).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for RoleReason {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (id, text) = Deserialize::deserialize(deserializer)?;
+        Ok(role_from_text(id, text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use solder_base::types::EntryId;
+
+    use super::*;
+
+    const FROM: NodeId = NodeId(1);
+    const TO: NodeId = NodeId(2);
+
+    #[track_caller]
+    fn assert_encoding(message: PeerMessage, bytes: &[u8]) {
+        assert_eq!(postcard::to_stdvec(&message).expect("writing to a Vec cannot fail"), bytes);
+
+        let decoded: PeerMessage = postcard::from_bytes(bytes).expect("a valid message");
+        assert_eq!(format!("{decoded:?}"), format!("{message:?}"));
+    }
+
+    #[test]
+    fn link_messages_are_sent_as_unsolicited_roles() {
+        // Response, from, to, number, Roles, the number of rows, then each ID and text.
+        let report = |broken| PeerMessage::LinkReport { from: FROM, to: TO, broken };
+        assert_encoding(report(vec![]), &[3, 1, 2, 0, 4, 0]);
+        assert_encoding(report(vec![(NodeId(7), "x".into())]), &[3, 1, 2, 0, 4, 1, 7, 1, b'x']);
+
+        let test = PeerMessage::LinkTest { from: FROM, to: TO, peers: vec![NodeId(7), NodeId(8)] };
+        assert_encoding(test, &[3, 1, 2, 0, 4, 2, 7, 0, 8, 0]);
+    }
+
+    #[test]
+    fn roles_are_sent_as_sentences() {
+        let id = NodeId(7);
+        let cases = [
+            (RoleReason::without_autopilot(id, true, true), "voter: responding"),
+            (RoleReason::without_autopilot(id, false, false), "learner: not reached"),
+            (RoleReason::pending(id, true), "voter: no answer yet: the leader was just elected"),
+        ];
+
+        for (reason, text) in cases {
+            let response = PeerResponse::Roles(vec![reason]);
+            let message = PeerMessage::Response { from: FROM, to: TO, number: 9, response };
+            let head = [3, 1, 2, 9, 4, 1, 7, text.len() as u8];
+            assert_encoding(message, &[&head, text.as_bytes()].concat());
+        }
+    }
+
+    #[test]
+    fn other_messages_keep_their_encoding() {
+        let session = TransferSession(9);
+        let message = TransferMessage::Done;
+        assert_encoding(
+            PeerMessage::Transfer { from: FROM, to: TO, session, message },
+            &[1, 1, 2, 9, 3],
+        );
+
+        let request = PeerRequest::Roles;
+        assert_encoding(
+            PeerMessage::Request { from: FROM, to: TO, number: 9, request },
+            &[2, 1, 2, 9, 3],
+        );
+
+        let of = DigestScope::Applied(EntryId::new(5, 6));
+        assert_encoding(
+            PeerMessage::Digest { from: FROM, to: TO, of, hash: 9 },
+            &[4, 1, 2, 0, 5, 6, 9],
+        );
+    }
+}

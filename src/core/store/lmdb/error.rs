@@ -1,0 +1,61 @@
+//! Classifies the errors of LMDB and the file system, and converts them to `StoreError`.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use heed::MdbError;
+use rustix::io::Errno;
+
+use crate::store::StoreError;
+
+pub(super) fn io_error(path: &Path, what: &str, error: std::io::Error) -> StoreError {
+    StoreError::Io { what: format!("{} {what}", path.display()), error }
+}
+
+pub(super) fn disk_full(dir: &Path) -> StoreError {
+    StoreError::Full { what: format!("the disk of {} is full. Free some space", dir.display()) }
+}
+
+pub(super) fn map_full(dir: &Path) -> StoreError {
+    let dir = dir.display();
+    StoreError::Full {
+        what: format!("the memory map of {dir} is full. Compact, delete keys, or raise the quota"),
+    }
+}
+
+fn is_full(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+pub(super) fn is_map_full(error: &heed::Error) -> bool {
+    matches!(error, heed::Error::Mdb(MdbError::MapFull))
+}
+
+pub(super) fn is_eio(error: &std::io::Error) -> bool {
+    error.raw_os_error() == Some(Errno::IO.raw_os_error())
+}
+
+/// Converts an LMDB error into a `StoreError` that tells the operator what to do.
+pub(super) fn db_error(path: &Path, error: heed::Error) -> StoreError {
+    let dir = path.display();
+    match error {
+        heed::Error::Mdb(MdbError::MapFull) => map_full(path),
+        heed::Error::Io(error) if is_full(&error) => disk_full(path),
+        heed::Error::Mdb(MdbError::Invalid | MdbError::VersionMismatch) => StoreError::Foreign {
+            what: format!(
+                "{dir}/data.mdb cannot be opened on this board. It is damaged, or was created with another \
+                 word size (32 or 64 bits) or LMDB version. Clear the data directory and join the cluster \
+                 again, or restore a snapshot"
+            ),
+        },
+        heed::Error::EnvAlreadyOpened => StoreError::InUse { path: dir.to_string().into() },
+        heed::Error::Io(error) => StoreError::Io { what: dir.to_string(), error },
+        error @ heed::Error::Mdb(MdbError::PageNotFound | MdbError::Corrupted) => {
+            StoreError::Corrupt { what: format!("{dir}: {error}") }
+        }
+        error => StoreError::Io {
+            what: dir.to_string(),
+            error: std::io::Error::other(error.to_string()),
+        },
+    }
+}
