@@ -57,13 +57,13 @@ fn spawn_connection(
 ) {
     // On `[::]`, IPv4 callers appear with IPv6-mapped addresses.
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-    shared.metrics.borrow_mut().accepted += 1;
-    let mut pending = shared.pending.borrow_mut();
+    shared.incoming.metrics.borrow_mut().accepted += 1;
+    let mut pending = shared.incoming.pending.borrow_mut();
     let id = pending.next_id();
     let task = shared.executor.spawn(serve(shared.clone(), id, socket, address, is_tls));
     // Dropping the evicted task cancels it and closes its socket.
     if pending.add(address.ip(), task).is_some() {
-        shared.metrics.borrow_mut().evicted += 1;
+        shared.incoming.metrics.borrow_mut().evicted += 1;
     }
 }
 
@@ -87,11 +87,11 @@ async fn serve(
     });
     // A connection that is no longer pending cannot be evicted.
     let release_slot =
-        || shared.pending.borrow_mut().remove(id).into_iter().for_each(smol::Task::detach);
+        || shared.incoming.pending.borrow_mut().remove(id).into_iter().for_each(smol::Task::detach);
     match result {
         Err(error) => {
             release_slot();
-            shared.metrics.borrow_mut().handshakes_failed += 1;
+            shared.incoming.metrics.borrow_mut().handshakes_failed += 1;
             let message = format!("peer handshake with {address} failed: {error}");
             // A peer closes silently if this board is not the member that it wanted to reach.
             match error.kind() {
@@ -144,8 +144,8 @@ async fn serve_member(
     let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
     let is_restored = greeting_check::is_split_by_restore(
         &theirs,
-        shared.cluster,
-        &shared.former_incarnations,
+        shared.local.cluster,
+        &shared.local.former_incarnations,
         has_same_ca,
     );
     let refusal = if is_restored {
@@ -175,7 +175,7 @@ async fn serve_member(
         ));
     }
     if refusal.is_some() {
-        shared.metrics.borrow_mut().refused += 1;
+        shared.incoming.metrics.borrow_mut().refused += 1;
         with_timeout(BYE_TIMEOUT, stream::send_and_close(stream, &ours.encode())).await;
         return;
     }

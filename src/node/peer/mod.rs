@@ -64,10 +64,13 @@ pub use solder_base::input::Url as PeerUrl;
 pub use solder_base::tls::Validity;
 use solder_base::types::{Bytes, NodeId};
 
-pub use self::exchange::join::{JoinClient, JoinConnection, JoinCredentials, JoinError};
+pub use self::exchange::error::ExchangeError;
+pub use self::exchange::join::{
+    JoinClient, JoinConnection, JoinCredentials, JoinError, JoinErrorKind,
+};
 pub use self::exchange::member_query::MemberListClient;
 pub use self::link::{
-    AcceptMetrics, JoinHandler, LocalBoxFuture, PeerEvent, PeerListener, PeerMetrics,
+    AcceptMetrics, JoinHandler, ListenError, LocalBoxFuture, PeerEvent, PeerListener, PeerMetrics,
     PeerReachability, RoundTrips,
 };
 pub use self::peers::{Options, Peers};
@@ -77,7 +80,9 @@ pub use self::protocol::{
     GreetingError, HttpsCertRequest, JoinFrame, JoinRequest, JoinResponse, Limits, ListedMember,
     MemberList, PeerRejection, ProofRejection, Purpose,
 };
-pub use self::tls::{CaBackup, HttpsIdentity, StagedKey, Tls, TlsFiles, TlsIdentity};
+pub use self::tls::{
+    CaBackup, HttpsIdentity, IdentityError, PeerTlsError, StagedKey, Tls, TlsFiles, TlsIdentity,
+};
 
 /// The members of the cluster, as far as this board knows them.
 #[derive(Clone, Debug, Default)]

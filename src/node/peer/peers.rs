@@ -23,14 +23,14 @@ use solder_core::replica::PeerMessage;
 
 use super::exchange::{ca_key, certificate};
 use super::link::{
-    AcceptMetrics, JoinHandler, Peer, PeerEvent, PeerListener, PeerMetrics, PeerReachability,
-    Shared, dial,
+    AcceptMetrics, JoinHandler, LocalMember, Peer, PeerEvent, PeerListener, PeerMetrics,
+    PeerReachability, Shared, dial,
 };
 use super::protocol::{
     BYE_TIMEOUT, CloseReason, Frame, HttpsCertRequest, IDLE_TICKS, Limits, Purpose, with_timeout,
 };
 use super::tls::{Handshaker, Tls};
-use super::{MemberAddress, PeerTable, accept};
+use super::{ExchangeError, MemberAddress, PeerTable, PeerTlsError, accept};
 
 /// This board's identity and limits.
 #[derive(Clone, Debug)]
@@ -76,19 +76,22 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Starts accepting connections. `rng` adds jitter to retry delays. The error is one line that
-    /// names the certificate file and the problem.
+    /// Starts accepting connections. `rng` adds jitter to retry delays.
     pub fn start(
         options: Options,
         listeners: Vec<PeerListener>,
         executor: Rc<LocalExecutor<'static>>,
         rng: fastrand::Rng,
-    ) -> Result<Peers, String> {
+    ) -> Result<Peers, PeerTlsError> {
         let tls = start_tls(options.tls, options.wall_clock, &listeners)?;
-        let ids = (options.cluster, options.member, options.incarnation, options.start);
-        let mut shared = Shared::new(ids, options.limits, tls, executor.clone(), rng);
-        shared.former_incarnations = options.former_incarnations;
-        let shared = Rc::new(shared);
+        let local = LocalMember {
+            cluster: options.cluster,
+            id: options.member,
+            incarnation: options.incarnation,
+            former_incarnations: options.former_incarnations,
+            start: options.start,
+        };
+        let shared = Rc::new(Shared::new(local, options.limits, tls, executor.clone(), rng));
 
         let ticker = executor.spawn(tick_loop(shared.clone()));
         let wall_clock = options.wall_clock;
@@ -106,7 +109,11 @@ impl Peers {
 
     /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks
     /// on file I/O. Fails like `start`, and then changes nothing.
-    pub fn listen(&self, listeners: Vec<PeerListener>, tls: Option<Tls>) -> Result<(), String> {
+    pub fn listen(
+        &self,
+        listeners: Vec<PeerListener>,
+        tls: Option<Tls>,
+    ) -> Result<(), PeerTlsError> {
         self.shared.set_tls(start_tls(tls, self.wall_clock, &listeners)?);
         self.spawn_acceptors(listeners);
         // Peers that could not be reached before may be reachable now.
@@ -133,7 +140,7 @@ impl Peers {
     pub fn request_ca_key(
         &self,
         only: Option<NodeId>,
-    ) -> impl Future<Output = Result<(Bytes, Option<Bytes>), String>> + use<> {
+    ) -> impl Future<Output = Result<(Bytes, Option<Bytes>), ExchangeError>> + use<> {
         ca_key::request(self.shared.clone(), only)
     }
 
@@ -142,7 +149,7 @@ impl Peers {
     pub fn request_certificate(
         &self,
         key: Bytes,
-    ) -> impl Future<Output = Result<Bytes, String>> + use<> {
+    ) -> impl Future<Output = Result<Bytes, ExchangeError>> + use<> {
         certificate::request_certificate(self.shared.clone(), Frame::Certify(key))
     }
 
@@ -150,7 +157,7 @@ impl Peers {
     pub fn request_https_certificate(
         &self,
         request: HttpsCertRequest,
-    ) -> impl Future<Output = Result<Bytes, String>> + use<> {
+    ) -> impl Future<Output = Result<Bytes, ExchangeError>> + use<> {
         certificate::request_certificate(self.shared.clone(), Frame::CertifyListener(request))
     }
 
@@ -165,7 +172,7 @@ impl Peers {
 
     /// Sets `PeerMemory::last_candidacy`, which peers learn when they connect.
     pub fn set_last_candidacy(&self, term: Term) {
-        self.shared.last_candidacy.set(term);
+        self.shared.raft.last_candidacy.set(term);
     }
 
     /// Sets the state that this board reports to peers: its last log entry, the voters if there are
@@ -178,9 +185,11 @@ impl Peers {
         is_rolled_back: bool,
     ) {
         let shared = &self.shared;
-        shared.last_entry.set(last);
-        let previous =
-            (shared.two_voters.replace(two_voters), shared.is_rolled_back.replace(is_rolled_back));
+        shared.raft.last_entry.set(last);
+        let previous = (
+            shared.raft.two_voters.replace(two_voters),
+            shared.raft.is_rolled_back.replace(is_rolled_back),
+        );
         if previous != (two_voters, is_rolled_back) {
             for peer in shared.peers.borrow().values() {
                 peer.connections().iter().for_each(|connection| connection.wake_writer.notify());
@@ -191,7 +200,7 @@ impl Peers {
     /// Sets the first entry of the term in which this board leads. Call it before sending that
     /// entry. See `PeerMemory::observe`.
     pub fn set_term_start(&self, start: EntryId) {
-        self.shared.term_start.set(Some(start));
+        self.shared.raft.term_start.set(Some(start));
     }
 
     /// Takes all new events. `waker` is woken when there are more.
@@ -202,7 +211,7 @@ impl Peers {
     /// Sets the handler for join requests. Without a handler, joining boards are asked to retry
     /// later.
     pub fn set_join_handler(&self, handler: Rc<dyn JoinHandler>) {
-        *self.shared.join_handler.borrow_mut() = Some(handler);
+        *self.shared.incoming.join_handler.borrow_mut() = Some(handler);
     }
 
     /// Applies the current member table. Connects to new members, and notifies and disconnects
@@ -210,12 +219,12 @@ impl Peers {
     pub fn set_members(&self, peer_table: PeerTable) {
         let PeerTable { members, removed, member_list, accepts_guests, has_leader } = peer_table;
         let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
-        *self.shared.removed.borrow_mut() = removed;
-        *self.shared.member_list.borrow_mut() = member_list;
-        self.shared.accepts_guests.set(accepts_guests);
-        self.shared.has_leader.set(has_leader);
+        *self.shared.table.removed.borrow_mut() = removed;
+        *self.shared.table.member_list.borrow_mut() = member_list;
+        self.shared.table.accepts_guests.set(accepts_guests);
+        self.shared.table.has_leader.set(has_leader);
         self.disconnect_unlisted(&listed);
-        for member in members.into_iter().filter(|member| member.id != self.shared.local_id) {
+        for member in members.into_iter().filter(|member| member.id != self.shared.local.id) {
             self.set_member(member);
         }
     }
@@ -224,9 +233,10 @@ impl Peers {
     /// was removed.
     fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>) {
         let shared = &self.shared;
-        let is_removed = |id: &NodeId| shared.removed.borrow().contains(id);
+        let is_removed = |id: &NodeId| shared.table.removed.borrow().contains(id);
         shared.peers.borrow_mut().retain(|id, peer| {
-            let is_guest = peer.is_guest.get() && shared.accepts_guests.get() && !is_removed(id);
+            let is_guest =
+                peer.is_guest.get() && shared.table.accepts_guests.get() && !is_removed(id);
             let keep = listed.contains(id) || is_guest;
             if !keep {
                 peer.disconnect(if is_removed(id) {
@@ -280,7 +290,7 @@ impl Peers {
     }
 
     pub fn accept_metrics(&self) -> AcceptMetrics {
-        self.shared.metrics.borrow().clone()
+        self.shared.incoming.metrics.borrow().clone()
     }
 
     /// Sends `Bye` to all peers, and waits up to a second for the connections to close.
@@ -297,9 +307,9 @@ impl Peers {
 
     fn disconnect_all(&self) {
         self.shared.is_stopping.set(true);
-        self.shared.pending.borrow_mut().clear();
+        self.shared.incoming.pending.borrow_mut().clear();
         // The join handler may hold a reference to `Peers`, so drop it to break the cycle.
-        self.shared.join_handler.borrow_mut().take();
+        self.shared.incoming.join_handler.borrow_mut().take();
         for peer in self.shared.peers.borrow().values() {
             peer.disconnect(CloseReason::Stopping);
         }
@@ -317,13 +327,9 @@ fn start_tls(
     tls: Option<Tls>,
     wall_clock: fn() -> SystemTime,
     listeners: &[PeerListener],
-) -> Result<Option<Handshaker>, String> {
+) -> Result<Option<Handshaker>, PeerTlsError> {
     if tls.is_none() && listeners.iter().any(|listener| listener.is_tls) {
-        return Err(
-            "--listen-peer-urls with https:// needs --peer-cert-file, --peer-key-file and \
-                    --peer-trusted-ca-file"
-                .into(),
-        );
+        return Err(PeerTlsError::NotConfigured);
     }
     tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()
 }
@@ -358,7 +364,8 @@ fn tick_peer(peer: &Peer) {
             let keep_alive = peer.keeps_alive(purpose) && lane.sends_on(connection.id);
             // A pong tests the link as well as a ping does. Only voters need to measure round trips
             // themselves.
-            let skip_ping = connection.was_pinged.take() && !keep_alive && !connection.is_outbound;
+            let skip_ping =
+                connection.pings.was_pinged.take() && !keep_alive && !connection.is_outbound;
             // Only the dialling side closes an idle connection, because only it knows whether it
             // would redial.
             if idle_ticks >= IDLE_TICKS && connection.is_outbound && !keep_alive {

@@ -19,17 +19,21 @@ use std::rc::Rc;
 
 use solder_base::types::{Bytes, NodeId};
 
+use super::error::ExchangeError;
 use super::voters;
 use crate::peer::link::{Shared, read_frame};
 use crate::peer::protocol::{CA_FRAME_BYTES_MAX, CaKey, Frame, Greeting, Purpose};
-use crate::peer::tls::{PeerStream, TlsIdentity, stream};
+use crate::peer::tls::{IdentityError, PeerStream, TlsIdentity, stream};
 
 /// The CA key, and the HTTPS CA key if HTTPS has a separate CA.
 pub(crate) type CaKeys = (Bytes, Option<Bytes>);
 
 /// Requests the keys from each voter in turn, or just from `only`. The error lists the failure of
 /// each URL.
-pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<CaKeys, String> {
+pub(crate) async fn request(
+    shared: Rc<Shared>,
+    only: Option<NodeId>,
+) -> Result<CaKeys, ExchangeError> {
     let exchange = async |stream: &mut PeerStream| {
         let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_FRAME_BYTES_MAX).await? else {
             return Err(io::Error::other("the response is not a key"));
@@ -65,7 +69,7 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
             );
         }
         (refusal, _) => {
-            shared.metrics.borrow_mut().refused += 1;
+            shared.incoming.metrics.borrow_mut().refused += 1;
             let message = refusal.map(|reason| reason.describe(theirs, &ours)).unwrap_or_default();
             shared.warn_throttled(&format!("refused to send the CA key: {message}"));
         }
@@ -80,7 +84,7 @@ async fn load_ca_keys(shared: &Shared) -> Option<CaKeys> {
 }
 
 /// Reads this board's key directory on another thread, because the disk may be slow.
-pub(super) async fn load_identity(shared: &Shared) -> Result<Option<TlsIdentity>, String> {
+pub(super) async fn load_identity(shared: &Shared) -> Result<Option<TlsIdentity>, IdentityError> {
     let Some(dir) = shared.key_dir() else { return Ok(None) };
     smol::unblock(move || TlsIdentity::open(&dir)).await
 }

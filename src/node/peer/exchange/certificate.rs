@@ -17,16 +17,34 @@ use std::rc::Rc;
 use solder_base::types::{Bytes, NodeId};
 
 use super::ca_key::load_identity;
+use super::error::ExchangeError;
 use super::voters;
 use crate::peer::link::{Shared, read_frame, write_frame, write_greeting};
-use crate::peer::protocol::{CA_FRAME_BYTES_MAX, Frame, Greeting, Purpose};
-use crate::peer::tls::{PeerStream, TlsIdentity, stream};
+use crate::peer::protocol::{CA_FRAME_BYTES_MAX, Frame, Greeting, Purpose, Refusal};
+use crate::peer::tls::{IdentityError, PeerStream, TlsIdentity, stream};
+
+/// Why this board did not issue a requested certificate.
+#[derive(Debug, thiserror::Error)]
+enum IssueError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Refused(Refusal),
+    #[error("this board has no TLS keys")]
+    NoKeyDir,
+    #[error("this board's TLS keys are missing")]
+    KeysMissing,
+    #[error("the request contains no key")]
+    InvalidRequest,
+}
 
 /// Asks for a certificate. Returns DER that the caller must check.
 pub(crate) async fn request_certificate(
     shared: Rc<Shared>,
     request: Frame,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, ExchangeError> {
     let exchange = async |stream: &mut PeerStream| {
         write_frame(stream, &request, CA_FRAME_BYTES_MAX).await?;
         match read_frame(stream, CA_FRAME_BYTES_MAX).await? {
@@ -46,7 +64,7 @@ pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Gree
     let refusal = shared.authorize_ca_request(theirs, &stream, has_ca_key);
     let ours = shared.greeting(theirs.from, Purpose::Certificate, refusal);
     if let Some(reason) = refusal {
-        shared.metrics.borrow_mut().refused += 1;
+        shared.incoming.metrics.borrow_mut().refused += 1;
         shared.warn_throttled(&format!(
             "refused to issue a certificate: {}",
             reason.describe(theirs, &ours)
@@ -70,29 +88,30 @@ async fn handle_request(
     shared: &Shared,
     stream: &mut PeerStream,
     theirs: &Greeting,
-) -> Result<(), String> {
-    let frame = read_frame(stream, CA_FRAME_BYTES_MAX).await.map_err(|error| error.to_string())?;
+) -> Result<(), IssueError> {
+    let frame = read_frame(stream, CA_FRAME_BYTES_MAX).await?;
     let certificate = issue(shared.key_dir(), frame, theirs.from).await?;
+
     // The member table may have changed during signing.
     if let Some(reason) = shared.authorize_ca_request(theirs, stream, true) {
         let ours = shared.greeting(theirs.from, Purpose::Certificate, Some(reason));
-        return Err(reason.describe(theirs, &ours));
+        return Err(IssueError::Refused(Refusal::new(reason, theirs, &ours)));
     }
-    let sent = write_frame(stream, &Frame::Certificate(certificate), CA_FRAME_BYTES_MAX).await;
-    sent.map_err(|error| error.to_string())?;
+
+    write_frame(stream, &Frame::Certificate(certificate), CA_FRAME_BYTES_MAX).await?;
     log::info!("issued a certificate for member {}", theirs.from);
     Ok(())
 }
 
 /// Signs on another thread, because signing is slow on a small board.
-async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, String> {
-    let dir = dir.ok_or("this board has no TLS keys")?;
+async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, IssueError> {
+    let dir = dir.ok_or(IssueError::NoKeyDir)?;
     let signing = smol::unblock(move || {
-        let identity = TlsIdentity::open(&dir)?.ok_or("this board's TLS keys are missing")?;
+        let identity = TlsIdentity::open(&dir)?.ok_or(IssueError::KeysMissing)?;
         match &frame {
-            Frame::Certify(public_key) => identity.issue_certificate(public_key, member),
-            Frame::CertifyListener(request) => identity.issue_https_certificate(request),
-            _ => Err("the request contains no key".into()),
+            Frame::Certify(public_key) => Ok(identity.issue_certificate(public_key, member)?),
+            Frame::CertifyListener(request) => Ok(identity.issue_https_certificate(request)?),
+            _ => Err(IssueError::InvalidRequest),
         }
     });
     signing.await

@@ -18,12 +18,13 @@ use smol::lock::Semaphore;
 use solder_base::input::Url;
 use solder_base::tls::Clock;
 
+use super::error::{AttemptError, ExchangeError};
 use crate::peer::link::{Shared, dial, greet_anonymously, read_frame};
 use crate::peer::protocol::{
     Frame, Greeting, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose,
     greeting_check, with_timeout,
 };
-use crate::peer::tls::{Handshaker, PeerStream, Tls, handshake, stream};
+use crate::peer::tls::{Handshaker, PeerStream, PeerTlsError, Tls, handshake, stream};
 
 /// A client that requests member lists. It owns a thread if peers use TLS, and is usually
 /// short-lived.
@@ -33,18 +34,21 @@ pub struct MemberListClient {
 }
 
 impl MemberListClient {
-    /// The error is one line that names the certificate file and the problem.
     pub fn new(
         tls: Option<Tls>,
         wall_clock: fn() -> SystemTime,
-    ) -> Result<MemberListClient, String> {
+    ) -> Result<MemberListClient, PeerTlsError> {
         let tls = tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()?;
         Ok(MemberListClient { tls, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
     }
 
     /// Tries a board's URLs in turn until one responds. `timeout` applies to each URL and excludes
     /// name resolution. The error lists the failure of each URL.
-    pub async fn fetch(&self, urls: &[Url], timeout: Duration) -> Result<MemberList, String> {
+    pub async fn fetch(
+        &self,
+        urls: &[Url],
+        timeout: Duration,
+    ) -> Result<MemberList, ExchangeError> {
         self.probe(urls, timeout).await.map(|(_, members)| members)
     }
 
@@ -54,22 +58,24 @@ impl MemberListClient {
         &self,
         urls: &[Url],
         timeout: Duration,
-    ) -> Result<(Greeting, MemberList), String> {
+    ) -> Result<(Greeting, MemberList), ExchangeError> {
         let mut errors = Vec::new();
         for url in urls {
             let addresses = dial::resolve(&self.lookups, url).await;
             match with_timeout(timeout, self.fetch_from(url, addresses, timeout)).await {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(error)) => errors.push(error),
-                None => errors.push(format!("{url}: no response within {timeout:?}")),
+                None => errors.push(AttemptError::NoResponse { url: url.clone(), timeout }),
             }
         }
-        Err(errors.join("; "))
+        Err(ExchangeError(errors))
     }
 
-    /// Resolves the URL's host. The error is one line.
-    pub async fn resolve(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
-        dial::resolve(&self.lookups, url).await.map_err(|error| dial::describe(url, &error))
+    /// Resolves the URL's host.
+    pub async fn resolve(&self, url: &Url) -> Result<Vec<SocketAddr>, ExchangeError> {
+        dial::resolve(&self.lookups, url)
+            .await
+            .map_err(|error| ExchangeError(vec![AttemptError::io(url, error)]))
     }
 
     async fn fetch_from(
@@ -77,18 +83,21 @@ impl MemberListClient {
         url: &Url,
         addresses: io::Result<Vec<SocketAddr>>,
         timeout: Duration,
-    ) -> Result<(Greeting, MemberList), String> {
-        let describe = |error: io::Error| dial::describe(url, &error);
-        let socket =
-            dial::connect_tcp(&addresses.map_err(describe)?, timeout).await.map_err(describe)?;
+    ) -> Result<(Greeting, MemberList), AttemptError> {
+        let failed = |error| AttemptError::io(url, error);
+        let addresses = addresses.map_err(failed)?;
+        let socket = dial::connect_tcp(&addresses, timeout).await.map_err(failed)?;
         let mut stream =
-            handshake::upgrade(self.tls.as_ref(), socket, url).await.map_err(describe)?;
-        let greeting =
-            greet_anonymously(&mut stream, Purpose::MemberList).await.map_err(describe)?;
-        let greeting = greeting.map_err(|reason| format!("{url}: {reason}"))?;
-        match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(describe)? {
+            handshake::upgrade(self.tls.as_ref(), socket, url).await.map_err(failed)?;
+
+        let greeting = greet_anonymously(&mut stream, Purpose::MemberList)
+            .await
+            .map_err(failed)?
+            .map_err(|refusal| AttemptError::Refused { url: url.clone(), refusal })?;
+
+        match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(failed)? {
             Frame::MemberList(response) => Ok((greeting, response)),
-            _ => Err(format!("{url}: the response is not a member list")),
+            _ => Err(AttemptError::NotMemberList { url: url.clone() }),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod ca_key;
 pub(super) mod certificate;
+pub(super) mod error;
 pub(super) mod join;
 pub(super) mod member_query;
 pub(super) mod voters;

@@ -35,23 +35,29 @@ pub(crate) struct Connection {
     /// The longest payload that the other side accepts.
     pub(crate) frame_bytes_max: u32,
     pub(super) capabilities: Capabilities,
-    /// The other side has sent a ping since the last tick.
-    pub(crate) was_pinged: Cell<bool>,
+    pub(crate) pings: Pings,
     /// Raised when there is something to write.
     pub(crate) wake_writer: Signal,
     pub(super) closing: Signal,
     close_reason: Cell<Option<CloseReason>>,
-    queued_ping: Cell<Option<u64>>,
-    pub(super) queued_pong: Cell<Option<u64>>,
-    /// The number of the last ping that was sent, and when.
-    sent_ping: Cell<Option<(u64, Instant)>>,
-    ping_count: Cell<u64>,
     /// A message was sent or received since the last tick.
     pub(super) had_traffic: Cell<bool>,
     idle_ticks: Cell<u32>,
     /// The values of `PeerMemory::is_one_of_two` and `PeerMemory::is_rolled_back` that the other
     /// side was last sent.
     sent_flags: Cell<(bool, bool)>,
+}
+
+/// The pings and pongs of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Pings {
+    /// The other side has sent a ping since the last tick.
+    pub(crate) was_pinged: Cell<bool>,
+    queued: Cell<Option<u64>>,
+    pub(super) queued_pong: Cell<Option<u64>>,
+    /// The number of the last ping that was sent, and when.
+    sent: Cell<Option<(u64, Instant)>>,
+    count: Cell<u64>,
 }
 
 impl Connection {
@@ -90,34 +96,34 @@ impl Connection {
 
     /// Queues a ping for the next write. It replaces any ping that is still queued.
     pub(crate) fn queue_ping(&self, number: u64) {
-        self.queued_ping.set(Some(number));
+        self.pings.queued.set(Some(number));
         self.wake_writer.notify();
     }
 
     /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken
     /// for a fast one.
     pub(crate) fn ping(&self) {
-        self.ping_count.set(self.ping_count.get() + 1);
-        self.queue_ping(self.ping_count.get());
+        self.pings.count.set(self.pings.count.get() + 1);
+        self.queue_ping(self.pings.count.get());
     }
 
     pub(crate) fn queue_pong(&self, number: u64) {
-        self.was_pinged.set(true);
-        self.queued_pong.set(Some(number));
+        self.pings.was_pinged.set(true);
+        self.pings.queued_pong.set(Some(number));
         self.wake_writer.notify();
     }
 
     pub(super) fn take_ping(&self) -> Option<u64> {
-        let number = self.queued_ping.take()?;
-        self.sent_ping.set(Some((number, Instant::now())));
+        let number = self.pings.queued.take()?;
+        self.pings.sent.set(Some((number, Instant::now())));
         Some(number)
     }
 
     /// Handles a pong. Returns the round-trip time if the pong matches the latest ping.
     pub(crate) fn on_pong(&self, number: u64) -> Option<Duration> {
-        let (sent, at) = self.sent_ping.get()?;
+        let (sent, at) = self.pings.sent.get()?;
         (sent == number).then(|| {
-            self.sent_ping.set(None);
+            self.pings.sent.set(None);
             at.elapsed()
         })
     }

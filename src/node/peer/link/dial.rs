@@ -28,82 +28,15 @@ use solder_base::signal::{returning, within};
 use solder_base::types::NodeId;
 
 use super::lane::Lane;
-use super::{Greetings, Peer, PeerEvent, Shared, read_greeting, session, write_greeting};
-use crate::peer::protocol::{LOOKUP_TIMEOUT, PeerRejection, Purpose, STABLE_AFTER, greeting_check};
+use super::{
+    DialError, Greetings, Peer, PeerEvent, Shared, read_greeting, session, write_greeting,
+};
+use crate::peer::protocol::{
+    Greeting, LOOKUP_TIMEOUT, PeerRejection, Purpose, Refusal, STABLE_AFTER, greeting_check,
+};
 use crate::peer::tls::PeerStream;
 use crate::peer::tls::stream::{self, configure_socket};
 use crate::peer::tls::verifier::is_certificate_error;
-
-/// Why an attempt failed.
-#[derive(derive_more::From)]
-pub(crate) enum DialError {
-    #[from]
-    Io(io::Error),
-    /// The greetings were not exchanged in time.
-    TimedOut,
-    /// The peer's data directory has changed. The peer learns this from its own connection
-    /// attempts.
-    WipedDisk,
-    /// The other board did not present the member's key, so nothing that it sends is trusted, not
-    /// even a refusal.
-    WrongKey,
-    /// Like `WrongKey`, but the presented key belongs to this other member.
-    OtherMember(NodeId),
-    /// The member was recovered, and now belongs to another cluster.
-    LeftCluster,
-    /// The other board says that it was restored from a backup of this cluster.
-    Restored,
-    Rejected {
-        reason: PeerRejection,
-        text: String,
-    },
-}
-
-impl DialError {
-    /// Describes a failed attempt to connect to `url`.
-    pub(crate) fn describe(&self, url: &Url) -> String {
-        match self {
-            Self::Io(error) => describe(url, error),
-            Self::TimedOut => format!("{url}: timed out"),
-            Self::WipedDisk => format!(
-                "{url}: the remote board no longer has this member's data. Its disk may have been wiped"
-            ),
-            Self::WrongKey => format!(
-                "{url}: the remote board did not present the key recorded for this member. It may be a \
-                 different board"
-            ),
-            Self::OtherMember(id) => format!("{url} belongs to member {id}"),
-            Self::LeftCluster => {
-                format!("{url}: this member was recovered, and now belongs to another cluster")
-            }
-            Self::Restored => {
-                format!("{url}: this member was restored, and now belongs to another cluster")
-            }
-            Self::Rejected { text, .. } => text.clone(),
-        }
-    }
-}
-
-/// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a
-/// link to its manual.
-pub(crate) fn error_text(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::UnexpectedEof => "the peer closed the connection".into(),
-        _ => error.to_string(),
-    }
-}
-
-/// Describes a connection error for users, with advice.
-pub(crate) fn describe(url: &Url, error: &io::Error) -> String {
-    let advice = if url.is_tls && error.kind() == io::ErrorKind::InvalidData {
-        ". Both boards need certificates from the same CA. With --peer-trusted-ca-file, the certificates \
-         must match the names in the peer URLs. Without that flag, both boards must have joined the same \
-         cluster"
-    } else {
-        ""
-    };
-    format!("{url}: {}{advice}", error_text(error))
-}
 
 /// Keeps the lane connected for as long as it is needed, and reconnects after failures.
 pub(crate) async fn maintain(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
@@ -220,7 +153,7 @@ fn handle_failure(
         *last_warning = text;
     }
     match failure {
-        DialError::Rejected { reason, .. } => shared.on_rejected(peer.id, *reason),
+        DialError::Rejected(refusal) => shared.on_rejected(peer.id, refusal.reason),
         DialError::LeftCluster => shared.inbox.push(PeerEvent::LeftCluster(peer.id), 0),
         DialError::Restored => shared.inbox.push(PeerEvent::Restored(peer.id), 0),
         _ => {}
@@ -244,23 +177,17 @@ pub(crate) async fn connect(
         let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
         let mut stream = match shared.connect(socket, url).await {
             Err(error) if is_certificate_error(&error) && peer.has_key() => {
-                let departure = Box::pin(probe_departure(shared, peer, purpose, addresses)).await;
+                let departure = Box::pin(explain_other_ca(shared, peer, purpose, addresses)).await;
                 return Err(departure.unwrap_or(DialError::Io(error)));
             }
             stream => stream?,
         };
         if !shared.key_matches(peer.id, &stream) {
-            let other = shared.member_with_key(stream.peer_keys());
-            let error = match other {
-                Some(other) => DialError::OtherMember(other),
-                None if Box::pin(is_restored(shared, peer, purpose, &mut stream)).await => {
-                    DialError::Restored
-                }
-                None => DialError::WrongKey,
-            };
+            let error = Box::pin(explain_other_key(shared, peer, purpose, &mut stream)).await;
             stream::close_quietly(stream).await;
             return Err(error);
         }
+
         let ours = shared.greeting(peer.id, purpose, None);
         write_greeting(&mut stream, &ours).await?;
         let theirs = read_greeting(&mut stream).await?;
@@ -278,38 +205,32 @@ pub(crate) async fn connect(
                 Err(DialError::WipedDisk)
             }
             None => Ok((stream, Greetings { ours, theirs })),
-            Some(reason) => {
-                Err(DialError::Rejected { reason, text: reason.describe(&ours, &theirs) })
-            }
+            Some(reason) => Err(DialError::Rejected(Refusal::new(reason, &ours, &theirs))),
         }
     };
     within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
 }
 
-/// Asks a board with this cluster's CA but an unknown key whether it was restored from a backup.
-async fn is_restored(
+/// Finds out why a board has this cluster's CA, but not the member's key.
+async fn explain_other_key(
     shared: &Shared,
     peer: &Peer,
     purpose: Purpose,
     stream: &mut PeerStream,
-) -> bool {
+) -> DialError {
+    if let Some(other) = shared.member_with_key(stream.peer_keys()) {
+        return DialError::OtherMember(other);
+    }
+
     // The greeting names no receiver, so that no board accepts it as a member's connection.
     let mut ours = shared.greeting(NodeId(0), purpose, None);
     ours.your_incarnation = peer.incarnation.get();
-    if write_greeting(stream, &ours).await.is_err() {
-        return false;
-    }
-
-    let response = read_greeting(stream).await;
-    response.is_ok_and(|theirs| theirs.refusal == Some(PeerRejection::Restored))
+    probe_departure(peer, stream, &ours).await.unwrap_or(DialError::WrongKey)
 }
 
-/// Checks whether a board with an unexpected certificate has left this cluster. A board that was
-/// recovered without the CA key has a new CA but still its own key. A restored board has a new key.
-///
-/// Exchanging greetings lets both sides report the split. The connection is anonymous, and carries
-/// only the greeting that this board sends to any caller.
-async fn probe_departure(
+/// Finds out whether a board with an untrusted certificate has left this cluster. This takes a new,
+/// anonymous connection, which carries only the greeting that this board sends to any caller.
+async fn explain_other_ca(
     shared: &Shared,
     peer: &Peer,
     purpose: Purpose,
@@ -319,11 +240,22 @@ async fn probe_departure(
     let mut stream = shared.connect_unverified(socket).await.ok()?;
 
     let ours = shared.greeting(peer.id, purpose, None);
-    write_greeting(&mut stream, &ours).await.ok()?;
-    let theirs = read_greeting(&mut stream).await.ok()?;
+    probe_departure(peer, &mut stream, &ours).await
+}
+
+/// Exchanges greetings with a board that failed authentication, so that both sides can report it if
+/// the board has left this cluster. A board that was recovered without the CA key has a new CA but
+/// still its own key. A restored board has a new key.
+async fn probe_departure(
+    peer: &Peer,
+    stream: &mut PeerStream,
+    ours: &Greeting,
+) -> Option<DialError> {
+    write_greeting(stream, ours).await.ok()?;
+    let theirs = read_greeting(stream).await.ok()?;
 
     let has_own_key = peer.has_key() && peer.key_matches(stream.peer_keys());
-    if has_own_key && greeting_check::is_split_by_recovery(&ours, &theirs) {
+    if has_own_key && greeting_check::is_split_by_recovery(ours, &theirs) {
         return Some(DialError::LeftCluster);
     }
     (theirs.refusal == Some(PeerRejection::Restored)).then_some(DialError::Restored)

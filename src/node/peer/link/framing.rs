@@ -7,7 +7,7 @@ use futures_lite::io::AsyncReadExt;
 
 use crate::peer::protocol::{
     FRAME_HEADER_BYTES, Frame, GREETING_BYTES_MAX, GREETING_HEAD_BYTES, Greeting, GreetingError,
-    MEMBER_LIST_BYTES_MAX, Purpose, greeting_check,
+    MEMBER_LIST_BYTES_MAX, Purpose, Refusal, greeting_check,
 };
 use crate::peer::tls::PeerStream;
 use crate::peer::tls::stream::send;
@@ -54,7 +54,7 @@ pub(crate) async fn write_frame(
 pub(crate) async fn greet_anonymously(
     stream: &mut PeerStream,
     purpose: Purpose,
-) -> io::Result<Result<Greeting, String>> {
+) -> io::Result<Result<Greeting, Refusal>> {
     let ours = Greeting::anonymous(purpose, MEMBER_LIST_BYTES_MAX);
     write_greeting(stream, &ours).await?;
     let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
@@ -63,6 +63,9 @@ pub(crate) async fn greet_anonymously(
         ),
         _ => error,
     })?;
-    let refusal = greeting_check::check_anonymous(&ours, &theirs);
-    Ok(refusal.map_or(Ok(theirs), |reason| Err(reason.describe(&ours, &theirs))))
+
+    match greeting_check::check_anonymous(&ours, &theirs) {
+        Some(reason) => Ok(Err(Refusal::new(reason, &ours, &theirs))),
+        None => Ok(Ok(theirs)),
+    }
 }

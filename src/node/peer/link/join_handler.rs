@@ -1,6 +1,7 @@
 //! The trait through which the transport passes join requests to the member, which decides whether
 //! to admit a board.
 
+use std::error::Error;
 use std::pin::Pin;
 
 use crate::peer::protocol::join_proof::JoinVerifier;
@@ -10,9 +11,9 @@ pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Knows the tokens and admits boards. Passed to [`crate::peer::Peers::set_join_handler`].
 pub trait JoinHandler {
-    /// Returns the stored secret or public key of this token. The error says in one line why the
-    /// token is unusable.
-    fn verifier(&self, token: &str) -> LocalBoxFuture<'_, Result<JoinVerifier, String>>;
+    /// Returns the stored secret or public key of this token. If the token is unusable, the joining
+    /// board receives the text of the error.
+    fn verifier(&self, token: &str) -> LocalBoxFuture<'_, Result<JoinVerifier, Box<dyn Error>>>;
 
     /// Admits a board that has proven that it knows the secret. The token may have expired since,
     /// and the request may be a retry. Each key is admitted only once.

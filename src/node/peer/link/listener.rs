@@ -7,6 +7,14 @@ use async_io::Async;
 use solder_base::input::Url;
 use solder_base::system;
 
+/// A peer URL cannot be bound. The text says what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", system::explain_bind_error(url, "--listen-peer-urls", error))]
+pub struct ListenError {
+    url: Url,
+    error: io::Error,
+}
+
 /// A bound address.
 pub struct PeerListener {
     pub(in crate::peer) socket: Async<TcpListener>,
@@ -15,23 +23,23 @@ pub struct PeerListener {
 }
 
 impl PeerListener {
-    /// The error is one line that says what to do.
-    pub fn bind(url: &Url) -> Result<PeerListener, String> {
+    pub fn bind(url: &Url) -> Result<PeerListener, ListenError> {
         PeerListener::bind_with(url, system::listen)
     }
 
     /// Like `bind`, but also works for an address that this board does not have yet. Peers can
     /// connect once the address is assigned.
-    pub fn bind_early(url: &Url) -> Result<PeerListener, String> {
+    pub fn bind_early(url: &Url) -> Result<PeerListener, ListenError> {
         PeerListener::bind_with(url, system::listen_freebind)
     }
 
     fn bind_with(
         url: &Url,
         listen: fn(SocketAddr) -> io::Result<TcpListener>,
-    ) -> Result<Self, String> {
-        let explain = |error| system::explain_bind_error(url, "--listen-peer-urls", &error);
-        let listener = bind(url, listen).map_err(explain)?;
+    ) -> Result<Self, ListenError> {
+        let listener =
+            bind(url, listen).map_err(|error| ListenError { url: url.clone(), error })?;
+
         if !url.is_tls && !url.is_loopback() {
             log::warn!(
                 "listening for peers at {url} without TLS. Any machine that can connect can read and change \

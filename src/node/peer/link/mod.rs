@@ -2,6 +2,7 @@
 
 mod connection;
 pub(super) mod dial;
+mod error;
 mod framing;
 mod inbox;
 mod join_handler;
@@ -12,17 +13,19 @@ mod peer;
 mod pending;
 mod queue;
 mod reachability;
+mod read_buffer;
 pub(super) mod session;
 mod shared;
 
 pub(super) use self::connection::Greetings;
+pub(super) use self::error::{DialError, error_text};
 pub(super) use self::framing::{
     greet_anonymously, read_frame, read_greeting, write_frame, write_greeting,
 };
 pub use self::inbox::PeerEvent;
 pub use self::join_handler::{JoinHandler, LocalBoxFuture};
-pub use self::listener::PeerListener;
+pub use self::listener::{ListenError, PeerListener};
 pub use self::metrics::{AcceptMetrics, PeerMetrics, RoundTrips};
 pub(super) use self::peer::Peer;
 pub use self::reachability::PeerReachability;
-pub(super) use self::shared::Shared;
+pub(super) use self::shared::{LocalMember, Shared};

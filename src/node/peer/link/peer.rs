@@ -62,6 +62,14 @@ pub(crate) struct Peer {
     /// The sequence number of the last Append, while Appends use the bulk lane.
     last_bulk_append: Cell<Option<u64>>,
     next_bulk_append: Cell<u64>,
+    pub(super) liveness: Liveness,
+    /// The peer's counters. `metrics` adds the derived values.
+    pub(crate) counters: RefCell<PeerMetrics>,
+}
+
+/// Whether a peer is connected and responds, and since when.
+#[derive(Default)]
+pub(super) struct Liveness {
     /// `PeerEvent::Disconnected` was sent, and there was no connection since.
     pub(super) reported_lost: Cell<bool>,
     /// Since when there has been an urgent connection without a break. `None` if there is none now.
@@ -75,14 +83,14 @@ pub(crate) struct Peer {
     pub(super) awaited_since: Cell<Option<Instant>>,
     /// Why the last attempts to connect failed, by address; see `reachability`.
     pub(super) failures: RefCell<Vec<(Url, String)>>,
-    /// The peer's counters. `metrics` adds the derived values.
-    pub(crate) counters: RefCell<PeerMetrics>,
 }
 
 impl Peer {
     pub(super) fn new(id: NodeId, me: NodeId, queue_bytes_max: u64) -> Peer {
         let lanes = Purpose::LANES.map(|purpose| Lane::new(purpose, me < id, queue_bytes_max));
-        Peer { id, lanes, inactive_since: Cell::new(Some(Instant::now())), ..Peer::default() }
+        let liveness =
+            Liveness { inactive_since: Cell::new(Some(Instant::now())), ..Liveness::default() };
+        Peer { id, lanes, liveness, ..Peer::default() }
     }
 
     /// Tells whether to keep a connection even if there is nothing to send.
@@ -171,7 +179,12 @@ impl Peer {
 
     pub(crate) fn send(&self, message: PeerMessage) {
         if let PeerMessage::Raft(envelope) = &message
-            && matches!(envelope.message, Message::Heartbeat { .. } | Message::VoteRequest { .. })
+            && matches!(
+                envelope.message,
+                Message::Heartbeat { .. }
+                    | Message::CommitUpdate { .. }
+                    | Message::VoteRequest { .. }
+            )
         {
             self.probe_if_silent();
         }
@@ -251,7 +264,12 @@ impl Peer {
         PeerMetrics {
             id: self.id,
             is_active,
-            active_for: self.active_since.get().filter(|_| is_active).map(|since| since.elapsed()),
+            active_for: self
+                .liveness
+                .active_since
+                .get()
+                .filter(|_| is_active)
+                .map(|since| since.elapsed()),
             dropped: counters.dropped + dropped,
             ..counters
         }

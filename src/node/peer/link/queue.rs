@@ -153,7 +153,7 @@ fn is_control(message: &PeerMessage) -> bool {
 
 fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
     let (PeerMessage::Raft(new), PeerMessage::Raft(old)) = (new, old) else { return false };
-    discriminant(&new.message) == discriminant(&old.message)
+    new.message.is_same_kind(&old.message)
 }
 
 /// Tells whether a peer that gets `new` no longer needs `old`.
@@ -171,11 +171,10 @@ fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
 }
 
 /// Tells whether `new` makes `old` useless. A message from an older term never does, nor does one
-/// of another kind.
+/// of another kind (see `Message::is_same_kind`).
 ///
 /// - A heartbeat or its acknowledgement does if its term is newer. Within a term, its round (which
-///   confirms linearizable reads) must be at least as high, and either both rounds are 0 or neither
-///   is.
+///   confirms linearizable reads) must be at least as high, or neither message may have a round.
 /// - `AppendAccepted` does if its term is newer, or if it acknowledges at least as much.
 /// - An `Append` does if it starts at the same entry and is at least as long, and either both are
 ///   empty or neither is.
@@ -185,12 +184,17 @@ fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
     }
     let is_newer_term = new.term > old.term;
     match (&new.message, &old.message) {
-        // A heartbeat of round 0 confirms no read, so it must not replace one that does.
         (Message::Heartbeat { round: new, .. }, Message::Heartbeat { round: old, .. })
         | (Message::HeartbeatAck { round: new, .. }, Message::HeartbeatAck { round: old, .. }) => {
-            let both_or_neither_confirm_reads = (*new == 0) == (*old == 0);
-            is_newer_term || (both_or_neither_confirm_reads && new >= old)
+            is_newer_term || new >= old
         }
+        (Message::CommitUpdate { .. }, Message::CommitUpdate { .. })
+        | (Message::Alive { .. }, Message::Alive { .. }) => true,
+        // A message without a round confirms no read, so both are needed within a term.
+        (Message::Heartbeat { .. }, Message::CommitUpdate { .. })
+        | (Message::CommitUpdate { .. }, Message::Heartbeat { .. })
+        | (Message::HeartbeatAck { .. }, Message::Alive { .. })
+        | (Message::Alive { .. }, Message::HeartbeatAck { .. }) => is_newer_term,
         (Message::AppendAccepted { matched: new }, Message::AppendAccepted { matched: old }) => {
             is_newer_term || new >= old
         }
@@ -228,6 +232,10 @@ mod tests {
         raft(term, Message::Heartbeat { commit: Index(round), round })
     }
 
+    fn commit_update(term: u64) -> PeerMessage {
+        raft(term, Message::CommitUpdate { commit: Index(0) })
+    }
+
     fn append(prev: u64, entries: u64, bytes: usize) -> PeerMessage {
         let entry = |index| Entry {
             id: EntryId::new(1, index),
@@ -261,6 +269,7 @@ mod tests {
         match message {
             PeerMessage::Raft(envelope) => match &envelope.message {
                 Message::Heartbeat { round, .. } => format!("heartbeat {round}@{}", envelope.term),
+                Message::CommitUpdate { .. } => format!("commit update@{}", envelope.term),
                 Message::Append { prev, entries, .. } => {
                     format!("append {}+{}", prev.index, entries.len())
                 }
@@ -284,11 +293,11 @@ mod tests {
         let mut queue = filled([
             heartbeat(1, 1),
             heartbeat(1, 2),
-            heartbeat(1, 0),
+            commit_update(1),
             heartbeat(2, 3),
-            heartbeat(2, 0),
+            commit_update(2),
         ]);
-        assert_eq!(drain(&mut queue), ["heartbeat 0@2", "heartbeat 3@2"]);
+        assert_eq!(drain(&mut queue), ["commit update@2", "heartbeat 3@2"]);
         let mut queue = filled([heartbeat(2, 9), heartbeat(1, 10)]);
         assert_eq!(drain(&mut queue), ["heartbeat 9@2", "heartbeat 10@1"], "nothing older wins");
         let mut queue = filled([heartbeat(2, 9), heartbeat(2, 8)]);

@@ -3,15 +3,13 @@
 //! A peer is reachable if it is connected and responds to pings. A connection alone proves nothing,
 //! because the kernel keeps acknowledging data for a frozen process.
 
-use std::io;
 use std::time::{Duration, Instant};
 
 use solder_base::input::Url;
 use solder_base::types::NodeId;
 
-use super::Peer;
 use super::connection::Connection;
-use super::dial::DialError;
+use super::{DialError, Peer};
 use crate::peer::protocol::{PROBE_AFTER, Purpose, RESPONSE_TIMEOUT};
 
 const NOT_RESPONDING: &str = "not responding";
@@ -34,15 +32,16 @@ impl Peer {
     /// Sends a ping, and starts waiting for any data from the peer.
     pub(crate) fn ping(&self, connection: &Connection) {
         connection.ping();
-        if self.awaited_since.get().is_none() {
-            self.awaited_since.set(Some(Instant::now()));
+        if self.liveness.awaited_since.get().is_none() {
+            self.liveness.awaited_since.set(Some(Instant::now()));
         }
     }
 
     /// Pings a peer that has been silent for `PROBE_AFTER`, unless a ping is outstanding.
     pub(super) fn probe_if_silent(&self) {
-        let is_silent = self.responded_at.get().is_some_and(|at| at.elapsed() >= PROBE_AFTER);
-        if is_silent && self.awaited_since.get().is_none() {
+        let is_silent =
+            self.liveness.responded_at.get().is_some_and(|at| at.elapsed() >= PROBE_AFTER);
+        if is_silent && self.liveness.awaited_since.get().is_none() {
             for connection in self.lane(Purpose::Urgent).connections() {
                 self.ping(&connection);
             }
@@ -50,19 +49,19 @@ impl Peer {
     }
 
     pub(super) fn record_response(&self) {
-        self.responded_at.set(Some(Instant::now()));
-        self.awaited_since.set(None);
+        self.liveness.responded_at.set(Some(Instant::now()));
+        self.liveness.awaited_since.set(None);
     }
 
     /// Returns the time of the first unanswered ping, if its response is overdue.
     pub(super) fn unresponsive_since(&self) -> Option<Instant> {
-        self.awaited_since.get().filter(|since| since.elapsed() >= RESPONSE_TIMEOUT)
+        self.liveness.awaited_since.get().filter(|since| since.elapsed() >= RESPONSE_TIMEOUT)
     }
 
     pub(crate) fn reachability(&self) -> PeerReachability {
-        let failures = self.failures.borrow();
+        let failures = self.liveness.failures.borrow();
         let frozen_since =
-            self.unresponsive_since().filter(|_| self.inactive_since.get().is_none());
+            self.unresponsive_since().filter(|_| self.liveness.inactive_since.get().is_none());
         let reason = |url: &Url| match frozen_since {
             Some(_) => Some(NOT_RESPONDING.to_owned()),
             None => failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone()),
@@ -73,7 +72,7 @@ impl Peer {
         let reassigned = failures.iter().filter(|(at, _)| !urls.contains(at));
         let reassigned = reassigned.map(|(at, why)| (at.clone(), Some(why.clone())));
         let disconnected_for =
-            self.inactive_since.get().or(frozen_since).map(|since| since.elapsed());
+            self.liveness.inactive_since.get().or(frozen_since).map(|since| since.elapsed());
         let keep_alive_for = self.keep_alive_since.get().map(|since| since.elapsed());
         PeerReachability {
             id: self.id,
@@ -85,56 +84,22 @@ impl Peer {
 
     /// Replaces the peer's URLs. Returns whether they changed.
     pub(crate) fn set_urls(&self, urls: Vec<Url>) -> bool {
-        self.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
+        self.liveness.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
         self.urls.replace(urls) != *self.urls.borrow()
     }
 
     /// Keeps the reason of a failed attempt, one for each address.
     pub(super) fn record_failure(&self, url: &Url, error: &DialError) {
-        let mut failures = self.failures.borrow_mut();
+        let mut failures = self.liveness.failures.borrow_mut();
         failures.retain(|(at, _)| at != url);
         failures.push((url.clone(), error.summary(url)));
     }
 }
 
-impl DialError {
-    /// The reason in a few words, without the address.
-    fn summary(&self, url: &Url) -> String {
-        match self {
-            DialError::Io(error) => summarize_io_error(url.is_tls, error),
-            DialError::TimedOut => "timed out".to_owned(),
-            DialError::WipedDisk => "the board no longer has this member's data".to_owned(),
-            DialError::WrongKey => "the address belongs to another board".to_owned(),
-            DialError::OtherMember(id) => format!("the address belongs to member {id}"),
-            DialError::LeftCluster | DialError::Restored => {
-                "the member now belongs to another cluster".to_owned()
-            }
-            DialError::Rejected { text, .. } => text.clone(),
-        }
-    }
-}
-
-fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        io::ErrorKind::TimedOut => "timed out".to_owned(),
-        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => {
-            "no route to host".to_owned()
-        }
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-            "the peer closed the connection".to_owned()
-        }
-        kind => {
-            let text = error.to_string();
-            let text = text.split(" (os error").next().unwrap_or(&text);
-            let is_handshake = is_tls && kind == io::ErrorKind::InvalidData;
-            if is_handshake { format!("TLS: {text}") } else { text.to_owned() }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     #[test]

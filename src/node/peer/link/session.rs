@@ -30,15 +30,23 @@ use solder_core::replica::PeerMessage;
 
 use super::connection::Connection;
 use super::lane::Lane;
+use super::read_buffer::ReadBuffer;
 use super::{Greetings, Peer, PeerEvent, Shared};
 use crate::peer::protocol::{
-    BYE_TIMEOUT, CloseReason, Frame, FrameError, Greeting, PeerRejection, Purpose, READ_BYTES,
-    READ_SHRINK_BYTES, WRITE_BYTES, compat,
+    BYE_TIMEOUT, CloseReason, Frame, FrameError, Greeting, PeerRejection, Purpose, WRITE_BYTES,
+    compat,
 };
 use crate::peer::tls::PeerStream;
 use crate::peer::tls::stream::send;
 
-const MISDIRECTED: &str = "a message with the wrong sender or recipient";
+/// Invalid input from a peer.
+#[derive(Debug, thiserror::Error)]
+enum InputError {
+    #[error(transparent)]
+    Frame(FrameError),
+    #[error("a message with the wrong sender or recipient")]
+    Misdirected,
+}
 
 /// Why a session ended.
 enum SessionEnd {
@@ -48,8 +56,8 @@ enum SessionEnd {
     ClosedByPeer,
     /// The other side sent `Bye`.
     Bye(CloseReason),
-    /// The peer sent invalid input, which the text describes.
-    Malformed(String),
+    /// The peer sent invalid input.
+    Malformed(InputError),
     /// The link failed.
     Io(io::Error),
 }
@@ -95,12 +103,12 @@ impl PeerSession<'_> {
         self.peer.counters.borrow_mut().connections[self.lane.purpose as usize] += 1;
         self.shared.on_accepted(self.peer.id);
         if self.lane.purpose == Purpose::Urgent {
-            self.peer.reported_lost.set(false);
+            self.peer.liveness.reported_lost.set(false);
             self.peer.record_response();
             self.peer.ping(self.connection);
             if !was_connected {
-                self.peer.active_since.set(Some(Instant::now()));
-                self.peer.inactive_since.set(None);
+                self.peer.liveness.active_since.set(Some(Instant::now()));
+                self.peer.liveness.inactive_since.set(None);
                 log::info!("connected with member {}", self.peer.id);
             }
         }
@@ -110,7 +118,7 @@ impl PeerSession<'_> {
         let is_open = self.connection.close_reason().is_none();
         // After this board restarts, the first connection in either lane reports what the peer
         // remembers of earlier runs.
-        let remembers_other_run = theirs.memory.start != self.shared.start;
+        let remembers_other_run = theirs.memory.start != self.shared.local.start;
         if (self.lane.purpose == Purpose::Urgent || remembers_other_run) && is_open {
             let (by, memory) = (self.peer.id, theirs.memory);
             self.shared.inbox.push(PeerEvent::MemoryReport { by, memory }, 0);
@@ -125,7 +133,7 @@ impl PeerSession<'_> {
     fn close_reason(&self) -> Option<CloseReason> {
         match () {
             () if self.shared.is_stopping.get() => Some(CloseReason::Stopping),
-            () if self.shared.removed.borrow().contains(&self.peer.id) => {
+            () if self.shared.table.removed.borrow().contains(&self.peer.id) => {
                 Some(CloseReason::Removed)
             }
             () if !self.shared.is_current(self.peer) => Some(CloseReason::NotMember),
@@ -163,7 +171,7 @@ impl PeerSession<'_> {
             SessionEnd::Bye(CloseReason::Replaced) => self.shared.warn_throttled(&format!(
                 "member {id} has a newer {purpose} connection from member {}. Check whether another board \
                  uses this ID",
-                self.shared.local_id
+                self.shared.local.id
             )),
             SessionEnd::Bye(reason) => log::debug!("member {id} closed the {purpose} connection: {reason:?}"),
             SessionEnd::ClosedByPeer | SessionEnd::ClosedLocally | SessionEnd::Malformed(_) => {}
@@ -171,8 +179,9 @@ impl PeerSession<'_> {
         if purpose != Purpose::Urgent || !is_last {
             return;
         }
-        self.peer.active_since.set(None);
+        self.peer.liveness.active_since.set(None);
         self.peer
+            .liveness
             .inactive_since
             .set(Some(self.peer.unresponsive_since().unwrap_or_else(Instant::now)));
         if !matches!(end, SessionEnd::ClosedLocally) {
@@ -180,7 +189,7 @@ impl PeerSession<'_> {
         }
         let has_exited =
             matches!(end, SessionEnd::ClosedByPeer | SessionEnd::Bye(CloseReason::Stopping));
-        if has_exited && !self.peer.reported_lost.replace(true) {
+        if has_exited && !self.peer.liveness.reported_lost.replace(true) {
             self.shared.inbox.push(PeerEvent::Disconnected(id), 0);
         }
     }
@@ -228,7 +237,7 @@ impl PeerSession<'_> {
             self.encode(&Frame::Bye(reason), out);
             return 0;
         }
-        if let Some(number) = self.connection.queued_pong.take() {
+        if let Some(number) = self.connection.pings.queued_pong.take() {
             self.encode(&Frame::Pong { number }, out);
         }
         let memory = self.shared.memory_of(self.peer.id);
@@ -315,12 +324,12 @@ impl PeerSession<'_> {
                 return end;
             }
             if let Err(error) = buffer.reserve(bytes_max) {
-                return SessionEnd::Malformed(error.to_string());
+                return SessionEnd::Malformed(InputError::Frame(error));
             }
             match reader.read(buffer.spare()).await {
                 Ok(0) => return SessionEnd::ClosedByPeer,
                 Ok(bytes) => {
-                    buffer.filled += bytes;
+                    buffer.mark_filled(bytes);
                     self.peer.record_response();
                     self.peer.counters.borrow_mut().bytes_received += bytes as u64;
                 }
@@ -335,11 +344,11 @@ impl PeerSession<'_> {
         bytes_max: u32,
     ) -> Result<(), SessionEnd> {
         let mut has_message = false;
-        let malformed = |error: FrameError| SessionEnd::Malformed(error.to_string());
+        let malformed = |error: FrameError| SessionEnd::Malformed(InputError::Frame(error));
         while let Some((frame, length)) =
             Frame::decode(buffer.unread(), bytes_max).map_err(malformed)?
         {
-            buffer.consumed += length;
+            buffer.consume(length);
             self.peer.record_start(self.connection);
             let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
             self.handle_frame(frame, length as u64)?;
@@ -365,14 +374,14 @@ impl PeerSession<'_> {
     }
 
     fn on_message(&self, message: PeerMessage, bytes: u64) -> Result<(), SessionEnd> {
-        if message.endpoints() != (self.peer.id, self.shared.local_id) {
-            return Err(SessionEnd::Malformed(MISDIRECTED.into()));
+        if message.endpoints() != (self.peer.id, self.shared.local.id) {
+            return Err(SessionEnd::Malformed(InputError::Misdirected));
         }
         // Messages are ignored once this board has ended the connection.
         if self.connection.close_reason().is_none() {
             self.connection.had_traffic.set(true);
             if let PeerMessage::Raft(envelope) = &message {
-                self.peer.record_message(envelope, self.shared.term_start.get());
+                self.peer.record_message(envelope, self.shared.raft.term_start.get());
             }
             self.shared.inbox.push(PeerEvent::Received(message), bytes);
         }
@@ -397,7 +406,7 @@ impl PeerSession<'_> {
             | Frame::CaKey(_)
             | Frame::Certify(_)
             | Frame::CertifyListener(_)
-            | Frame::Certificate(_) => return Err(SessionEnd::Malformed(MISDIRECTED.into())),
+            | Frame::Certificate(_) => return Err(SessionEnd::Malformed(InputError::Misdirected)),
         }
         Ok(())
     }
@@ -415,56 +424,6 @@ fn classify_error(error: io::Error) -> SessionEnd {
     }
 }
 
-/// The read buffer. It grows with the bytes that actually arrive, not with the length that a header
-/// claims.
-struct ReadBuffer {
-    bytes: Vec<u8>,
-    consumed: usize,
-    filled: usize,
-}
-
-impl ReadBuffer {
-    fn new() -> ReadBuffer {
-        ReadBuffer { bytes: vec![0; READ_BYTES], consumed: 0, filled: 0 }
-    }
-
-    fn unread(&self) -> &[u8] {
-        &self.bytes[self.consumed..self.filled]
-    }
-
-    /// Returns the free part of the buffer, which is never empty after `reserve`.
-    fn spare(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.filled..]
-    }
-
-    /// Makes space for the next read. Moves the unread bytes to the front, shrinks a large buffer
-    /// that the next frame does not need, and grows a full buffer to at most twice its size. Fails
-    /// if the next frame's header is invalid or announces more than `bytes_max`.
-    fn reserve(&mut self, bytes_max: u32) -> Result<(), FrameError> {
-        self.bytes.copy_within(self.consumed..self.filled, 0);
-        self.filled -= self.consumed;
-        self.consumed = 0;
-        let needed = Frame::length(self.unread(), bytes_max)?.unwrap_or(READ_BYTES).max(READ_BYTES);
-        if self.bytes.len() > READ_SHRINK_BYTES
-            && needed <= READ_SHRINK_BYTES
-            && self.filled <= READ_BYTES
-        {
-            self.bytes.truncate(READ_BYTES);
-            self.bytes.shrink_to_fit();
-        }
-        if self.filled == self.bytes.len() {
-            let bytes = needed.min(2 * self.bytes.len());
-            assert!(
-                bytes > self.filled,
-                "a buffer of {} bytes already fits a frame of {needed} bytes",
-                self.filled
-            );
-            self.bytes.resize(bytes, 0);
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
@@ -474,7 +433,7 @@ mod tests {
     use solder_base::types::{ClusterId, NodeId, ProcessStart};
 
     use super::*;
-    use crate::peer::link::dial;
+    use crate::peer::link::{LocalMember, dial};
     use crate::peer::protocol::Limits;
 
     /// Measures most of an idle connection's memory. Excludes its buffer, TLS and kernel memory.
@@ -484,9 +443,20 @@ mod tests {
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
         let stream = PeerStream::Plain(Async::new(socket).expect("a socket"));
         let rng = fastrand::Rng::with_seed(1);
-        let ids = (ClusterId(1), NodeId(1), 1, ProcessStart::NONE);
-        let shared =
-            Rc::new(Shared::new(ids, Limits::default(), None, Rc::new(LocalExecutor::new()), rng));
+        let local = LocalMember {
+            cluster: ClusterId(1),
+            id: NodeId(1),
+            incarnation: 1,
+            former_incarnations: Default::default(),
+            start: ProcessStart::NONE,
+        };
+        let shared = Rc::new(Shared::new(
+            local,
+            Limits::default(),
+            None,
+            Rc::new(LocalExecutor::new()),
+            rng,
+        ));
         let peer = shared.get_or_add_peer(NodeId(2));
         let theirs = shared.greeting(NodeId(1), Purpose::Urgent, None);
         let greetings = Greetings { ours: theirs, theirs };
@@ -497,24 +467,5 @@ mod tests {
             session <= 4096 && dialling <= 4096,
             "a session {session} bytes, dialling {dialling}"
         );
-    }
-
-    #[test]
-    fn the_input_buffer_grows_with_received_bytes_and_shrinks_again() {
-        const MAX: u32 = 4 << 20;
-        let mut buffer = ReadBuffer::new();
-        buffer.bytes[..4].copy_from_slice(&MAX.to_le_bytes());
-        buffer.filled = 4;
-        buffer.reserve(MAX).expect("allowed");
-        assert_eq!(buffer.bytes.len(), READ_BYTES, "a promise costs nothing");
-        while buffer.filled < MAX as usize + 8 {
-            buffer.reserve(MAX).expect("allowed");
-            buffer.filled += buffer.spare().len();
-            assert!(buffer.bytes.len() <= 2 * buffer.filled);
-        }
-        assert_eq!(buffer.bytes.len(), MAX as usize + 8, "the frame and not a byte more");
-        buffer.consumed = buffer.filled;
-        buffer.reserve(MAX).expect("allowed");
-        assert_eq!((buffer.bytes.len(), buffer.bytes.capacity()), (READ_BYTES, READ_BYTES));
     }
 }

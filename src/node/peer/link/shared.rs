@@ -24,6 +24,7 @@ use async_io::Async;
 use smol::lock::Semaphore;
 use smol::{LocalExecutor, Task};
 use solder_base::input::Url;
+use solder_base::logging::RateLimit;
 use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_core::raft::PeerMemory;
 
@@ -39,13 +40,38 @@ use crate::peer::tls::{Handshaker, PeerStream, PresentedKeys, handshake, verifie
 
 /// This board's identity, peers, inbox and limits, shared by the accept, dial and session tasks.
 pub(crate) struct Shared {
+    pub(crate) local: LocalMember,
+    pub(crate) raft: RaftStatus,
+    pub(crate) limits: Limits,
+    pub(crate) executor: Rc<LocalExecutor<'static>>,
+    tls: RefCell<Option<Rc<Handshaker>>>,
+    pub(crate) incoming: Incoming,
+    pub(crate) inbox: PeerInbox,
+    pub(crate) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
+    pub(crate) table: TableState,
+    pub(crate) is_stopping: Cell<bool>,
+    /// Permits for DNS lookups.
+    pub(crate) lookups: Arc<Semaphore>,
+    pub(crate) rng: RefCell<fastrand::Rng>,
+    pub(super) next_connection: Cell<u64>,
+    warnings: RefCell<RateLimit>,
+    reported: Reported,
+}
+
+/// This board's identity.
+pub(crate) struct LocalMember {
     pub(crate) cluster: ClusterId,
-    pub(crate) local_id: NodeId,
-    incarnation: u64,
+    pub(crate) id: NodeId,
+    pub(crate) incarnation: u64,
     /// See `Options::former_incarnations`.
     pub(crate) former_incarnations: BTreeSet<u64>,
     /// Identifies the current run of this process.
     pub(crate) start: ProcessStart,
+}
+
+/// The Raft state that this board reports to its peers.
+#[derive(Default)]
+pub(crate) struct RaftStatus {
     /// The last entry of this board's Raft log.
     pub(crate) last_entry: Cell<EntryId>,
     pub(crate) last_candidacy: Cell<Term>,
@@ -55,72 +81,65 @@ pub(crate) struct Shared {
     pub(crate) two_voters: Cell<Option<[NodeId; 2]>>,
     /// This board's storage was rolled back, so it does not vote.
     pub(crate) is_rolled_back: Cell<bool>,
-    pub(crate) limits: Limits,
-    pub(crate) executor: Rc<LocalExecutor<'static>>,
-    tls: RefCell<Option<Rc<Handshaker>>>,
+}
+
+/// The state of incoming connections other than members' sessions.
+pub(crate) struct Incoming {
     pub(crate) join_handler: RefCell<Option<Rc<dyn JoinHandler>>>,
     /// Permits for joining boards that are authenticated and waiting for admission.
     pub(crate) join_permits: Semaphore,
-    pub(crate) inbox: PeerInbox,
-    pub(crate) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
+    /// The tasks of accepted connections that have not identified themselves yet.
+    pub(crate) pending: RefCell<PendingConnections<Task<()>>>,
+    pub(crate) metrics: RefCell<AcceptMetrics>,
+}
+
+/// The parts of the latest `PeerTable` that belong to no single peer.
+#[derive(Default)]
+pub(crate) struct TableState {
     pub(crate) removed: RefCell<BTreeSet<NodeId>>,
     pub(crate) member_list: RefCell<Vec<ListedMember>>,
     pub(crate) accepts_guests: Cell<bool>,
     pub(crate) has_leader: Cell<bool>,
-    /// The tasks of accepted connections that have not identified themselves yet.
-    pub(crate) pending: RefCell<PendingConnections<Task<()>>>,
-    pub(crate) is_stopping: Cell<bool>,
-    /// Permits for DNS lookups.
-    pub(crate) lookups: Arc<Semaphore>,
-    pub(crate) rng: RefCell<fastrand::Rng>,
-    pub(crate) metrics: RefCell<AcceptMetrics>,
-    pub(super) next_connection: Cell<u64>,
-    warned_at: Cell<Option<Instant>>,
+}
+
+/// What the engine has already been told.
+#[derive(Default)]
+struct Reported {
     /// The refusals that were reported, one for each refusing member.
-    reported_rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
+    rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
     /// The last caller that knew this board with a different incarnation, and whether it knew a
     /// leader. Prevents duplicate events.
-    reported_mismatch: Cell<Option<(NodeId, bool)>>,
+    mismatch: Cell<Option<(NodeId, bool)>>,
 }
 
 impl Shared {
     pub(crate) fn new(
-        (cluster, local_id, incarnation, start): (ClusterId, NodeId, u64, ProcessStart),
+        local: LocalMember,
         limits: Limits,
         tls: Option<Handshaker>,
         executor: Rc<LocalExecutor<'static>>,
         rng: fastrand::Rng,
     ) -> Shared {
         Shared {
-            cluster,
-            local_id,
-            incarnation,
-            former_incarnations: BTreeSet::new(),
-            start,
-            last_entry: Cell::default(),
-            last_candidacy: Cell::default(),
-            term_start: Cell::default(),
-            two_voters: Cell::default(),
-            is_rolled_back: Cell::default(),
+            local,
+            raft: RaftStatus::default(),
             executor,
             tls: RefCell::new(tls.map(Rc::new)),
-            join_handler: RefCell::default(),
-            join_permits: Semaphore::new(JOINERS_MAX),
+            incoming: Incoming {
+                join_handler: RefCell::default(),
+                join_permits: Semaphore::new(JOINERS_MAX),
+                pending: RefCell::new(PendingConnections::new(limits.pending_max)),
+                metrics: RefCell::default(),
+            },
             inbox: PeerInbox::new(limits.inbox_bytes_max),
             peers: RefCell::default(),
-            removed: RefCell::default(),
-            member_list: RefCell::default(),
-            accepts_guests: Cell::new(true),
-            has_leader: Cell::new(false),
-            pending: RefCell::new(PendingConnections::new(limits.pending_max)),
+            table: TableState { accepts_guests: Cell::new(true), ..TableState::default() },
             is_stopping: Cell::new(false),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             rng: RefCell::new(rng),
-            metrics: RefCell::default(),
             next_connection: Cell::new(1),
-            warned_at: Cell::new(None),
-            reported_rejections: RefCell::default(),
-            reported_mismatch: Cell::new(None),
+            warnings: RefCell::new(RateLimit::every(WARN_INTERVAL)),
+            reported: Reported::default(),
             limits,
         }
     }
@@ -134,13 +153,13 @@ impl Shared {
         let peer = self.peer(to);
         Greeting {
             refusal,
-            cluster: self.cluster,
-            from: self.local_id,
+            cluster: self.local.cluster,
+            from: self.local.id,
             to,
-            incarnation: self.incarnation,
+            incarnation: self.local.incarnation,
             your_incarnation: peer.as_ref().map_or(0, |peer| peer.incarnation.get()),
-            has_leader: self.has_leader.get(),
-            start: self.start,
+            has_leader: self.table.has_leader.get(),
+            start: self.local.start,
             memory: self.memory_of(to),
             ..Greeting::anonymous(purpose, self.limits.frame_bytes_max)
         }
@@ -149,10 +168,10 @@ impl Shared {
     /// Returns what this board remembers about member `id`, together with its own Raft state.
     pub(super) fn memory_of(&self, id: NodeId) -> PeerMemory {
         PeerMemory {
-            last: self.last_entry.get(),
-            last_candidacy: self.last_candidacy.get(),
-            is_one_of_two: self.two_voters.get().is_some_and(|voters| voters.contains(&id)),
-            is_rolled_back: self.is_rolled_back.get(),
+            last: self.raft.last_entry.get(),
+            last_candidacy: self.raft.last_candidacy.get(),
+            is_one_of_two: self.raft.two_voters.get().is_some_and(|voters| voters.contains(&id)),
+            is_rolled_back: self.raft.is_rolled_back.get(),
             relays: true,
             ..self.peer(id).map_or(PeerMemory::NONE, |peer| peer.memory.get())
         }
@@ -172,8 +191,8 @@ impl Shared {
             incarnation: peer.map_or(0, |peer| peer.incarnation.get()),
             key_matches: self.key_matches(theirs.from, stream),
             has_certificate: self.has_certificate(stream),
-            removed: &self.removed.borrow(),
-            accepts_guests: self.accepts_guests.get(),
+            removed: &self.table.removed.borrow(),
+            accepts_guests: self.table.accepts_guests.get(),
             has_guest_slot: peers.values().filter(|peer| peer.is_guest.get()).count()
                 < self.limits.guests_max,
         };
@@ -238,8 +257,9 @@ impl Shared {
 
     /// The members as this board knows them.
     pub(crate) fn member_list(&self) -> MemberList {
-        let (members, removed) = (self.member_list.borrow().clone(), self.removed.borrow().clone());
-        MemberList { cluster: self.cluster, member: self.local_id, members, removed }
+        let (members, removed) =
+            (self.table.member_list.borrow().clone(), self.table.removed.borrow().clone());
+        MemberList { cluster: self.local.cluster, member: self.local.id, members, removed }
     }
 
     pub(crate) fn peer(&self, id: NodeId) -> Option<Rc<Peer>> {
@@ -260,7 +280,7 @@ impl Shared {
     pub(crate) fn get_or_add_peer(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
         let guest = || {
-            let peer = Peer::new(id, self.local_id, self.limits.queue_bytes_max);
+            let peer = Peer::new(id, self.local.id, self.limits.queue_bytes_max);
             peer.is_guest.set(true);
             Rc::new(peer)
         };
@@ -287,7 +307,7 @@ impl Shared {
             reason,
             PeerRejection::Busy | PeerRejection::WrongMember | PeerRejection::Unknown(_)
         );
-        if is_permanent && self.reported_rejections.borrow_mut().insert(by, reason) != Some(reason)
+        if is_permanent && self.reported.rejections.borrow_mut().insert(by, reason) != Some(reason)
         {
             self.inbox.push(PeerEvent::Rejected { by, reason }, 0);
         }
@@ -298,23 +318,22 @@ impl Shared {
     pub(crate) fn on_incarnation_mismatch(&self, theirs: &Greeting) {
         let (by, has_leader) = (theirs.from, theirs.has_leader);
         let report = Some((by, has_leader));
-        if self.reported_mismatch.replace(report) != report {
+        if self.reported.mismatch.replace(report) != report {
             self.inbox.push(PeerEvent::IncarnationMismatch { by, has_leader }, 0);
         }
     }
 
     /// Called when a member accepts a connection, so that its next rejection is reported again.
     pub(super) fn on_accepted(&self, by: NodeId) {
-        self.reported_rejections.borrow_mut().remove(&by);
+        self.reported.rejections.borrow_mut().remove(&by);
     }
 
     /// Logs a rate-limited warning, for events that any host can trigger repeatedly.
     pub(crate) fn warn_throttled(&self, text: &str) {
-        if self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
-            log::debug!("{text}");
-        } else {
-            self.warned_at.set(Some(Instant::now()));
+        if self.warnings.borrow_mut().try_acquire(Instant::now()).is_some() {
             log::warn!("{text}");
+        } else {
+            log::debug!("{text}");
         }
     }
 

@@ -75,12 +75,10 @@ pub(crate) fn hmac_join_proof(
 }
 
 /// Returns the HMAC key for both proofs when a board of version 0.1 joins. That key is the secret
-/// itself, so this fails if the cluster stores only the public key.
-pub(crate) fn hmac_join_key(verifier: JoinVerifier) -> Result<[u8; 16], &'static str> {
+/// itself, so there is none if the cluster stores only the public key.
+pub(crate) fn hmac_join_key(verifier: JoinVerifier) -> Option<[u8; 16]> {
     match verifier {
-        JoinVerifier::Secret(secret) => Ok(secret),
-        JoinVerifier::PublicKey(_) => Err(
-            "this board runs an older version than the cluster and cannot join. Upgrade Solder on this board",
-        ),
+        JoinVerifier::Secret(secret) => Some(secret),
+        JoinVerifier::PublicKey(_) => None,
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use solder_base::types::{ClusterId, NodeId};
 
-use super::greeting::{Greeting, PeerRejection};
+use super::{Greeting, PeerRejection};
 
 /// What this board knows about the sender of a greeting.
 pub(crate) struct CallerInfo<'a> {

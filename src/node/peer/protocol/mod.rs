@@ -9,14 +9,17 @@ mod join;
 pub(super) mod join_proof;
 mod limits;
 mod member_list;
+mod rejection;
 
 pub(super) use self::frame::wire_bytes;
 pub use self::frame::{
     CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, HttpsCertRequest,
 };
-pub use self::greeting::{GREETING_BYTES, Greeting, GreetingError, PeerRejection, Purpose};
+pub use self::greeting::{GREETING_BYTES, Greeting, GreetingError, Purpose};
 pub(super) use self::greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES};
 pub use self::join::{JoinFrame, JoinRequest, JoinResponse, ProofRejection};
 pub use self::limits::Limits;
 pub(super) use self::limits::*;
 pub use self::member_list::{ListedMember, MemberList};
+pub use self::rejection::PeerRejection;
+pub(super) use self::rejection::Refusal;

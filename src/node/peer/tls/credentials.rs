@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ServerConfig};
 use solder_base::tls::{self, Clock, Expiry, FIXED_CLOCK, Reloadable};
 
 use super::identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY};
-use super::verifier;
+use super::{PeerTlsError, verifier};
 
 /// Where keys and certificates come from.
 #[derive(Clone, Debug)]
@@ -57,14 +57,18 @@ pub(super) struct TlsConfigs {
     pub(super) client: Arc<ClientConfig>,
 }
 
-/// Loads the files. The error is one line that names the file and the problem.
-pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, String> {
+/// Loads the files.
+pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, PeerTlsError> {
     let (files, is_board) = (tls.files(), matches!(tls, Tls::Board(_)));
     let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
     Reloadable::load("peer certificates", paths, clock, move || load(&files, is_board, clock))
 }
 
-fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(TlsConfigs, Expiry), String> {
+fn load(
+    files: &TlsFiles,
+    is_board: bool,
+    clock: Clock,
+) -> Result<(TlsConfigs, Expiry), PeerTlsError> {
     let chain = tls::read_certificates(&files.cert)?;
     let authorities = tls::read_certificates(&files.trusted_ca)?;
     let key = tls::read_private_key(&files.key)?;
@@ -76,16 +80,18 @@ fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(TlsConfigs, E
     // The CA certificate is sent along, so that a joining board can compare it with the fingerprint
     // in its URL.
     let chain = if is_board { [chain, authorities.clone()].concat() } else { chain };
-    let roots = tls::roots(authorities)
-        .map_err(|error| format!("no CA certificate in {}: {error}", files.trusted_ca.display()))?;
+    let roots = tls::roots(authorities).map_err(|error| PeerTlsError::NoCa {
+        path: files.trusted_ca.clone(),
+        error: Box::new(error),
+    })?;
     let clock = if is_board { FIXED_CLOCK } else { clock };
     let (server, client) =
         verifier::build_configs(chain, key, roots, is_board, clock).map_err(|error| {
-            format!(
-                "{} and {} cannot be used together: {error}",
-                files.cert.display(),
-                files.key.display()
-            )
+            PeerTlsError::KeyMismatch {
+                cert: files.cert.clone(),
+                key: files.key.clone(),
+                error: Box::new(error),
+            }
         })?;
     Ok((TlsConfigs { server: Arc::new(server), client: Arc::new(client) }, expiry))
 }

@@ -26,7 +26,7 @@ use solder_base::tls::Clock;
 
 use super::credentials::{self, RELOAD_INTERVAL, TlsConfigs, WatchedConfigs};
 use super::identity::MEMBER_NAME;
-use super::{PeerStream, PresentedKeys, Tls};
+use super::{PeerStream, PeerTlsError, PresentedKeys, Tls};
 
 /// A handshake needs little stack, as its state is on the heap.
 const STACK_BYTES: usize = 512 << 10;
@@ -51,7 +51,7 @@ impl HandshakeThread {
     /// The thread also runs `background`.
     pub(crate) fn start(
         background: impl Future<Output = ()> + Send + 'static,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PeerTlsError> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
         let tasks = executor.clone();
@@ -61,7 +61,7 @@ impl HandshakeThread {
             futures_lite::future::block_on(tasks.run(or(background, returning(stopped.recv(), ()))))
         };
         let spawned = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run);
-        spawned.map_err(|error| format!("cannot start the thread for TLS handshakes: {error}"))?;
+        spawned.map_err(PeerTlsError::Thread)?;
         Ok(HandshakeThread { executor, _running: running })
     }
 
@@ -99,9 +99,8 @@ pub(crate) struct Handshaker {
 }
 
 impl Handshaker {
-    /// Loads the credentials and starts the thread. The error is one line that names the file and
-    /// the problem.
-    pub(crate) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, String> {
+    /// Loads the credentials and starts the thread.
+    pub(crate) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, PeerTlsError> {
         let key_dir = match &tls {
             Tls::Board(dir) => Some(dir.clone()),
             Tls::Files(_) => None,

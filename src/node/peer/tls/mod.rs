@@ -2,13 +2,15 @@
 //! handshake thread.
 
 mod credentials;
+mod error;
 pub(super) mod handshake;
 mod identity;
 pub(super) mod stream;
 pub(super) mod verifier;
 
 pub use self::credentials::{Tls, TlsFiles};
+pub use self::error::PeerTlsError;
 pub(super) use self::handshake::Handshaker;
 pub(super) use self::identity::PresentedKeys;
-pub use self::identity::{CaBackup, HttpsIdentity, StagedKey, TlsIdentity};
+pub use self::identity::{CaBackup, HttpsIdentity, IdentityError, StagedKey, TlsIdentity};
 pub(super) use self::stream::PeerStream;

@@ -12,6 +12,7 @@ use smol::lock::Semaphore;
 use solder_base::input::Url;
 use solder_base::tls::sha256;
 
+use super::error::Cause;
 use super::{JoinCredentials, JoinError};
 use crate::peer::link::{dial, greet_anonymously, read_frame, write_frame};
 use crate::peer::protocol::join_proof::{self, JoinVerifier, Role};
@@ -20,7 +21,7 @@ use crate::peer::protocol::{
     MEMBER_LIST_BYTES_MAX, ProofRejection, Purpose, compat, with_timeout,
 };
 use crate::peer::tls::handshake::HandshakeThread;
-use crate::peer::tls::{PeerStream, verifier};
+use crate::peer::tls::{PeerStream, PeerTlsError, verifier};
 
 /// The connect timeout, excluding name resolution.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,8 +49,8 @@ impl JoinConnection {
 }
 
 impl JoinClient {
-    /// Fails with a one-line error if the handshake thread cannot be started.
-    pub fn new() -> Result<JoinClient, String> {
+    /// Fails if the handshake thread cannot be started.
+    pub fn new() -> Result<JoinClient, PeerTlsError> {
         let thread = HandshakeThread::start(future::pending())?;
         Ok(JoinClient { thread, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
     }
@@ -57,11 +58,10 @@ impl JoinClient {
     /// Opens a TCP connection. This can take a few seconds, or longer if name resolution is slow.
     pub async fn connect(&self, url: &Url) -> Result<JoinConnection, JoinError> {
         if !url.is_tls {
-            return Err(JoinError::Refused(format!(
-                "{url}: joining needs https://. Use a URL from `solder invite`"
-            )));
+            return Err(JoinError { url: url.clone(), cause: Cause::NeedsHttps });
         }
-        let unreachable = |error: io::Error| JoinError::Unreachable(format!("{url}: {error}"));
+
+        let unreachable = |error| JoinError { url: url.clone(), cause: Cause::Connect(error) };
         let addresses = dial::resolve(&self.lookups, url).await.map_err(unreachable)?;
         let connecting = dial::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
         let socket = connect_within(CONNECT_TIMEOUT, connecting).await.map_err(unreachable)?;
@@ -78,14 +78,12 @@ impl JoinClient {
         timeout: Duration,
     ) -> Result<JoinResponse, JoinError> {
         let JoinConnection { url, socket } = connection;
-        let response = with_timeout(
-            timeout,
-            JoinAttempt { url: &url, credentials }.run(self, socket, request),
-        )
-        .await;
-        response.unwrap_or_else(|| {
-            Err(JoinError::Unreachable(format!("{url}: no response within {timeout:?}")))
-        })
+        let attempt = JoinAttempt { url: &url, credentials };
+
+        with_timeout(timeout, attempt.run(self, socket, request))
+            .await
+            .unwrap_or(Err(Cause::NoResponse(timeout)))
+            .map_err(|cause| JoinError { url, cause })
     }
 }
 
@@ -111,38 +109,35 @@ impl JoinAttempt<'_> {
         client: &JoinClient,
         socket: Async<TcpStream>,
         request: &JoinRequest,
-    ) -> Result<JoinResponse, JoinError> {
+    ) -> Result<JoinResponse, Cause> {
         let config =
             Arc::new(verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone()));
         let handshake =
             connect_within(HANDSHAKE_TIMEOUT, client.thread.connect(socket, config)).await;
         let mut stream = handshake.map_err(|error| {
-            if verifier::is_certificate_error(&error) {
-                self.wrong_ca()
-            } else {
-                self.io_error(&error)
-            }
+            if verifier::is_certificate_error(&error) { Cause::WrongCa } else { Cause::Io(error) }
         })?;
-        let greeted = greet_anonymously(&mut stream, Purpose::Join)
-            .await
-            .map_err(|error| self.io_error(&error))?;
-        greeted.map_err(|why| self.error(JoinError::Refused, &why))?;
+
+        greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
         if let Some(response) = self.exchange_proofs(&mut stream).await? {
             return Ok(response);
         }
+
         self.send(&mut stream, JoinFrame::Request(request.clone())).await?;
         let response = match self.receive(&mut stream, MEMBER_LIST_BYTES_MAX).await? {
             JoinFrame::Answer(response) => response,
             other => return Err(self.unexpected_frame(&other)),
         };
+
         // The CA must match the URL's fingerprint, even though the member has proven that it knows
         // the secret.
         if let (JoinResponse::Welcome { ca, .. }, Some(pin)) =
             (&response, &self.credentials.ca_fingerprint)
             && **pin != sha256(ca)
         {
-            return Err(self.wrong_ca());
+            return Err(Cause::WrongCa);
         }
+
         // The answer has arrived, so errors of closing do not matter.
         let _ = stream.close().await;
         Ok(response)
@@ -152,10 +147,9 @@ impl JoinAttempt<'_> {
     async fn exchange_proofs(
         &self,
         stream: &mut PeerStream,
-    ) -> Result<Option<JoinResponse>, JoinError> {
+    ) -> Result<Option<JoinResponse>, Cause> {
         let JoinCredentials { token, secret, .. } = self.credentials;
-        let exporter =
-            stream.exporter(join_proof::EXPORTER_LABEL).map_err(|error| self.io_error(&error))?;
+        let exporter = stream.exporter(join_proof::EXPORTER_LABEL)?;
         let (mac, key) = if stream.joins_by_signature() {
             (
                 join_proof::sign(secret, token, &exporter),
@@ -164,6 +158,7 @@ impl JoinAttempt<'_> {
         } else {
             compat::hmac_join_proof(secret, token, &exporter)
         };
+
         self.send(stream, JoinFrame::Proof { token: token.clone(), mac }).await?;
         match self.receive(stream, JOIN_BYTES_MAX).await? {
             JoinFrame::Proof { mac, .. }
@@ -171,58 +166,30 @@ impl JoinAttempt<'_> {
             {
                 Ok(None)
             }
-            JoinFrame::Proof { .. } => Err(self.error(
-                JoinError::BadProof,
-                "the remote board does not know the URL's secret, or another machine is intercepting the \
-                 connection. Get a new URL from `solder invite`, and check that its host is correct",
-            )),
+            JoinFrame::Proof { .. } => Err(Cause::InvalidMemberProof),
             JoinFrame::Refused { reason, why } => match (reason, sanitize(&why)) {
                 (ProofRejection::Later, why) => Ok(Some(JoinResponse::Later { why })),
-                (ProofRejection::Token, why) => Err(self.error(JoinError::Refused, &why)),
-                (ProofRejection::Secret, why) => Err(self.error(JoinError::BadProof, &why)),
+                (ProofRejection::Token, why) => Err(Cause::TokenRejected(why)),
+                (ProofRejection::Secret, why) => Err(Cause::SecretRejected(why)),
             },
             other => Err(self.unexpected_frame(&other)),
         }
     }
 
-    async fn send(&self, stream: &mut PeerStream, frame: JoinFrame) -> Result<(), JoinError> {
-        let written = write_frame(stream, &Frame::Join(Box::new(frame)), JOIN_BYTES_MAX).await;
-        written.map_err(|error| self.io_error(&error))
+    async fn send(&self, stream: &mut PeerStream, frame: JoinFrame) -> io::Result<()> {
+        write_frame(stream, &Frame::Join(Box::new(frame)), JOIN_BYTES_MAX).await
     }
 
-    async fn receive(
-        &self,
-        stream: &mut PeerStream,
-        bytes_max: u32,
-    ) -> Result<JoinFrame, JoinError> {
-        match read_frame(stream, bytes_max).await.map_err(|error| self.io_error(&error))? {
+    async fn receive(&self, stream: &mut PeerStream, bytes_max: u32) -> Result<JoinFrame, Cause> {
+        match read_frame(stream, bytes_max).await? {
             Frame::Join(frame) => Ok(*frame),
-            _ => Err(self.error(JoinError::Unreachable, "the response is not a join message")),
+            _ => Err(Cause::NotJoinMessage),
         }
     }
 
-    fn unexpected_frame(&self, frame: &JoinFrame) -> JoinError {
+    fn unexpected_frame(&self, frame: &JoinFrame) -> Cause {
         log::debug!("{}: unexpected frame: {frame:?}", self.url);
-        self.error(
-            JoinError::Unreachable,
-            "unexpected response. The remote board may run a different version",
-        )
-    }
-
-    fn wrong_ca(&self) -> JoinError {
-        self.error(
-            JoinError::WrongCa,
-            "the remote board does not belong to the URL's cluster. Run `solder invite` on that board to get \
-             a new URL, or correct the URL's host",
-        )
-    }
-
-    fn io_error(&self, error: &io::Error) -> JoinError {
-        self.error(JoinError::Unreachable, &dial::error_text(error))
-    }
-
-    fn error(&self, kind: fn(String) -> JoinError, text: &str) -> JoinError {
-        kind(format!("{}: {text}", self.url))
+        Cause::UnexpectedMessage
     }
 }
 

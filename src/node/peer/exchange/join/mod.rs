@@ -24,11 +24,13 @@
 //! Tokens, IDs and the member table are handled behind the `JoinHandler` trait.
 
 mod client;
+mod error;
 mod server;
 
 use solder_base::types::Bytes;
 
 pub use self::client::{JoinClient, JoinConnection};
+pub use self::error::{JoinError, JoinErrorKind};
 pub(crate) use self::server::JoinSession;
 
 /// The credentials in a join URL.
@@ -40,19 +42,4 @@ pub struct JoinCredentials {
     pub secret: [u8; 16],
     /// SHA-256 of the CA certificate. `None`: the URL was made before the CA existed.
     pub ca_fingerprint: Option<Bytes>,
-}
-
-/// Why a join attempt got no authenticated response. Each text is one line that gives the problem
-/// and the fix.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub enum JoinError {
-    /// There was no response, or it was not a join response. A retry may help.
-    Unreachable(String),
-    /// The other board does not belong to the URL's cluster.
-    WrongCa(String),
-    /// One side does not know the secret.
-    BadProof(String),
-    /// Joining this way will not work.
-    Refused(String),
 }

@@ -19,28 +19,75 @@ use crate::peer::link::{JoinHandler, Shared, read_frame, write_frame, write_gree
 use crate::peer::protocol::join_proof::{self, EXPORTER_LABEL, Role};
 use crate::peer::protocol::{
     BYE_TIMEOUT, Frame, Greeting, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse,
-    MEMBER_LIST_BYTES_MAX, PeerRejection, ProofRejection, Purpose, compat, greeting_check,
+    MEMBER_LIST_BYTES_MAX, PeerRejection, ProofRejection, Purpose, Refusal, compat, greeting_check,
     with_timeout,
 };
 use crate::peer::tls::{PeerStream, stream};
 
 /// Why a joining board was not admitted.
-struct JoinFailure {
-    /// For this board's log.
-    message: String,
-    /// Set if this member declines to send its own proof. It is sent to the joining board together
-    /// with `message`.
-    rejection: Option<ProofRejection>,
+#[derive(Debug, thiserror::Error)]
+enum JoinFailure {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Refused(Refusal),
+    #[error("timed out")]
+    TimedOut,
+    #[error("timed out waiting for a message from the board")]
+    NoMessage,
+    #[error("the board sent a message that is not a join message")]
+    NotJoinMessage,
+    #[error("the board did not send its proof of the secret first")]
+    NoProof,
+    #[error("the board sent no join request")]
+    NoRequest,
+    #[error(transparent)]
+    Proof(ProofError),
 }
 
-impl From<io::Error> for JoinFailure {
-    fn from(error: io::Error) -> JoinFailure {
-        failure(error.to_string())
+/// Why this member declines to send its own proof. The joining board receives the text.
+#[derive(Debug, thiserror::Error)]
+enum ProofError {
+    #[error("this member cannot admit boards yet. Try again, or use another member")]
+    NoHandler,
+    #[error(
+        "the cluster timed out while checking the token. Try again. If the problem persists, run \
+         `solder endpoint status` on a member to find the cause"
+    )]
+    LookupTimedOut,
+    #[error("too many boards are joining right now. Try again")]
+    Busy,
+    #[error("{0}")]
+    Token(Box<dyn std::error::Error>),
+    #[error(
+        "this board runs an older version than the cluster and cannot join. Upgrade Solder on \
+         this board"
+    )]
+    OlderVersion,
+    #[error(
+        "the URL's secret does not match the token. Copy the whole URL, including everything \
+         after the #"
+    )]
+    WrongSecret,
+}
+
+impl ProofError {
+    fn to_frame(&self) -> JoinFrame {
+        let reason = match self {
+            Self::NoHandler | Self::LookupTimedOut | Self::Busy => ProofRejection::Later,
+            Self::Token(_) | Self::OlderVersion => ProofRejection::Token,
+            Self::WrongSecret => ProofRejection::Secret,
+        };
+        JoinFrame::Refused { reason, why: self.to_string() }
     }
 }
 
-fn failure(why: impl Into<String>) -> JoinFailure {
-    JoinFailure { message: why.into(), rejection: None }
+/// What this member needs to admit a board that has proven that it knows the secret.
+struct VerifiedJoin<'a> {
+    handler: Rc<dyn JoinHandler>,
+    member_proof: Bytes,
+    /// Limits the number of concurrent joins.
+    _permit: SemaphoreGuard<'a>,
 }
 
 /// Serves one joining board, after its greeting.
@@ -60,12 +107,11 @@ impl JoinSession<'_> {
             result
         };
         let result = with_timeout(self.shared.limits.join_timeout, session).await;
-        if let Err(JoinFailure { message, .. }) =
-            result.unwrap_or_else(|| Err(failure("timed out")))
-        {
-            self.shared.metrics.borrow_mut().refused += 1;
+
+        if let Err(error) = result.unwrap_or(Err(JoinFailure::TimedOut)) {
+            self.shared.incoming.metrics.borrow_mut().refused += 1;
             self.shared
-                .warn_throttled(&format!("a board at {} could not join: {message}", self.address));
+                .warn_throttled(&format!("a board at {} could not join: {error}", self.address));
         }
     }
 
@@ -76,19 +122,25 @@ impl JoinSession<'_> {
     ) -> Result<(), JoinFailure> {
         self.send_greeting(stream).await?;
         let JoinFrame::Proof { token, mac } = self.receive(stream).await? else {
-            return Err(failure("the board did not send its proof of the secret first"));
+            return Err(JoinFailure::NoProof);
         };
-        let verified = self.verify_proof(stream, &token, &mac).await;
-        if let Err(JoinFailure { message, rejection: Some(reason) }) = &verified {
-            self.send(stream, JoinFrame::Refused { reason: *reason, why: message.clone() }).await?;
-        }
-        let (handler, mac, _permit) = verified?;
+
+        let exporter = stream.exporter(EXPORTER_LABEL)?;
+        let verified = match self.verify_proof(stream, &exporter, &token, &mac).await {
+            Ok(verified) => verified,
+            Err(error) => {
+                self.send(stream, error.to_frame()).await?;
+                return Err(JoinFailure::Proof(error));
+            }
+        };
         on_verified();
-        self.send(stream, JoinFrame::Proof { token: token.clone(), mac }).await?;
+        let proof = JoinFrame::Proof { token: token.clone(), mac: verified.member_proof };
+        self.send(stream, proof).await?;
+
         let JoinFrame::Request(request) = self.receive(stream).await? else {
-            return Err(failure("the board sent no join request"));
+            return Err(JoinFailure::NoRequest);
         };
-        let response = self.admit(&*handler, &token, request).await;
+        let response = self.admit(&*verified.handler, &token, request).await;
         self.send(stream, JoinFrame::Answer(response)).await
     }
 
@@ -101,54 +153,43 @@ impl JoinSession<'_> {
         };
         let ours = greeting(refusal);
         write_greeting(stream, &ours).await?;
-        refusal.map_or(Ok(()), |reason| Err(failure(reason.describe(self.theirs, &ours))))
+
+        match refusal {
+            Some(reason) => Err(JoinFailure::Refused(Refusal::new(reason, self.theirs, &ours))),
+            None => Ok(()),
+        }
     }
 
-    /// Verifies the joining board's proof. Returns the join handler, this member's own proof, and a
-    /// permit that limits the number of concurrent joins.
+    /// Verifies the joining board's proof.
     async fn verify_proof(
         &self,
         stream: &PeerStream,
+        exporter: &join_proof::Exporter,
         token: &str,
         mac: &[u8],
-    ) -> Result<(Rc<dyn JoinHandler>, Bytes, SemaphoreGuard<'_>), JoinFailure> {
-        let exporter = stream.exporter(EXPORTER_LABEL)?;
-        let reject =
-            |reason, why: &str| JoinFailure { message: why.into(), rejection: Some(reason) };
-        let retry_later = |why| reject(ProofRejection::Later, why);
-        let handler = self.shared.join_handler.borrow().clone();
-        let handler = handler.ok_or_else(|| {
-            retry_later("this member cannot admit boards yet. Try again, or use another member")
-        })?;
-        let verifier =
-            with_timeout(self.shared.limits.greeting_timeout, handler.verifier(token)).await;
-        let verifier = verifier.ok_or_else(|| {
-            retry_later(
-                "the cluster timed out while checking the token. Try again. If the problem persists, run \
-                 `solder endpoint status` on a member to find the cause",
-            )
-        })?;
-        let verifier = verifier.map_err(|why| reject(ProofRejection::Token, &why))?;
+    ) -> Result<VerifiedJoin<'_>, ProofError> {
+        let handler =
+            self.shared.incoming.join_handler.borrow().clone().ok_or(ProofError::NoHandler)?;
+        let verifier = with_timeout(self.shared.limits.greeting_timeout, handler.verifier(token))
+            .await
+            .ok_or(ProofError::LookupTimedOut)?
+            .map_err(ProofError::Token)?;
+
         // The proof is a signature if both sides support that, and otherwise an HMAC. `key` is the
         // HMAC key for this member's own proof.
         let (is_valid, key) = if stream.joins_by_signature() {
-            (verifier.verify_signature(token, &exporter, mac), verifier.public_key().to_vec())
+            (verifier.verify_signature(token, exporter, mac), verifier.public_key().to_vec())
         } else {
-            let key = compat::hmac_join_key(verifier)
-                .map_err(|why| reject(ProofRejection::Token, why))?;
-            (join_proof::verify_mac(&key, Role::Joiner, token, &exporter, mac), key.to_vec())
+            let key = compat::hmac_join_key(verifier).ok_or(ProofError::OlderVersion)?;
+            (join_proof::verify_mac(&key, Role::Joiner, token, exporter, mac), key.to_vec())
         };
         if !is_valid {
-            return Err(reject(
-                ProofRejection::Secret,
-                "the URL's secret does not match the token. Copy the whole URL, including everything after \
-                 the #",
-            ));
+            return Err(ProofError::WrongSecret);
         }
-        let permit = self.shared.join_permits.try_acquire();
-        let permit = permit
-            .ok_or_else(|| retry_later("too many boards are joining right now. Try again"))?;
-        Ok((handler, join_proof::compute_mac(&key, Role::Member, token, &exporter), permit))
+
+        let permit = self.shared.incoming.join_permits.try_acquire().ok_or(ProofError::Busy)?;
+        let member_proof = join_proof::compute_mac(&key, Role::Member, token, exporter);
+        Ok(VerifiedJoin { handler, member_proof, _permit: permit })
     }
 
     async fn admit(
@@ -187,9 +228,9 @@ impl JoinSession<'_> {
         let frame =
             with_timeout(self.shared.limits.greeting_timeout, read_frame(stream, JOIN_BYTES_MAX))
                 .await;
-        match frame.ok_or_else(|| failure("timed out waiting for a message from the board"))?? {
+        match frame.ok_or(JoinFailure::NoMessage)?? {
             Frame::Join(frame) => Ok(*frame),
-            _ => Err(failure("the board sent a message that is not a join message")),
+            _ => Err(JoinFailure::NotJoinMessage),
         }
     }
 

@@ -28,6 +28,7 @@ use solder_base::system::write_atomic;
 use solder_base::tls::pem;
 use solder_base::types::{Bytes, ClusterId};
 
+use super::error::{BackupError, IdentityError};
 use super::files::{FILE_BYTES_MAX, parse_key};
 use super::{CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, check_ca_key, fingerprint};
 
@@ -48,8 +49,11 @@ pub struct CaBackup {
 
 impl CaBackup {
     /// Copies the CA of `cluster` from a member's key directory. Also returns the hash of the
-    /// member's own key. All errors of this type are one line that names the file.
-    pub fn from_key_dir(dir: &Path, cluster: ClusterId) -> Result<(CaBackup, Bytes), String> {
+    /// member's own key.
+    pub fn from_key_dir(
+        dir: &Path,
+        cluster: ClusterId,
+    ) -> Result<(CaBackup, Bytes), IdentityError> {
         let identity = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
         match identity
             .map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https))
@@ -57,15 +61,12 @@ impl CaBackup {
             Some((hash, Some(ca), Some(key), https)) => {
                 Ok((CaBackup { cluster, cluster_identity: BTreeSet::new(), ca, key, https }, hash))
             }
-            _ => Err(format!(
-                "{} has no CA key. Only the voters of a cluster that boards join by URL have the key",
-                dir.display()
-            )),
+            _ => Err(IdentityError::NoCaKeyToBackUp { dir: dir.to_owned() }),
         }
     }
 
     /// Reads a file that `write` has written.
-    pub fn read(path: &Path) -> Result<CaBackup, String> {
+    pub fn read(path: &Path) -> Result<CaBackup, IdentityError> {
         let bytes = fs::metadata(path).and_then(|metadata| {
             if metadata.len() > FILE_BYTES_MAX {
                 Err(io::Error::other(format!("the file is too large ({} bytes)", metadata.len())))
@@ -73,16 +74,19 @@ impl CaBackup {
                 fs::read(path)
             }
         });
-        let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        CaBackup::parse(&bytes)
-            .map_err(|error| format!("{} is not a CA backup: {error}", path.display()))
+        let bytes = bytes.map_err(|error| IdentityError::Read { path: path.to_owned(), error })?;
+
+        CaBackup::parse(&bytes).map_err(|error| IdentityError::InvalidBackup {
+            path: path.to_owned(),
+            error: Box::new(error),
+        })
     }
 
-    fn parse(bytes: &[u8]) -> Result<CaBackup, String> {
+    fn parse(bytes: &[u8]) -> Result<CaBackup, BackupError> {
         let text = String::from_utf8_lossy(bytes);
         let id = text.lines().find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
         let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
-        let cluster = ClusterId(id.ok_or("the cluster ID is missing")?);
+        let cluster = ClusterId(id.ok_or(BackupError::NoClusterId)?);
 
         let numbers =
             text.lines().find_map(|line| line.strip_prefix(IDENTITY_PREFIX)).unwrap_or_default();
@@ -90,25 +94,30 @@ impl CaBackup {
             .split_whitespace()
             .map(|number| u64::from_str_radix(number, 16))
             .collect::<Result<_, _>>()
-            .map_err(|error| format!("invalid cluster identity: {error}"))?;
+            .map_err(BackupError::ClusterIdentity)?;
 
-        let ca = CertificateDer::from_pem_slice(bytes)
-            .map_err(|error| format!("invalid certificate: {error}"))?;
-        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes));
-        let key = key.map_err(|error| format!("invalid key: {error}"))?;
+        let ca = CertificateDer::from_pem_slice(bytes).map_err(BackupError::Certificate)?;
+        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes)).map_err(BackupError::Key)?;
         check_ca_key(&ca, &key)?;
+
+        let https = CaBackup::parse_https_ca(bytes)?;
+        Ok(CaBackup { cluster, cluster_identity, ca, key, https })
+    }
+
+    /// Parses the second certificate and key, if the file has them.
+    fn parse_https_ca(bytes: &[u8]) -> Result<Option<HttpsAuthority>, BackupError> {
         let mut pairs =
             CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
-        let https = pairs.nth(1).map(|(ca, key)| {
-            let ca = ca.map_err(|error| format!("invalid HTTPS CA certificate: {error}"))?;
-            let key = parse_key(key).map_err(|error| format!("invalid HTTPS CA key: {error}"))?;
-            check_ca_key(&ca, &key).map(|()| HttpsAuthority { ca, key: Some(key) })
-        });
-        Ok(CaBackup { cluster, cluster_identity, ca, key, https: https.transpose()? })
+        let Some((ca, key)) = pairs.nth(1) else { return Ok(None) };
+
+        let ca = ca.map_err(BackupError::HttpsCertificate)?;
+        let key = parse_key(key).map_err(BackupError::HttpsKey)?;
+        check_ca_key(&ca, &key)?;
+        Ok(Some(HttpsAuthority { ca, key: Some(key) }))
     }
 
     /// Writes the file atomically and durably, readable for this user alone.
-    pub fn write(&self, path: &Path) -> Result<(), String> {
+    pub fn write(&self, path: &Path) -> Result<(), IdentityError> {
         let encode = |ca: &[u8], key: &KeyPair| {
             pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der())
         };
@@ -122,7 +131,7 @@ impl CaBackup {
             text += &encode(ca, key);
         }
         write_atomic(path, &text)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+            .map_err(|error| IdentityError::Write { path: path.to_owned(), error })
     }
 
     /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway,
@@ -154,7 +163,7 @@ impl CaBackup {
     }
 
     /// Makes the keys of a board that founds a cluster with this CA. The folder must not exist yet.
-    pub fn found_cluster(&self, dir: &Path) -> Result<(), String> {
+    pub fn found_cluster(&self, dir: &Path) -> Result<(), IdentityError> {
         let identity = TlsIdentity::open_or_create(dir)?;
         identity.dir.write_key(CA_KEY, &self.key)?;
         identity.dir.write_certificate(CA_CERTIFICATE, &self.ca)?;

@@ -14,6 +14,7 @@ use rustls::server::ParsedCertificate;
 use solder_base::tls::subject_key_id;
 use solder_base::types::NodeId;
 
+use super::error::{CertificateError, IdentityError};
 use super::{KeyHash, key_hash};
 use crate::peer::tls::verifier;
 
@@ -65,7 +66,7 @@ impl CaSigner<'_> {
         &self,
         public_key: &[u8],
         id: Option<NodeId>,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, IdentityError> {
         let mut params = params(MEMBER_NAME)?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -73,8 +74,7 @@ impl CaSigner<'_> {
         // holds the CA key.
         let name = id.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
         let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), name], public_key)?;
-        verify(self.ca, certificate.der(), public_key)
-            .map_err(|problem| format!("the newly issued certificate {problem}"))?;
+        verify(self.ca, certificate.der(), public_key).map_err(IdentityError::IssuedCertificate)?;
         Ok(certificate.der().to_vec())
     }
 
@@ -85,34 +85,32 @@ impl CaSigner<'_> {
         mut params: CertificateParams,
         names: Vec<String>,
         public_key: &[u8],
-    ) -> Result<Certificate, String> {
-        let key = PublicKey::parse(public_key)
-            .ok_or("cannot issue a certificate for a key that is neither P-256 nor Ed25519")?;
+    ) -> Result<Certificate, IdentityError> {
+        let key = PublicKey::parse(public_key).ok_or(IdentityError::UnsupportedKey)?;
         let mut ca = ca_params()?;
         if let Some(id) = subject_key_id(self.ca) {
             ca.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
         }
-        params.subject_alt_names =
-            CertificateParams::new(names).map_err(error_text)?.subject_alt_names;
+        params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        params.signed_by(&key, &Issuer::from_params(&ca, self.key)).map_err(error_text)
+        Ok(params.signed_by(&key, &Issuer::from_params(&ca, self.key))?)
     }
 }
 
-pub(super) fn self_signed_ca(key: &KeyPair) -> Result<CertificateDer<'static>, String> {
-    Ok(ca_params()?.self_signed(key).map_err(error_text)?.into())
+pub(super) fn self_signed_ca(key: &KeyPair) -> Result<CertificateDer<'static>, IdentityError> {
+    Ok(ca_params()?.self_signed(key)?.into())
 }
 
-fn ca_params() -> Result<CertificateParams, String> {
+fn ca_params() -> Result<CertificateParams, IdentityError> {
     let mut params = params(CA_NAME)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
+pub(super) fn params(name: &str) -> Result<CertificateParams, IdentityError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -120,24 +118,25 @@ pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
     // RFC 5280, 4.1.2.5: 99991231235959Z means no expiry.
     params.not_after = date_time_ymd(9999, 12, 31) + std::time::Duration::from_secs(86_399);
     let mut serial = [0; 16];
-    SystemRandom::new().fill(&mut serial).map_err(|_| "cannot generate random numbers")?;
+    SystemRandom::new().fill(&mut serial).map_err(|_| IdentityError::Random)?;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     Ok(params)
 }
 
-/// Checks that `ca` signed the certificate for `public_key`. The error completes a sentence that
-/// begins with "the certificate".
+/// Checks that `ca` signed the certificate for `public_key`.
 pub(super) fn verify(
     ca: &CertificateDer<'static>,
     certificate: &CertificateDer<'_>,
     public_key: &[u8],
-) -> Result<(), String> {
-    let key = subject_key_hash(certificate).map_err(|error| format!("cannot be read: {error}"))?;
+) -> Result<(), CertificateError> {
+    let key = subject_key_hash(certificate)
+        .map_err(|error| CertificateError::Unreadable(error.into()))?;
     if key != key_hash(public_key) {
-        return Err("is for another key".into());
+        return Err(CertificateError::OtherKey);
     }
+
     verifier::check_member(ca, certificate)
-        .map_err(|error| format!("was not signed by the CA: {error}"))
+        .map_err(|error| CertificateError::Untrusted(error.into()))
 }
 
 /// The hash of the key that a certificate is for.
@@ -165,21 +164,16 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     ServerName::try_from(name).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
 }
 
-pub(super) fn generate_key() -> Result<KeyPair, String> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-        .map_err(|error| format!("cannot generate a key: {error}"))
+pub(super) fn generate_key() -> Result<KeyPair, IdentityError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(IdentityError::GenerateKey)
 }
 
 /// Reads a key in PKCS #8, DER.
-pub(super) fn read_key(der: &[u8]) -> Result<KeyPair, String> {
+pub(super) fn read_key(der: &[u8]) -> Result<KeyPair, rcgen::Error> {
     let key = PrivatePkcs8KeyDer::from(der);
-    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map_err(error_text)
+    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256)
 }
 
 pub(super) fn public_key(key: &KeyPair) -> Vec<u8> {
     key.subject_public_key_info()
-}
-
-pub(super) fn error_text(error: rcgen::Error) -> String {
-    error.to_string()
 }

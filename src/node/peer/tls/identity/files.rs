@@ -12,6 +12,7 @@ use solder_base::system::{if_exists, rename_durably, sync_directory, write_atomi
 use solder_base::tls::pem;
 
 use super::certificates;
+use super::error::{IdentityError, KeyDirError, KeyError};
 
 /// Keys and certificates take a few hundred bytes, so a larger file must be the wrong file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -36,109 +37,109 @@ impl KeyDir {
     }
 
     /// Adds the directory's path and recovery advice to an error.
-    pub(super) fn with_advice(&self, problem: String) -> String {
-        format!(
-            "cannot use {}: {problem}. Restore the directory from a backup, or remove the whole data \
-             directory so that this board joins again",
-            self.0.display()
-        )
+    pub(super) fn damaged(&self, error: KeyDirError) -> IdentityError {
+        IdentityError::Damaged { dir: self.0.clone(), error: Box::new(error) }
     }
 
     /// Creates the folder, readable for this user alone.
-    pub(super) fn create(&self) -> Result<(), String> {
+    pub(super) fn create(&self) -> Result<(), IdentityError> {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
         created
             .and_then(|()| fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)))
             .and_then(|()| sync_directory(self.0.parent().unwrap_or(Path::new("/"))))
-            .map_err(|error| format!("cannot create {}: {error}", self.0.display()))
+            .map_err(|error| IdentityError::Create { path: self.0.clone(), error })
     }
 
     pub(super) fn read_certificate(
         &self,
-        name: &str,
-    ) -> Result<Option<CertificateDer<'static>>, String> {
+        name: &'static str,
+    ) -> Result<Option<CertificateDer<'static>>, IdentityError> {
         Ok(self.read_certificates(name)?.and_then(|all| all.into_iter().next()))
     }
 
     /// The certificates of a file, at least one.
-    pub(super) fn read_certificates(&self, name: &str) -> Result<Option<Chain>, String> {
+    pub(super) fn read_certificates(
+        &self,
+        name: &'static str,
+    ) -> Result<Option<Chain>, IdentityError> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
-        let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-        let problem = match read {
-            Ok(all) if all.is_empty() => "the file contains no certificate".to_owned(),
-            Ok(all) => return Ok(Some(all)),
-            Err(error) => error.to_string(),
-        };
-        Err(self.with_advice(format!("cannot read a certificate from {name}: {problem}")))
+
+        match CertificateDer::pem_slice_iter(&pem).collect::<Result<Chain, _>>() {
+            Ok(chain) if chain.is_empty() => Err(self.damaged(KeyDirError::NoCertificate { name })),
+            Ok(chain) => Ok(Some(chain)),
+            Err(error) => Err(self.damaged(KeyDirError::InvalidCertificate { name, error })),
+        }
     }
 
-    pub(super) fn read_key(&self, name: &str) -> Result<Option<KeyPair>, String> {
+    pub(super) fn read_key(&self, name: &'static str) -> Result<Option<KeyPair>, IdentityError> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
-        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem));
-        key.map(Some)
-            .map_err(|error| self.with_advice(format!("cannot read a key from {name}: {error}")))
+
+        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem))
+            .map_err(|error| self.damaged(KeyDirError::InvalidKey { name, error }))?;
+        Ok(Some(key))
     }
 
     /// `None`: there is no such file.
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
+    fn read(&self, name: &'static str) -> Result<Option<Vec<u8>>, IdentityError> {
         let path = self.path(name);
-        let unreadable = |error| format!("cannot read {}: {error}", path.display());
+        let unreadable = |error| IdentityError::Read { path: path.clone(), error };
+
         let Some(metadata) = if_exists(fs::metadata(&path)).map_err(unreadable)? else {
             return Ok(None);
         };
         if metadata.len() > FILE_BYTES_MAX {
-            return Err(self.with_advice(format!(
-                "{name} is too large for a key or certificate ({} bytes)",
-                metadata.len()
-            )));
+            return Err(self.damaged(KeyDirError::TooLarge { name, bytes: metadata.len() }));
         }
+
         fs::read(&path).map(Some).map_err(unreadable)
     }
 
-    pub(super) fn write_certificate(&self, name: &str, der: &[u8]) -> Result<(), String> {
+    pub(super) fn write_certificate(&self, name: &str, der: &[u8]) -> Result<(), IdentityError> {
         self.write_certificates(name, &[der])
     }
 
-    pub(super) fn write_certificates(&self, name: &str, ders: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn write_certificates(
+        &self,
+        name: &str,
+        ders: &[&[u8]],
+    ) -> Result<(), IdentityError> {
         let pem: String = ders.iter().map(|der| pem("CERTIFICATE", der)).collect();
         self.write(name, &pem)
     }
 
-    pub(super) fn write_key(&self, name: &str, key: &KeyPair) -> Result<(), String> {
+    pub(super) fn write_key(&self, name: &str, key: &KeyPair) -> Result<(), IdentityError> {
         self.write(name, &pem("PRIVATE KEY", key.serialized_der()))
     }
 
     /// Generates a key and stores it in the file `name`.
-    pub(super) fn generate_key(&self, name: &str) -> Result<KeyPair, String> {
+    pub(super) fn generate_key(&self, name: &str) -> Result<KeyPair, IdentityError> {
         let key = certificates::generate_key()?;
         self.write_key(name, &key)?;
         Ok(key)
     }
 
-    fn write(&self, name: &str, pem: &str) -> Result<(), String> {
+    fn write(&self, name: &str, pem: &str) -> Result<(), IdentityError> {
         let path = self.path(name);
-        write_atomic(&path, pem)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+        write_atomic(&path, pem).map_err(|error| IdentityError::Write { path, error })
     }
 
     /// Replaces the file `to`.
-    pub(super) fn rename(&self, name: &str, to: &str) -> Result<(), String> {
-        let (path, new) = (self.path(to), self.path(name));
-        rename_durably(&new, &path).map_err(|error| {
-            format!("cannot rename {} to {}: {error}", new.display(), path.display())
-        })
+    pub(super) fn rename(&self, name: &str, to: &str) -> Result<(), IdentityError> {
+        let from = self.path(name);
+        let to = self.path(to);
+        rename_durably(&from, &to).map_err(|error| IdentityError::Rename { from, to, error })
     }
 
-    pub(super) fn remove(&self, name: &str) -> Result<(), String> {
+    pub(super) fn remove(&self, name: &str) -> Result<(), IdentityError> {
         let path = self.path(name);
         let removed = if_exists(fs::remove_file(&path).and_then(|()| sync_directory(&self.0)));
-        removed.map(drop).map_err(|error| format!("cannot remove {}: {error}", path.display()))
+        removed.map(drop).map_err(|error| IdentityError::Remove { path, error })
     }
 }
 
 /// Converts the result of decoding a PEM section to a key pair.
 pub(super) fn parse_key(
     decoded: Result<PrivatePkcs8KeyDer<'_>, pem::Error>,
-) -> Result<KeyPair, String> {
-    certificates::read_key(decoded.map_err(|error| error.to_string())?.secret_pkcs8_der())
+) -> Result<KeyPair, KeyError> {
+    Ok(certificates::read_key(decoded?.secret_pkcs8_der())?)
 }

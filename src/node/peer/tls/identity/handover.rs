@@ -23,8 +23,8 @@ use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
 use solder_base::types::hex;
 
-use super::KeyHash;
-use super::certificates::{error_text, params, subject_key_hash};
+use super::certificates::{params, subject_key_hash};
+use super::{IdentityError, KeyHash};
 use crate::peer::tls::verifier;
 
 /// The most handovers in a chain. A peer that has missed more renewals cannot verify the member
@@ -67,13 +67,13 @@ impl PresentedKeys {
 pub(super) fn sign_handover(
     old: &KeyPair,
     next: &KeyHash,
-) -> Result<CertificateDer<'static>, String> {
+) -> Result<CertificateDer<'static>, IdentityError> {
     let mut params = params(SUBJECT)?;
     params.subject_alt_names =
-        CertificateParams::new(vec![successor_name(next)]).map_err(error_text)?.subject_alt_names;
+        CertificateParams::new(vec![successor_name(next)])?.subject_alt_names;
     params.is_ca = IsCa::ExplicitNoCa;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    Ok(params.self_signed(old).map_err(error_text)?.into())
+    Ok(params.self_signed(old)?.into())
 }
 
 /// The key that has signed this handover, if it names `next` as its successor.

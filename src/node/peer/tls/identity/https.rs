@@ -24,7 +24,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, Serve
 use solder_base::tls::{BOARD_NAME, Validity, authority_key_id};
 use solder_base::types::Bytes;
 
-use super::{CA_CERTIFICATE, HttpsAuthority, KeyDir, TlsIdentity, certificates};
+use super::{CA_CERTIFICATE, HttpsAuthority, IdentityError, KeyDir, TlsIdentity, certificates};
 use crate::peer::protocol::HttpsCertRequest;
 use crate::peer::tls::verifier;
 
@@ -48,10 +48,11 @@ const NAME_BYTES_MAX: usize = 253;
 
 impl TlsIdentity {
     /// Makes a certificate (DER) for a listener. Needs the CA key.
-    pub fn issue_https_certificate(&self, request: &HttpsCertRequest) -> Result<Bytes, String> {
-        let signer = self
-            .https_signer()
-            .ok_or("this board does not have the CA key. Only voters have it")?;
+    pub fn issue_https_certificate(
+        &self,
+        request: &HttpsCertRequest,
+    ) -> Result<Bytes, IdentityError> {
+        let signer = self.https_signer().ok_or(IdentityError::NoHttpsCaKey)?;
         let HttpsCertRequest { public_key, names, now_s } = request;
         let is_name = |name: &String| {
             name.len() <= NAME_BYTES_MAX && ServerName::try_from(name.as_str()).is_ok()
@@ -60,7 +61,7 @@ impl TlsIdentity {
             || names.len() > HttpsCertRequest::NAMES_MAX
             || !names.iter().all(is_name)
         {
-            return Err(format!("invalid names in the certificate request: {names:?}"));
+            return Err(IdentityError::InvalidNames(names.clone()));
         }
         let mut params = certificates::params(&names[0])?;
         params.distinguished_name.push(DnType::OrganizationName, "solder");
@@ -84,13 +85,13 @@ pub struct HttpsIdentity {
 
 impl HttpsIdentity {
     /// Reads the files, and creates a key if there is none. `dir` must contain a CA certificate.
-    pub fn open(dir: &Path) -> Result<HttpsIdentity, String> {
+    pub fn open(dir: &Path) -> Result<HttpsIdentity, IdentityError> {
         let dir = KeyDir::new(dir);
         let ca = match HttpsAuthority::read(&dir)? {
             Some(https) => Some(https.ca),
             None => dir.read_certificate(CA_CERTIFICATE)?,
         };
-        let ca = ca.ok_or("this board has no CA certificate")?;
+        let ca = ca.ok_or(IdentityError::NoCa)?;
         // The key and certificate can be recreated, so a damaged file is treated as missing.
         let key =
             dir.read_key(KEY_FILE).ok().flatten().map_or_else(|| dir.generate_key(KEY_FILE), Ok)?;
@@ -134,14 +135,12 @@ impl HttpsIdentity {
     }
 
     /// Verifies and stores a certificate (DER) for this key.
-    pub fn install_certificate(&mut self, certificate: &[u8]) -> Result<(), String> {
+    pub fn install_certificate(&mut self, certificate: &[u8]) -> Result<(), IdentityError> {
         let certificate = CertificateDer::from(certificate.to_vec());
         if !certificates::matches_key(&certificate, &self.key)
             || !self.is_signed_by_ca(&certificate)
         {
-            return Err(
-                "the HTTPS certificate that this board received is for another key or from another CA".into(),
-            );
+            return Err(IdentityError::ReceivedHttpsCertificate);
         }
         self.dir.write_certificate(CERTIFICATE_FILE, &certificate)?;
         self.certificate = Some(certificate);

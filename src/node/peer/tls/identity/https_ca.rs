@@ -13,7 +13,10 @@ use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
 use solder_base::types::Bytes;
 
-use super::{CaSigner, KeyDir, TlsIdentity, certificates, check_ca_key, fingerprint, store_ca_key};
+use super::{
+    CaSigner, IdentityError, KeyDir, TlsIdentity, certificates, check_ca_key, fingerprint,
+    store_ca_key,
+};
 
 const CERTIFICATE_FILE: &str = "https-ca.crt";
 const KEY_FILE: &str = "https-ca.key";
@@ -27,19 +30,19 @@ pub(super) struct HttpsAuthority {
 impl HttpsAuthority {
     /// Returns `None` if there is no separate CA, so that the members' CA signs HTTPS certificates
     /// too.
-    pub(super) fn read(dir: &KeyDir) -> Result<Option<HttpsAuthority>, String> {
+    pub(super) fn read(dir: &KeyDir) -> Result<Option<HttpsAuthority>, IdentityError> {
         let Some(ca) = dir.read_certificate(CERTIFICATE_FILE)? else { return Ok(None) };
         // The key file may be left over from an earlier CA.
         let key = dir.read_key(KEY_FILE)?.filter(|key| check_ca_key(&ca, key).is_ok());
         Ok(Some(HttpsAuthority { ca, key }))
     }
 
-    pub(super) fn remove(dir: &KeyDir) -> Result<(), String> {
+    pub(super) fn remove(dir: &KeyDir) -> Result<(), IdentityError> {
         dir.remove(CERTIFICATE_FILE)?;
         dir.remove(KEY_FILE)
     }
 
-    pub(super) fn save(&self, dir: &KeyDir) -> Result<(), String> {
+    pub(super) fn save(&self, dir: &KeyDir) -> Result<(), IdentityError> {
         if let Some(key) = &self.key {
             dir.write_key(KEY_FILE, key)?;
         }
@@ -67,7 +70,7 @@ impl TlsIdentity {
     }
 
     /// Makes a new CA for https, and returns its certificate, for the other members.
-    pub fn renew_https_ca(&mut self) -> Result<Bytes, String> {
+    pub fn renew_https_ca(&mut self) -> Result<Bytes, IdentityError> {
         let key = certificates::generate_key()?;
         let https = HttpsAuthority { ca: certificates::self_signed_ca(&key)?, key: Some(key) };
         https.save(&self.dir)?;
@@ -78,10 +81,10 @@ impl TlsIdentity {
 
     /// Installs an HTTPS CA certificate that another member created. The key is fetched separately
     /// from a voter.
-    pub fn install_https_ca(&mut self, ca: &[u8]) -> Result<(), String> {
+    pub fn install_https_ca(&mut self, ca: &[u8]) -> Result<(), IdentityError> {
         let https = HttpsAuthority { ca: CertificateDer::from(ca.to_vec()), key: None };
         certificates::subject_key_hash(&https.ca)
-            .map_err(|error| format!("cannot read the new CA: {error}"))?;
+            .map_err(|error| IdentityError::ReceivedHttpsCa(error.into()))?;
         https.save(&self.dir)?;
         self.https = HttpsAuthority::read(&self.dir)?;
         Ok(())
@@ -94,7 +97,7 @@ impl TlsIdentity {
 
     /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this
     /// board does not know yet, the key is not stored, and the board learns of that CA soon.
-    pub fn install_https_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
+    pub fn install_https_ca_key(&mut self, key: &[u8]) -> Result<(), IdentityError> {
         let Some(https) = &mut self.https else { return Ok(()) };
         https.key = Some(store_ca_key(&self.dir, KEY_FILE, &https.ca, key)?);
         Ok(())

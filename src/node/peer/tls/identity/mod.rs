@@ -30,6 +30,7 @@
 
 mod ca_backup;
 mod certificates;
+mod error;
 mod files;
 mod handover;
 mod https;
@@ -47,6 +48,8 @@ use solder_base::types::{Bytes, NodeId};
 pub use self::ca_backup::CaBackup;
 use self::certificates::CaSigner;
 pub(crate) use self::certificates::{MEMBER_NAME, is_for_member};
+pub use self::error::IdentityError;
+use self::error::{CaKeyError, KeyDirError};
 use self::files::KeyDir;
 pub(crate) use self::handover::PresentedKeys;
 pub use self::https::HttpsIdentity;
@@ -76,22 +79,21 @@ const CA_KEY: &str = "ca.key";
 const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
 
 impl TlsIdentity {
-    /// Loads the keys in `dir`. Returns `None` if it has no key yet. All errors of this type are
-    /// one line that names the file and says what to do.
-    pub fn open(dir: &Path) -> Result<Option<TlsIdentity>, String> {
+    /// Loads the keys in `dir`. Returns `None` if it has no key yet.
+    pub fn open(dir: &Path) -> Result<Option<TlsIdentity>, IdentityError> {
         // Another thread may be renewing the key, between two steps. So a failed read is tried
         // again.
         TlsIdentity::read(dir).or_else(|_| TlsIdentity::read(dir))
     }
 
-    fn read(dir: &Path) -> Result<Option<TlsIdentity>, String> {
+    fn read(dir: &Path) -> Result<Option<TlsIdentity>, IdentityError> {
         let dir = KeyDir::new(dir);
         let Some(key) = dir.read_key(MEMBER_KEY)? else {
             let others = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
             return match others.iter().find(|name| dir.exists(name)) {
                 None => Ok(None),
-                Some(name) => {
-                    Err(dir.with_advice(format!("{name} exists, but {MEMBER_KEY} is missing")))
+                Some(present) => {
+                    Err(dir.damaged(KeyDirError::Incomplete { present, missing: MEMBER_KEY }))
                 }
             };
         };
@@ -108,12 +110,12 @@ impl TlsIdentity {
             https: HttpsAuthority::read(&dir)?,
             dir,
         };
-        identity.validate().map_err(|problem| identity.dir.with_advice(problem))?;
+        identity.validate().map_err(|error| identity.dir.damaged(error))?;
         Ok(Some(identity))
     }
 
     /// Loads the keys in `dir`, or generates a key if there is none.
-    pub fn open_or_create(dir: &Path) -> Result<TlsIdentity, String> {
+    pub fn open_or_create(dir: &Path) -> Result<TlsIdentity, IdentityError> {
         if let Some(identity) = TlsIdentity::open(dir)? {
             return Ok(identity);
         }
@@ -132,20 +134,21 @@ impl TlsIdentity {
         })
     }
 
-    fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), KeyDirError> {
         match (&self.ca, &self.ca_key) {
             (Some(ca), Some(ca_key)) => check_ca_key(ca, ca_key)?,
             (None, _) if self.certificate.is_some() => {
-                return Err(format!(
-                    "{MEMBER_CERTIFICATE} exists, but {CA_CERTIFICATE} is missing"
-                ));
+                return Err(KeyDirError::Incomplete {
+                    present: MEMBER_CERTIFICATE,
+                    missing: CA_CERTIFICATE,
+                });
             }
             _ => {}
         }
         match (&self.ca, &self.certificate) {
             (Some(ca), Some(certificate)) => {
                 certificates::verify(ca, certificate, &self.public_key())
-                    .map_err(|problem| format!("{MEMBER_CERTIFICATE} {problem}"))
+                    .map_err(KeyDirError::MemberCertificate)
             }
             _ => Ok(()),
         }
@@ -195,13 +198,9 @@ impl TlsIdentity {
 
     /// Creates the CA of a new cluster, and signs this board's certificate with it. Resumes an
     /// interrupted attempt.
-    pub fn found_cluster(&mut self) -> Result<(), String> {
+    pub fn found_cluster(&mut self) -> Result<(), IdentityError> {
         if self.ca.is_some() && self.ca_key.is_none() {
-            return Err(format!(
-                "{} belongs to a cluster that another board created. To create a cluster on this board, \
-                 remove the directory that contains this file",
-                self.dir.path(CA_CERTIFICATE).display()
-            ));
+            return Err(IdentityError::ForeignCa { path: self.dir.path(CA_CERTIFICATE) });
         }
         if self.ca_key.is_none() {
             self.ca_key = Some(self.dir.generate_key(CA_KEY)?);
@@ -222,7 +221,7 @@ impl TlsIdentity {
     /// Like `found_cluster`, but for a board whose cluster was founded by another board and has no
     /// member left that can admit boards. If this board lacks the CA key, it creates a new CA,
     /// which invalidates the old certificates. Call it again to resume after an interruption.
-    pub fn refound_cluster(&mut self) -> Result<(), String> {
+    pub fn refound_cluster(&mut self) -> Result<(), IdentityError> {
         if self.ca.is_none() || self.ca_key.is_none() {
             self.ca
                 .iter()
@@ -237,27 +236,32 @@ impl TlsIdentity {
     }
 
     /// Issues a certificate (DER) that binds `public_key` to `member`. Needs the CA key.
-    pub fn issue_certificate(&self, public_key: &[u8], member: NodeId) -> Result<Bytes, String> {
+    pub fn issue_certificate(
+        &self,
+        public_key: &[u8],
+        member: NodeId,
+    ) -> Result<Bytes, IdentityError> {
         self.sign(public_key, Some(member)).map(Bytes::from)
     }
 
-    fn sign(&self, public_key: &[u8], member: Option<NodeId>) -> Result<Vec<u8>, String> {
+    fn sign(&self, public_key: &[u8], member: Option<NodeId>) -> Result<Vec<u8>, IdentityError> {
         let (Some(ca), Some(key)) = (&self.ca, &self.ca_key) else {
-            return Err(format!(
-                "this board does not have the CA key ({}). Only voters have it",
-                self.dir.path(CA_KEY).display()
-            ));
+            return Err(IdentityError::NoCaKey { path: self.dir.path(CA_KEY) });
         };
         CaSigner { ca, key }.issue_for_member(public_key, member)
     }
 
     /// Verifies and stores the certificates (DER) that a joining board received. Deletes any files
     /// of a different CA, because the data of that cluster is already deleted.
-    pub fn install_certificates(&mut self, ca: &[u8], certificate: &[u8]) -> Result<(), String> {
+    pub fn install_certificates(
+        &mut self,
+        ca: &[u8],
+        certificate: &[u8],
+    ) -> Result<(), IdentityError> {
         let (ca, certificate) =
             (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
         certificates::verify(&ca, &certificate, &self.public_key())
-            .map_err(|problem| format!("the certificate that this board received {problem}"))?;
+            .map_err(IdentityError::ReceivedCertificate)?;
         if self.ca.as_ref() != Some(&ca) {
             self.remove_ca_files()?;
             self.dir.write_certificate(CA_CERTIFICATE, &ca)?;
@@ -270,7 +274,7 @@ impl TlsIdentity {
 
     /// Deletes all files that came from a CA. The order keeps the remaining files consistent after
     /// an interruption.
-    fn remove_ca_files(&mut self) -> Result<(), String> {
+    fn remove_ca_files(&mut self) -> Result<(), IdentityError> {
         for name in [MEMBER_CERTIFICATE, CA_KEY, CA_CERTIFICATE] {
             self.dir.remove(name)?;
         }
@@ -289,9 +293,8 @@ impl TlsIdentity {
     }
 
     /// Verifies a CA key from another voter against `ca.crt`, and stores it.
-    pub fn install_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
-        let ca =
-            self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
+    pub fn install_ca_key(&mut self, key: &[u8]) -> Result<(), IdentityError> {
+        let ca = self.ca.as_ref().ok_or(IdentityError::NoCaForKey)?;
         self.ca_key = Some(store_ca_key(&self.dir, CA_KEY, ca, key)?);
         Ok(())
     }
@@ -303,20 +306,19 @@ fn store_ca_key(
     name: &str,
     ca: &CertificateDer<'_>,
     der: &[u8],
-) -> Result<KeyPair, String> {
-    let key = certificates::read_key(der)
-        .map_err(|error| format!("cannot read the CA key from another voter: {error}"))?;
+) -> Result<KeyPair, IdentityError> {
+    let key = certificates::read_key(der).map_err(IdentityError::ReceivedCaKey)?;
     check_ca_key(ca, &key)?;
     dir.write_key(name, &key)?;
     Ok(key)
 }
 
 /// Checks that `ca_key` is the private key of the certificate `ca`.
-fn check_ca_key(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), String> {
+fn check_ca_key(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), CaKeyError> {
     match certificates::subject_key_hash(ca) {
         Ok(key) if key == key_hash(&certificates::public_key(ca_key)) => Ok(()),
-        Ok(_) => Err(format!("{CA_KEY} does not match {CA_CERTIFICATE}")),
-        Err(error) => Err(format!("cannot read {CA_CERTIFICATE}: {error}")),
+        Ok(_) => Err(CaKeyError::Mismatch),
+        Err(error) => Err(CaKeyError::UnreadableCa(error.into())),
     }
 }
 

@@ -26,7 +26,9 @@ use rustls::pki_types::CertificateDer;
 use solder_base::types::{Bytes, crash_point};
 
 use super::handover::{HANDOVERS_MAX, sign_handover};
-use super::{KeyDir, MEMBER_CERTIFICATE, MEMBER_KEY, TlsIdentity, certificates, key_hash};
+use super::{
+    IdentityError, KeyDir, MEMBER_CERTIFICATE, MEMBER_KEY, TlsIdentity, certificates, key_hash,
+};
 
 const STAGED_KEY_FILE: &str = "next.key";
 const STAGED_CHAIN_FILE: &str = "next.crt";
@@ -44,10 +46,10 @@ impl StagedKey {
 impl TlsIdentity {
     /// Loads the identity in `dir`, and generates and stages a new key. The current key stays in
     /// use.
-    pub fn begin_renewal(dir: &Path) -> Result<(TlsIdentity, StagedKey), String> {
+    pub fn begin_renewal(dir: &Path) -> Result<(TlsIdentity, StagedKey), IdentityError> {
         // The previous renewal may be incomplete after a disk error.
         TlsIdentity::recover_renewal(dir)?;
-        let identity = TlsIdentity::open(dir)?.ok_or("this board has no key to renew")?;
+        let identity = TlsIdentity::open(dir)?.ok_or(IdentityError::NoKeyToRenew)?;
         let key = identity.dir.generate_key(STAGED_KEY_FILE)?;
         crash_point("renewal: made");
         Ok((identity, StagedKey(key)))
@@ -56,12 +58,16 @@ impl TlsIdentity {
     /// Makes `new_key` this board's key. `certificate` (DER) must be a member certificate for it.
     /// An error changes nothing, unless the disk failed after the key was renamed. In that case the
     /// next start completes the renewal.
-    pub fn finish_renewal(&mut self, new_key: StagedKey, certificate: &[u8]) -> Result<(), String> {
-        let ca = self.ca.as_ref().ok_or("this board has no CA certificate")?;
+    pub fn finish_renewal(
+        &mut self,
+        new_key: StagedKey,
+        certificate: &[u8],
+    ) -> Result<(), IdentityError> {
+        let ca = self.ca.as_ref().ok_or(IdentityError::NoCa)?;
         let (certificate, public_key) =
             (CertificateDer::from(certificate.to_vec()), new_key.public_key());
         certificates::verify(ca, &certificate, &public_key)
-            .map_err(|problem| format!("the certificate for this board's new key {problem}"))?;
+            .map_err(IdentityError::RenewedCertificate)?;
         let mut handovers = vec![sign_handover(&self.key, &key_hash(&public_key))?];
         handovers.extend(self.handovers.iter().cloned());
         handovers.truncate(HANDOVERS_MAX);
@@ -79,7 +85,7 @@ impl TlsIdentity {
 
     /// Completes or rolls back a renewal that a power cut interrupted. Only one thread of the
     /// process that owns the directory may call this, and never while a renewal is in progress.
-    pub fn recover_renewal(dir: &Path) -> Result<(), String> {
+    pub fn recover_renewal(dir: &Path) -> Result<(), IdentityError> {
         let dir = KeyDir::new(dir);
         if !dir.exists(STAGED_KEY_FILE) && !dir.exists(STAGED_CHAIN_FILE) {
             return Ok(());
@@ -96,7 +102,7 @@ impl TlsIdentity {
 /// stopped after step 3.
 pub(super) fn committed_chain(
     dir: &KeyDir,
-) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+) -> Result<Option<Vec<CertificateDer<'static>>>, IdentityError> {
     let Some(key) = dir.read_key(MEMBER_KEY)? else { return Ok(None) };
     // An unreadable file is from an interrupted write, and was never used.
     let Ok(Some(chain)) = dir.read_certificates(STAGED_CHAIN_FILE) else { return Ok(None) };
