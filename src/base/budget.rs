@@ -1,6 +1,7 @@
 //! A memory budget for large requests and responses: a FIFO semaphore that counts bytes.
 //!
-//! A task that holds a share must not wait for another share, or two such tasks could deadlock.
+//! A *share* is a number of bytes that a task has reserved, and holds as a `BudgetPermit`. A task
+//! that holds a share must not wait for another share, or two such tasks could deadlock.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,6 +18,7 @@ pub struct Budget {
 }
 
 struct Waiter {
+    /// Identifies the waiter, whose index in the queue changes.
     ticket: u64,
     waker: Waker,
 }
@@ -29,8 +31,12 @@ pub struct BudgetPermit {
 
 impl Budget {
     pub fn new(bytes_max: usize) -> Rc<Budget> {
-        let (used, waiters, next_ticket) = Default::default();
-        Rc::new(Budget { bytes_max, used, waiters, next_ticket })
+        Rc::new(Budget {
+            bytes_max,
+            used: Cell::new(0),
+            waiters: RefCell::default(),
+            next_ticket: Cell::new(0),
+        })
     }
 
     /// Waits for a share of `bytes`. A request larger than the whole budget is granted once nothing
@@ -48,7 +54,10 @@ impl Budget {
 
     /// Returns a share only if it is available without waiting.
     pub fn try_acquire(self: &Rc<Budget>, bytes: usize) -> Option<BudgetPermit> {
-        (self.has_capacity(bytes) && !self.has_waiters()).then(|| self.grant(bytes))
+        if !self.has_capacity(bytes) || self.has_waiters() {
+            return None;
+        }
+        Some(self.grant(bytes))
     }
 
     #[cfg(feature = "grpc")]
@@ -74,7 +83,9 @@ impl Budget {
     /// because during shutdown that can drop another waiting task.
     fn wake_first(&self) {
         let first = self.waiters.borrow().front().map(|first| first.waker.clone());
-        first.into_iter().for_each(Waker::wake);
+        if let Some(waker) = first {
+            waker.wake();
+        }
     }
 }
 
@@ -88,6 +99,7 @@ impl BudgetPermit {
         self.budget.has_waiters()
     }
 
+    /// Releases all but `bytes` of the share.
     pub fn shrink_to(&mut self, bytes: usize) {
         let freed = self.bytes.saturating_sub(bytes);
         self.bytes -= freed;
@@ -112,40 +124,56 @@ impl QueueGuard<'_> {
     /// Ready once no other task is ahead in the queue and `bytes` fit. Otherwise joins the queue,
     /// or updates this task's waker there.
     fn poll(&mut self, bytes: usize, context: &mut Context<'_>) -> Poll<()> {
-        let mut waiting = self.budget.waiters.borrow_mut();
-        let is_first = waiting.front().is_none_or(|first| Some(first.ticket) == self.ticket);
-        if is_first && self.budget.has_capacity(bytes) {
+        if self.is_first() && self.budget.has_capacity(bytes) {
             return Poll::Ready(());
         }
+
         let waker = context.waker().clone();
-        // The old waker is dropped only after the queue is released (see `wake_first`).
-        let old_waker = match self.ticket {
-            Some(ticket) => {
-                let entry = waiting.iter_mut().find(|waiter| waiter.ticket == ticket);
-                Some(mem::replace(&mut entry.expect("the waiter is queued").waker, waker))
-            }
-            None => {
-                let ticket = self.budget.next_ticket.get();
-                self.budget.next_ticket.set(ticket + 1);
-                waiting.push_back(Waiter { ticket, waker });
-                self.ticket = Some(ticket);
-                None
-            }
-        };
-        drop(waiting);
-        drop(old_waker);
+        match self.ticket {
+            Some(ticket) => self.replace_waker(ticket, waker),
+            None => self.join_queue(waker),
+        }
         Poll::Pending
+    }
+
+    fn is_first(&self) -> bool {
+        let waiters = self.budget.waiters.borrow();
+        waiters.front().is_none_or(|first| Some(first.ticket) == self.ticket)
+    }
+
+    fn join_queue(&mut self, waker: Waker) {
+        let ticket = self.budget.next_ticket.get();
+        self.budget.next_ticket.set(ticket + 1);
+
+        self.budget.waiters.borrow_mut().push_back(Waiter { ticket, waker });
+        self.ticket = Some(ticket);
+    }
+
+    fn replace_waker(&self, ticket: u64, waker: Waker) {
+        let mut waiters = self.budget.waiters.borrow_mut();
+        let waiter = waiters
+            .iter_mut()
+            .find(|waiter| waiter.ticket == ticket)
+            .expect("the waiter is queued");
+        let old_waker = mem::replace(&mut waiter.waker, waker);
+
+        // Release the queue before dropping a waker (see `wake_first`).
+        drop(waiters);
+        drop(old_waker);
     }
 }
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let mut waiting = self.budget.waiters.borrow_mut();
-        let index = waiting.iter().position(|waiter| waiter.ticket == ticket);
-        let entry = index.and_then(|index| waiting.remove(index));
-        drop(waiting);
-        drop(entry);
+
+        let mut waiters = self.budget.waiters.borrow_mut();
+        let index = waiters.iter().position(|waiter| waiter.ticket == ticket);
+        let removed = index.and_then(|index| waiters.remove(index));
+
+        // Release the queue before dropping a waker (see `wake_first`).
+        drop(waiters);
+        drop(removed);
         self.budget.wake_first();
     }
 }
@@ -154,7 +182,7 @@ impl Drop for QueueGuard<'_> {
 mod tests {
     use std::pin::pin;
 
-    use futures_lite::future::{block_on, poll_once};
+    use futures_lite::future::{block_on, poll_once, yield_now};
 
     use super::*;
 
@@ -165,24 +193,29 @@ mod tests {
             let first = budget.acquire(6).await;
             let mut large = pin!(budget.acquire(8));
             assert!(poll_once(large.as_mut()).await.is_none());
+
             // The small share would fit, but the large one came first.
             let mut small = pin!(budget.acquire(1));
-            assert!(poll_once(small.as_mut()).await.is_none() && budget.has_waiters());
+            assert!(poll_once(small.as_mut()).await.is_none());
+            assert!(budget.has_waiters());
+
             drop(first);
             assert!(poll_once(small.as_mut()).await.is_none());
-            let large = poll_once(large.as_mut()).await.expect("there is room");
+            let large = poll_once(large.as_mut()).await.expect("the share fits");
             assert_eq!(large.bytes(), 8);
-            assert!(poll_once(small.as_mut()).await.is_some() && !budget.has_waiters());
+            assert!(poll_once(small.as_mut()).await.is_some());
+            assert!(!budget.has_waiters());
         });
     }
 
     #[test]
-    fn more_than_everything_is_given_alone() {
+    fn an_oversized_share_is_granted_once_the_budget_is_unused() {
         block_on(async {
             let budget = Budget::new(10);
             let first = budget.acquire(1).await;
             let mut huge = pin!(budget.acquire(100));
             assert!(poll_once(huge.as_mut()).await.is_none());
+
             drop(first);
             assert!(poll_once(huge.as_mut()).await.is_some());
         });
@@ -191,9 +224,10 @@ mod tests {
     /// When a server stops, its executor drops all tasks, and a task may live only in the waker of
     /// another one.
     #[test]
-    fn tasks_in_the_line_are_dropped_together() {
+    fn queued_tasks_can_be_dropped_together() {
         let budget = Budget::new(10);
         let executor = smol::LocalExecutor::new();
+
         block_on(executor.run(async {
             let first = budget.acquire(10).await;
             for _ in 0..50 {
@@ -201,12 +235,15 @@ mod tests {
                 executor.spawn(async move { drop(budget.acquire(10).await) }).detach();
             }
             while budget.waiters.borrow().len() < 50 {
-                futures_lite::future::yield_now().await;
+                yield_now().await;
             }
             drop(first);
         }));
+
         drop(executor);
-        assert_eq!((budget.used.get(), budget.waiters.borrow().len()), (0, 0));
+
+        assert_eq!(budget.used(), 0);
+        assert!(!budget.has_waiters());
     }
 
     #[test]
@@ -214,12 +251,14 @@ mod tests {
         block_on(async {
             let budget = Budget::new(10);
             let first = budget.acquire(6).await;
-            let mut gone = Box::pin(budget.acquire(10));
-            assert!(poll_once(gone.as_mut()).await.is_none());
+            let mut cancelled = Box::pin(budget.acquire(10));
+            assert!(poll_once(cancelled.as_mut()).await.is_none());
             let mut next = pin!(budget.acquire(4));
             assert!(poll_once(next.as_mut()).await.is_none());
-            drop(gone);
+
+            drop(cancelled);
             assert!(poll_once(next.as_mut()).await.is_some());
+
             drop(first);
             assert_eq!(budget.used.get(), 0);
         });

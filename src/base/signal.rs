@@ -1,10 +1,10 @@
 //! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not
 //! Unix signals.
 
-use std::future::{Future, pending};
+use std::future::{Future, pending, poll_fn};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,10 @@ use smol::channel::{Receiver, Sender, bounded};
 /// Lets one task wake another. If it is raised while no task waits, the next wait returns
 /// immediately. Several raises before a wait count as one.
 #[derive(Debug)]
-pub struct Signal(Sender<()>, Receiver<()>);
+pub struct Signal {
+    sender: Sender<()>,
+    receiver: Receiver<()>,
+}
 
 impl Default for Signal {
     fn default() -> Signal {
@@ -28,17 +31,17 @@ impl Default for Signal {
 impl Signal {
     pub fn new() -> Signal {
         let (sender, receiver) = bounded(1);
-        Signal(sender, receiver)
+        Signal { sender, receiver }
     }
 
     pub fn notify(&self) {
         // If the channel is full, the signal is raised already.
-        let _ = self.0.try_send(());
+        let _ = self.sender.try_send(());
     }
 
     pub async fn notified(&self) {
         // Both ends are in this struct, so the channel cannot be closed.
-        let _ = self.1.recv().await;
+        let _ = self.receiver.recv().await;
     }
 }
 
@@ -47,7 +50,9 @@ impl Signal {
 /// the whole member.
 pub async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
-        Some(deadline) => drop(Timer::at(deadline).await),
+        Some(deadline) => {
+            Timer::at(deadline).await;
+        }
         None => pending().await,
     }
     yield_now().await;
@@ -72,7 +77,9 @@ pub async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> O
 pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let executor = LocalExecutor::new();
     let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn(future)).collect();
-    executor.run(stream::iter(tasks).then(|task| task).collect()).await
+
+    let outputs = stream::iter(tasks).then(|task| task);
+    executor.run(outputs.collect()).await
 }
 
 /// A boxed future that a task polls alongside its other work.
@@ -80,12 +87,27 @@ pub type Job<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Waits for a job, if there is one, and removes it when it is done. Cancel-safe.
 pub async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Output {
-    let done = match job {
+    let output = match job {
         Some(job) => job.await,
         None => pending().await,
     };
+
     *job = None;
-    done
+    output
+}
+
+/// Waits until one of `jobs` has finished, and removes it. Never completes if there are none.
+pub async fn first_finished<F: Future + Unpin>(jobs: &mut Vec<F>) -> F::Output {
+    poll_fn(|context| {
+        for index in 0..jobs.len() {
+            if let Poll::Ready(output) = Pin::new(&mut jobs[index]).poll(context) {
+                jobs.remove(index);
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 /// Wraps a future so that it is polled only after its own waker has fired. It then costs almost
@@ -95,6 +117,7 @@ pub struct PollOnWake<F> {
     flag: Arc<WakeFlag>,
 }
 
+/// The waker of the wrapped future. It records a wake-up and passes it on to the task.
 struct WakeFlag {
     is_woken: AtomicBool,
     waker: Mutex<Waker>,
@@ -102,16 +125,24 @@ struct WakeFlag {
 
 impl<F> PollOnWake<F> {
     pub fn new(future: F) -> PollOnWake<F> {
+        // The flag starts set, so that the first poll reaches the future.
         let flag =
             WakeFlag { is_woken: AtomicBool::new(true), waker: Mutex::new(Waker::noop().clone()) };
         PollOnWake { future: Box::pin(future), flag: flag.into() }
     }
 }
 
+impl WakeFlag {
+    fn task_waker(&self) -> MutexGuard<'_, Waker> {
+        self.waker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
-        if !self.is_woken.swap(true, Ordering::AcqRel) {
-            let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let was_woken = self.is_woken.swap(true, Ordering::AcqRel);
+        if !was_woken {
+            let waker = self.task_waker().clone();
             waker.wake();
         }
     }
@@ -122,64 +153,53 @@ impl<F: Future> Future for PollOnWake<F> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // Store the waker before checking the flag, so that a concurrent wake-up is not lost.
-        self.flag.waker.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
-        if !self.flag.is_woken.swap(false, Ordering::AcqRel) {
+        self.flag.task_waker().clone_from(context.waker());
+
+        let was_woken = self.flag.is_woken.swap(false, Ordering::AcqRel);
+        if !was_woken {
             return Poll::Pending;
         }
+
         let waker = Waker::from(self.flag.clone());
         self.future.as_mut().poll(&mut Context::from_waker(&waker))
     }
 }
 
-/// Waits until one of `jobs` has finished, and removes it. Never completes if there are none.
-pub async fn first_finished<F: Future + Unpin>(jobs: &mut Vec<F>) -> F::Output {
-    std::future::poll_fn(|context| {
-        for index in 0..jobs.len() {
-            if let Poll::Ready(output) = Pin::new(&mut jobs[index]).poll(context) {
-                drop(jobs.remove(index));
-                return Poll::Ready(output);
-            }
-        }
-        Poll::Pending
-    })
-    .await
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::future::poll_fn;
-
-    use futures_lite::future::or;
 
     use super::*;
 
     #[test]
-    fn a_future_apart_is_polled_only_when_it_was_woken() {
-        let (polls, own, are_done) = (Cell::new(0), Cell::new(None::<Waker>), Cell::new(false));
-        let apart = PollOnWake::new(poll_fn(|context| {
-            own.set(Some(context.waker().clone()));
-            if polls.replace(polls.get() + 1) == 0 { Poll::Pending } else { Poll::Ready(()) }
+    fn a_wrapped_future_is_polled_only_after_its_own_wake_up() {
+        let polls = Cell::new(0);
+        let waker = Cell::new(None::<Waker>);
+        let wrapped = PollOnWake::new(poll_fn(|context| {
+            waker.set(Some(context.waker().clone()));
+            polls.set(polls.get() + 1);
+            if polls.get() == 1 { Poll::Pending } else { Poll::Ready(()) }
         }));
+
+        let polls_before_wake = Cell::new(0);
         let busy = async {
             for _ in 0..5 {
                 yield_now().await;
             }
-            are_done.set(polls.get() == 1);
-            own.take().expect("it was polled").wake();
+            polls_before_wake.set(polls.get());
+            waker.take().expect("the future was polled").wake();
             pending().await
         };
-        async_io::block_on(or(busy, apart));
-        assert_eq!(
-            (are_done.get(), polls.get()),
-            (true, 2),
-            "the other future was polled during the wait"
-        );
+
+        async_io::block_on(or(busy, wrapped));
+
+        assert_eq!(polls_before_wake.get(), 1);
+        assert_eq!(polls.get(), 2);
     }
 
     #[test]
-    fn waiting_for_the_past_lets_others_run() {
-        let past = async {
+    fn sleeping_until_an_expired_deadline_yields() {
+        let sleeper = async {
             loop {
                 sleep_until(Some(Instant::now())).await;
             }
@@ -189,6 +209,8 @@ mod tests {
                 yield_now().await;
             }
         };
-        async_io::block_on(or(past, other));
+
+        // This never returns unless `sleeper` yields.
+        async_io::block_on(or(sleeper, other));
     }
 }

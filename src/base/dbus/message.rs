@@ -14,10 +14,9 @@
 //!
 //! Each number is aligned to its size.
 //!
-//! The field codes are 1 path, 2 interface, 3 method or signal name, 4 error name, 5 reply serial,
-//! 6 destination and 8 the body's signature. A *signature* lists types as letters: `s` string, `o`
-//! object path, `g` signature, `u` u32, `i` i32, `q` u16, `b` boolean, `y` byte, `a` array of the
-//! next type. A *variant* is a signature followed by a value.
+//! A *signature* lists types as letters: `s` string, `o` object path, `g` signature, `u` u32, `i`
+//! i32, `q` u16, `b` boolean, `y` byte, `a` array of the next type. A *variant* is a signature
+//! followed by a value.
 
 use std::io;
 
@@ -33,7 +32,29 @@ pub(super) const SIGNAL: u8 = 4;
 /// stopped.
 const NO_AUTO_START: u8 = 2;
 
+const LITTLE_ENDIAN: u8 = b'l';
+const BIG_ENDIAN: u8 = b'B';
+const PROTOCOL_VERSION: u8 = 1;
+
+const BODY_LENGTH_OFFSET: usize = 4;
+const FIELDS_LENGTH_OFFSET: usize = 12;
 const HEADER_BYTES: usize = 16;
+
+/// Each header field, and the body, starts at a multiple of this many bytes.
+const SECTION_ALIGNMENT: usize = 8;
+
+/// The codes of the header fields.
+mod field {
+    pub(super) const PATH: u8 = 1;
+    pub(super) const INTERFACE: u8 = 2;
+    /// The name of the method or signal.
+    pub(super) const NAME: u8 = 3;
+    pub(super) const ERROR_NAME: u8 = 4;
+    pub(super) const REPLY_SERIAL: u8 = 5;
+    pub(super) const DESTINATION: u8 = 6;
+    /// The signature of the body.
+    pub(super) const SIGNATURE: u8 = 8;
+}
 
 /// The method of a call.
 #[derive(Clone, Copy)]
@@ -68,6 +89,35 @@ pub struct Message {
 impl Message {
     pub fn body(&self) -> Reader<'_> {
         Reader { bytes: &self.body, offset: 0, is_big_endian: self.is_big_endian }
+    }
+
+    /// Reads one header field. Fields that this client does not need are skipped.
+    fn read_field(&mut self, reader: &mut Reader<'_>) -> io::Result<()> {
+        reader.align(SECTION_ALIGNMENT);
+        let code = reader.u8()?;
+        let signature = reader.signature()?;
+
+        match (code, signature.as_str()) {
+            (field::PATH, "o") => self.path = reader.text()?,
+            (field::INTERFACE, "s") => self.interface = reader.text()?,
+            (field::NAME, "s") => self.name = reader.text()?,
+            (field::ERROR_NAME, "s") => self.error_name = reader.text()?,
+            (field::REPLY_SERIAL, "u") => self.reply_serial = reader.u32()?,
+            (_, "s" | "o") => {
+                reader.text()?;
+            }
+            (_, "u") => {
+                reader.u32()?;
+            }
+            (_, "g") => {
+                reader.signature()?;
+            }
+            _ => {
+                let problem = format!("header field {code} has the unexpected type {signature:?}");
+                return Err(invalid(&problem));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -113,9 +163,9 @@ impl Body {
         body
     }
 
-    fn append(mut self, signature: &str, size: usize, bytes: &[u8]) -> Body {
+    fn append(mut self, signature: &str, alignment: usize, bytes: &[u8]) -> Body {
         self.signature.push_str(signature);
-        align(&mut self.bytes, size);
+        align(&mut self.bytes, alignment);
         self.bytes.extend_from_slice(bytes);
         self
     }
@@ -137,36 +187,52 @@ fn length_prefix(bytes: usize) -> [u8; 4] {
 }
 
 pub(super) fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
-    let mut message = vec![b'l', CALL, NO_AUTO_START, 1];
+    let mut message = vec![LITTLE_ENDIAN, CALL, NO_AUTO_START, PROTOCOL_VERSION];
     message.extend_from_slice(&length_prefix(body.bytes.len()));
     message.extend_from_slice(&serial.to_le_bytes());
     // The length of the fields, which is filled in below.
     message.extend_from_slice(&[0; 4]);
-    let fields = [
-        (1, b'o', method.path),
-        (2, b's', method.interface),
-        (3, b's', method.name),
-        (6, b's', method.service),
-    ];
-    for (code, kind, text) in fields {
-        align(&mut message, 8);
-        // The code, then the variant's signature: its length, one type letter and a terminating
-        // zero.
-        message.extend_from_slice(&[code, 1, kind, 0]);
-        put_text(&mut message, text);
-    }
-    if !body.signature.is_empty() {
-        align(&mut message, 8);
-        let count = u8::try_from(body.signature.len()).expect("calls have few arguments");
-        message.extend_from_slice(&[8, 1, b'g', 0, count]);
-        message.extend_from_slice(body.signature.as_bytes());
-        message.push(0);
-    }
-    let fields = length_prefix(message.len() - HEADER_BYTES);
-    message[12..HEADER_BYTES].copy_from_slice(&fields);
-    align(&mut message, 8);
+
+    put_fields(&mut message, method, &body.signature);
+    let fields_length = length_prefix(message.len() - HEADER_BYTES);
+    message[FIELDS_LENGTH_OFFSET..HEADER_BYTES].copy_from_slice(&fields_length);
+
+    align(&mut message, SECTION_ALIGNMENT);
     message.extend_from_slice(&body.bytes);
     message
+}
+
+/// Appends the header fields of a call whose body has this signature.
+fn put_fields(message: &mut Vec<u8>, method: Method<'_>, signature: &str) {
+    let text_fields = [
+        (field::PATH, b'o', method.path),
+        (field::INTERFACE, b's', method.interface),
+        (field::NAME, b's', method.name),
+        (field::DESTINATION, b's', method.service),
+    ];
+    for (code, type_letter, text) in text_fields {
+        start_field(message, code, type_letter);
+        put_text(message, text);
+    }
+
+    if !signature.is_empty() {
+        start_field(message, field::SIGNATURE, b'g');
+        put_signature(message, signature.as_bytes());
+    }
+}
+
+/// Appends a field's code and the signature of its variant. The caller appends the value.
+fn start_field(message: &mut Vec<u8>, code: u8, type_letter: u8) {
+    align(message, SECTION_ALIGNMENT);
+    message.push(code);
+    put_signature(message, &[type_letter]);
+}
+
+fn put_signature(message: &mut Vec<u8>, signature: &[u8]) {
+    let length = u8::try_from(signature.len()).expect("calls have few arguments");
+    message.push(length);
+    message.extend_from_slice(signature);
+    message.push(0);
 }
 
 /// Decodes the first message, and returns it with its length. Returns `None` if it is incomplete.
@@ -174,40 +240,29 @@ pub(super) fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
     if received.len() < HEADER_BYTES {
         return Ok(None);
     }
-    let mut message =
-        Message { kind: received[1], is_big_endian: received[0] == b'B', ..Message::default() };
-    let number =
-        |offset| Reader { bytes: received, offset, is_big_endian: message.is_big_endian }.size();
-    let (body, fields) = (number(4)?, number(12)?);
-    let body_start = (HEADER_BYTES + fields).next_multiple_of(8);
-    if body_start + body > MESSAGE_BYTES_MAX {
+
+    let is_big_endian = received[0] == BIG_ENDIAN;
+    let length_at = |offset| Reader { bytes: received, offset, is_big_endian }.size();
+    let body_bytes = length_at(BODY_LENGTH_OFFSET)?;
+    let fields_end = HEADER_BYTES + length_at(FIELDS_LENGTH_OFFSET)?;
+
+    let body_start = fields_end.next_multiple_of(SECTION_ALIGNMENT);
+    let message_bytes = body_start + body_bytes;
+    if message_bytes > MESSAGE_BYTES_MAX {
         return Err(invalid("a message is too long"));
     }
-    let Some(frame) = received.get(..body_start + body) else { return Ok(None) };
-    let header = &frame[..HEADER_BYTES + fields];
-    let mut reader =
-        Reader { bytes: header, offset: HEADER_BYTES, is_big_endian: message.is_big_endian };
-    while reader.offset < reader.bytes.len() {
-        reader.align(8);
-        let code = reader.u8()?;
-        match (code, reader.signature()?.as_str()) {
-            (1, "o") => message.path = reader.text()?,
-            (2, "s") => message.interface = reader.text()?,
-            (3, "s") => message.name = reader.text()?,
-            (4, "s") => message.error_name = reader.text()?,
-            (5, "u") => message.reply_serial = reader.u32()?,
-            (_, "s" | "o") => drop(reader.text()?),
-            (_, "u") => drop(reader.u32()?),
-            (_, "g") => drop(reader.signature()?),
-            (code, kind) => {
-                return Err(invalid(&format!(
-                    "header field {code} has the unexpected type {kind:?}"
-                )));
-            }
-        }
+    if received.len() < message_bytes {
+        return Ok(None);
     }
-    message.body = frame[body_start..].to_vec();
-    Ok(Some((message, frame.len())))
+
+    let mut message = Message { kind: received[1], is_big_endian, ..Message::default() };
+    let mut reader = Reader { bytes: &received[..fields_end], offset: HEADER_BYTES, is_big_endian };
+    while reader.offset < fields_end {
+        message.read_field(&mut reader)?;
+    }
+
+    message.body = received[body_start..message_bytes].to_vec();
+    Ok(Some((message, message_bytes)))
 }
 
 /// Reads the values of a message in order.
@@ -223,9 +278,9 @@ impl Reader<'_> {
     }
 
     fn take(&mut self, count: usize) -> io::Result<&[u8]> {
-        let taken = self.offset.checked_add(count).and_then(|end| self.bytes.get(self.offset..end));
-        self.offset = self.offset.saturating_add(count);
-        taken.ok_or_else(|| invalid("a message is truncated"))
+        let start = self.offset;
+        self.offset = start.saturating_add(count);
+        self.bytes.get(start..self.offset).ok_or_else(|| invalid("a message is truncated"))
     }
 
     fn u8(&mut self) -> io::Result<u8> {
@@ -234,14 +289,16 @@ impl Reader<'_> {
 
     pub fn u32(&mut self) -> io::Result<u32> {
         self.align(4);
-        let is_big_endian = self.is_big_endian;
         let bytes = self.take(4)?.try_into().expect("four bytes");
-        Ok(if is_big_endian { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) })
+        Ok(if self.is_big_endian { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) })
     }
 
     fn size(&mut self) -> io::Result<usize> {
         let size = self.u32()? as usize;
-        if size > MESSAGE_BYTES_MAX { Err(invalid("a message is too long")) } else { Ok(size) }
+        if size > MESSAGE_BYTES_MAX {
+            return Err(invalid("a message is too long"));
+        }
+        Ok(size)
     }
 
     /// Reads a string or an object path.
@@ -260,7 +317,10 @@ impl Reader<'_> {
 
     /// Reads a variant that holds a boolean. Any other type reads as false.
     pub fn variant_bool(&mut self) -> io::Result<bool> {
-        Ok(self.signature()? == "b" && self.u32()? != 0)
+        match self.signature()?.as_str() {
+            "b" => Ok(self.u32()? != 0),
+            _ => Ok(false),
+        }
     }
 
     fn signature(&mut self) -> io::Result<String> {
@@ -268,6 +328,7 @@ impl Reader<'_> {
         self.string(size.into())
     }
 
+    /// Reads `size` bytes of text, and the zero byte that ends them.
     fn string(&mut self, size: usize) -> io::Result<String> {
         let text = String::from_utf8_lossy(self.take(size)?).into_owned();
         self.take(1)?;
@@ -284,7 +345,13 @@ mod tests {
         let u32 =
             |number: u32| if is_big_endian { number.to_be_bytes() } else { number.to_le_bytes() };
         let mut message = vec![if is_big_endian { b'B' } else { b'l' }, SIGNAL, 1, 1];
-        [14, 7, 38].into_iter().for_each(|number| message.extend(u32(number)));
+
+        // The length of the body, the serial, and the length of the fields.
+        for number in [14, 7, 38] {
+            message.extend(u32(number));
+        }
+
+        // The fields: name, signature, reply serial, and a field that the decoder skips.
         message.extend([3, 1, b's', 0]);
         message.extend(u32(5));
         message.extend(b"State\0\0\0");
@@ -293,6 +360,8 @@ mod tests {
         message.extend(u32(9));
         // The length of the fields excludes this padding, which aligns the body.
         message.extend([9, 1, b'g', 0, 0, 0, 0, 0]);
+
+        // The body: a number and a string.
         message.extend(u32(2));
         message.extend(u32(5));
         message.extend(b"fine!\0");
@@ -300,50 +369,50 @@ mod tests {
     }
 
     #[test]
-    fn signals_in_both_byte_orders() {
+    fn decodes_signals_in_both_byte_orders() {
         for is_big_endian in [false, true] {
             let bytes = signal(is_big_endian);
-            for message_bytes in 0..bytes.len() {
-                assert_eq!(
-                    decode(&bytes[..message_bytes]).expect("no error"),
-                    None,
-                    "{message_bytes} bytes"
-                );
+            for length in 0..bytes.len() {
+                assert_eq!(decode(&bytes[..length]).expect("no error"), None, "{length} bytes");
             }
+
             let two = [&bytes[..], &bytes[..]].concat();
             let (message, message_bytes) = decode(&two).expect("a message").expect("all of it");
-            assert_eq!(
-                (message_bytes, message.name.as_str(), message.reply_serial),
-                (bytes.len(), "State", 9)
-            );
+            assert_eq!(message_bytes, bytes.len());
+            assert_eq!(message.name, "State");
+            assert_eq!(message.reply_serial, 9);
+
             let mut body = message.body();
-            assert_eq!((body.u32().ok(), body.text().ok()), (Some(2), Some("fine!".into())));
+            assert_eq!(body.u32().expect("a number"), 2);
+            assert_eq!(body.text().expect("a string"), "fine!");
             assert!(body.u32().is_err(), "there is no more");
         }
     }
 
     #[test]
-    fn calls() {
+    fn encodes_a_call_with_aligned_arguments() {
         let method = Method { service: "a.B", path: "/", interface: "a.C", name: "Go" };
-        let call = encode_call(
-            1,
-            method,
-            &Body::default().i32(-1).u16(2380).text("hall").empty_byte_arrays(),
-        );
+        let arguments = Body::default().i32(-1).u16(2380).text("hall").empty_byte_arrays();
+
+        let call = encode_call(1, method, &arguments);
+
         let (message, message_bytes) = decode(&call).expect("a message").expect("all of it");
-        assert_eq!((message.kind, message_bytes), (CALL, call.len()));
+        assert_eq!(message.kind, CALL);
+        assert_eq!(message_bytes, call.len());
         assert_eq!([message.path, message.interface, message.name], ["/", "a.C", "Go"]);
+
         let body = b"\xff\xff\xff\xff\x4c\x09\0\0\x04\0\0\0hall\0\0\0\0\0\0\0\0";
         assert_eq!(message.body, body);
         assert!(call.windows(10).any(|bytes| bytes == b"g\0\x06iqsaay\0"), "{call:?}");
     }
 
     #[test]
-    fn bytes_and_properties() {
+    fn encodes_byte_arrays_and_decodes_text_properties() {
         let method = Method { service: "a.B", path: "/", interface: "a.C", name: "Go" };
         let call = encode_call(1, method, &Body::default().u16(7).bytes(&[10, 0, 0, 7]));
         let (message, _) = decode(&call).expect("a message").expect("all of it");
         assert_eq!(message.body, b"\x07\0\0\0\x04\0\0\0\x0a\0\0\x07");
+
         let property = |body: &[u8]| {
             Message { body: body.to_vec(), ..Message::default() }.body().variant_text()
         };
@@ -352,20 +421,23 @@ mod tests {
     }
 
     #[test]
-    fn damaged_messages() {
+    fn damaged_messages_never_panic() {
         let good = signal(false);
-        for at in 0..good.len() {
+        for index in 0..good.len() {
             for byte in [0, 1, 0x7f, 0xff] {
                 let mut bad = good.clone();
-                bad[at] = byte;
+                bad[index] = byte;
+
                 // Decoding may fail or succeed, but must not panic.
                 if let Ok(Some((message, _))) = decode(&bad) {
-                    let _ = (message.body().u32(), message.body().text());
+                    let _ = message.body().u32();
+                    let _ = message.body().text();
                 }
             }
         }
+
         let mut endless = good;
         endless[4..8].copy_from_slice(&[0xff; 4]);
-        assert!(decode(&endless).is_err(), "it is not waited for");
+        assert!(decode(&endless).is_err(), "an oversized body is rejected before it arrives");
     }
 }

@@ -10,9 +10,10 @@
 mod message;
 
 use std::collections::VecDeque;
+use std::env;
+use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
-use std::{env, io};
 
 use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
@@ -32,6 +33,9 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// state change.
 const SIGNALS_MAX: usize = 64;
 
+/// The size of one read from the socket, which is enough for a typical message.
+const READ_BYTES: usize = 1024;
+
 #[derive(Debug, derive_more::From)]
 pub enum Error {
     /// The connection cannot be used any more.
@@ -44,8 +48,11 @@ pub enum Error {
 /// A connection to the bus.
 pub struct Bus {
     socket: Async<UnixStream>,
+    /// Bytes from the socket that are not decoded yet.
     received: Vec<u8>,
+    /// Signals that arrived during a call.
     signals: VecDeque<Message>,
+    /// The number of the last call.
     serial: u32,
 }
 
@@ -57,32 +64,11 @@ impl Bus {
                 .ok_or_else(|| invalid("the bus address does not have the form unix:path=.."))?,
             Err(_) => SOCKET.into(),
         };
-        Bus::authenticate(Async::<UnixStream>::connect(path).await?).await
-    }
 
-    /// Logs in, then sends the `Hello` call that the bus requires first. The bus may send `DATA`
-    /// lines before its `OK` line. Any other line is a rejection.
-    async fn authenticate(mut socket: Async<UnixStream>) -> io::Result<Bus> {
-        socket.write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
-        let (mut line, mut byte) = (Vec::new(), [0]);
-        while !line.starts_with(b"OK ") || !line.ends_with(b"\r\n") {
-            if line.ends_with(b"\r\n") {
-                let is_challenge = line == b"DATA\r\n";
-                line.clear();
-                if !is_challenge {
-                    return Err(io::Error::new(
-                        io::ErrorKind::PermissionDenied,
-                        "the bus rejected this user",
-                    ));
-                }
-            }
-            within(TIMEOUT, socket.read_exact(&mut byte)).await.ok_or_else(timed_out)??;
-            line.push(byte[0]);
-            if line.len() > MESSAGE_BYTES_MAX {
-                return Err(invalid("the bus's greeting is too long"));
-            }
-        }
-        socket.write_all(b"BEGIN\r\n").await?;
+        let mut socket = Async::<UnixStream>::connect(path).await?;
+        authenticate(&mut socket).await?;
+
+        // The bus requires `Hello` as the first call.
         let mut bus = Bus { socket, received: Vec::new(), signals: VecDeque::new(), serial: 0 };
         match bus.call(bus_method("Hello"), Body::default()).await {
             Ok(_) => Ok(bus),
@@ -93,7 +79,8 @@ impl Bus {
 
     /// Subscribes to signals.
     pub async fn add_match(&mut self, rule: &str) -> Result<(), Error> {
-        self.call(bus_method("AddMatch"), Body::default().text(rule)).await.map(drop)
+        self.call(bus_method("AddMatch"), Body::default().text(rule)).await?;
+        Ok(())
     }
 
     /// Returns true if a running service owns this name.
@@ -105,31 +92,18 @@ impl Bus {
     /// Starts a service unless it is running. Other calls never do that.
     pub async fn start_service(&mut self, name: &str) -> Result<(), Error> {
         // The second argument is for flags, which D-Bus does not use.
-        self.call(bus_method("StartServiceByName"), Body::default().text(name).u32(0))
-            .await
-            .map(drop)
+        let arguments = Body::default().text(name).u32(0);
+        self.call(bus_method("StartServiceByName"), arguments).await?;
+        Ok(())
     }
 
     /// Calls a method and waits for its reply. Signals that arrive first are queued for
     /// `next_signal`.
     pub async fn call(&mut self, method: Method<'_>, body: Body) -> Result<Message, Error> {
         self.serial += 1;
-        let (message, serial) = (encode_call(self.serial, method, &body), self.serial);
-        let reply = async {
-            self.socket.write_all(&message).await?;
-            loop {
-                let message = self.receive().await?;
-                match message.kind {
-                    REPLY | ERROR if message.reply_serial == serial => return Ok(message),
-                    SIGNAL if self.signals.len() == SIGNALS_MAX => {
-                        return Err(invalid("too many signals"));
-                    }
-                    SIGNAL => self.signals.push_back(message),
-                    _ => {}
-                }
-            }
-        };
-        let reply = within(TIMEOUT, reply).await.ok_or_else(timed_out)??;
+        let call = encode_call(self.serial, method, &body);
+
+        let reply = within(TIMEOUT, self.exchange(&call)).await.ok_or_else(timed_out)??;
         if reply.kind == ERROR {
             let text = reply.body().text().unwrap_or_default();
             return Err(Error::Remote { name: reply.error_name, text });
@@ -137,12 +111,30 @@ impl Bus {
         Ok(reply)
     }
 
+    /// Sends the encoded call that has the current serial, and receives its reply.
+    async fn exchange(&mut self, call: &[u8]) -> io::Result<Message> {
+        self.socket.write_all(call).await?;
+
+        loop {
+            let message = self.receive().await?;
+            match message.kind {
+                REPLY | ERROR if message.reply_serial == self.serial => return Ok(message),
+                SIGNAL if self.signals.len() == SIGNALS_MAX => {
+                    return Err(invalid("too many signals"));
+                }
+                SIGNAL => self.signals.push_back(message),
+                _ => {}
+            }
+        }
+    }
+
     /// The next signal. Cancel-safe.
     pub async fn next_signal(&mut self) -> io::Result<Message> {
+        if let Some(signal) = self.signals.pop_front() {
+            return Ok(signal);
+        }
+
         loop {
-            if let Some(signal) = self.signals.pop_front() {
-                return Ok(signal);
-            }
             let message = self.receive().await?;
             if message.kind == SIGNAL {
                 return Ok(message);
@@ -151,16 +143,17 @@ impl Bus {
     }
 
     async fn receive(&mut self) -> io::Result<Message> {
-        let mut bytes = [0; 1024];
+        let mut bytes = [0; READ_BYTES];
         loop {
             if let Some((message, message_bytes)) = decode(&self.received)? {
                 self.received.drain(..message_bytes);
                 return Ok(message);
             }
+
             let count = self.socket.read(&mut bytes).await?;
             if count == 0 {
                 return Err(io::Error::new(
-                    io::ErrorKind::UnexpectedEof,
+                    ErrorKind::UnexpectedEof,
                     "the bus closed the connection",
                 ));
             }
@@ -169,8 +162,39 @@ impl Bus {
     }
 }
 
+/// Logs in. The bus may send `DATA` lines before its `OK` line. Any other line is a rejection.
+async fn authenticate(socket: &mut Async<UnixStream>) -> io::Result<()> {
+    socket.write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
+
+    let mut line = read_line(socket).await?;
+    while line == b"DATA\r\n" {
+        line = read_line(socket).await?;
+    }
+    if !line.starts_with(b"OK ") {
+        return Err(io::Error::new(ErrorKind::PermissionDenied, "the bus rejected this user"));
+    }
+
+    socket.write_all(b"BEGIN\r\n").await
+}
+
+/// Reads one line of the login, with its CR LF. It reads single bytes, so that it consumes nothing
+/// after the line.
+async fn read_line(socket: &mut Async<UnixStream>) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    while !line.ends_with(b"\r\n") {
+        let mut byte = [0];
+        within(TIMEOUT, socket.read_exact(&mut byte)).await.ok_or_else(timed_out)??;
+
+        line.push(byte[0]);
+        if line.len() > MESSAGE_BYTES_MAX {
+            return Err(invalid("the bus's greeting is too long"));
+        }
+    }
+    Ok(line)
+}
+
 fn timed_out() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", TIMEOUT.as_secs()))
+    io::Error::new(ErrorKind::TimedOut, format!("no response within {} s", TIMEOUT.as_secs()))
 }
 
 fn bus_method(name: &str) -> Method<'_> {
@@ -180,9 +204,13 @@ fn bus_method(name: &str) -> Method<'_> {
 
 /// The first path in `unix:path=/run/dbus/system_bus_socket,guid=..;tcp:..`.
 fn socket_path(address: &str) -> Option<String> {
-    let options = address.split(';').filter_map(|address| address.strip_prefix("unix:"));
-    let mut options = options.flat_map(|options| options.split(','));
-    options.find_map(|option| option.strip_prefix("path=")).map(Into::into)
+    for transport in address.split(';') {
+        let Some(options) = transport.strip_prefix("unix:") else { continue };
+        if let Some(path) = options.split(',').find_map(|option| option.strip_prefix("path=")) {
+            return Some(path.into());
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -190,10 +218,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_the_bus() {
-        let path = |address| socket_path(address);
-        assert_eq!(path("unix:path=/run/bus,guid=12"), Some("/run/bus".into()));
-        assert_eq!(path("tcp:host=h;unix:guid=1,path=/b"), Some("/b".into()));
-        assert_eq!(path("unix:abstract=/b"), None);
+    fn finds_the_socket_path_in_a_bus_address() {
+        assert_eq!(socket_path("unix:path=/run/bus,guid=12"), Some("/run/bus".into()));
+        assert_eq!(socket_path("tcp:host=h;unix:guid=1,path=/b"), Some("/b".into()));
+        assert_eq!(socket_path("unix:abstract=/b"), None);
     }
 }

@@ -70,21 +70,22 @@ impl ChunkedDecoder {
     /// Decodes until the end of the first run of data, the end of the body, or the end of the
     /// input.
     pub fn decode(&mut self, input: &[u8]) -> Result<Decoded, BadChunk> {
-        let mut at = 0;
-        while self.state != State::Ended {
+        let mut consumed = 0;
+        while self.state != State::Ended && consumed < input.len() {
             if self.state == State::Data {
-                let end = at
-                    + usize::try_from(self.remaining).unwrap_or(usize::MAX).min(input.len() - at);
-                if end > at {
-                    self.consume_data((end - at) as u64);
-                    return Ok(Decoded { consumed: end, data: at..end, ended: false });
-                }
+                let available = (input.len() - consumed) as u64;
+                let data_bytes = self.remaining.min(available);
+                self.consume_data(data_bytes);
+
+                let end = consumed + data_bytes as usize;
+                return Ok(Decoded { consumed: end, data: consumed..end, ended: false });
             }
-            let Some(&byte) = input.get(at) else { break };
-            self.state = self.step(byte)?;
-            at += 1;
+
+            self.state = self.step(input[consumed])?;
+            consumed += 1;
         }
-        Ok(Decoded { consumed: at, data: at..at, ended: self.state == State::Ended })
+
+        Ok(Decoded { consumed, data: consumed..consumed, ended: self.state == State::Ended })
     }
 
     /// The number of data bytes that come next. The caller may read them directly and report it
@@ -99,27 +100,32 @@ impl ChunkedDecoder {
             self.state == State::Data && bytes <= self.remaining,
             "took {bytes} bytes of data: {self:?}"
         );
+
         self.remaining -= bytes;
         if self.remaining == 0 {
             self.state = State::DataCr;
         }
     }
 
+    /// Processes one byte that is not data, and returns the next state.
     fn step(&mut self, byte: u8) -> Result<State, BadChunk> {
         match (self.state, byte) {
             (State::Size(digits), _) => self.step_size(digits, byte),
             (State::Extension, b'\r') => Ok(State::SizeLf),
+            (State::Extension, _) => self.ignore(byte, State::Extension),
             (State::SizeLf, b'\n') if self.remaining == 0 => Ok(State::TrailerStart),
             (State::SizeLf, b'\n') => Ok(State::Data),
+
             (State::DataCr, b'\r') => Ok(State::DataLf),
             (State::DataLf, b'\n') => Ok(State::Size(0)),
+
             (State::TrailerStart, b'\r') => Ok(State::LastLf),
             (State::TrailerStart, b' ' | b'\t' | b':') => Err(BadChunk),
             (State::Trailer, b'\r') => Ok(State::TrailerLf),
+            (State::TrailerStart | State::Trailer, _) => self.ignore(byte, State::Trailer),
             (State::TrailerLf, b'\n') => Ok(State::TrailerStart),
             (State::LastLf, b'\n') => Ok(State::Ended),
-            (State::Extension, _) => self.ignore(byte, State::Extension),
-            (State::TrailerStart | State::Trailer, _) => self.ignore(byte, State::Trailer),
+
             _ => Err(BadChunk),
         }
     }
@@ -128,11 +134,12 @@ impl ChunkedDecoder {
         let digit = match byte {
             b';' if digits > 0 => return Ok(State::Extension),
             b'\r' if digits > 0 => return Ok(State::SizeLf),
-            _ => char::from(byte)
-                .to_digit(16)
-                .filter(|_| digits < SIZE_DIGITS_MAX)
-                .ok_or(BadChunk)?,
+            _ => char::from(byte).to_digit(16).ok_or(BadChunk)?,
         };
+        if digits >= SIZE_DIGITS_MAX {
+            return Err(BadChunk);
+        }
+
         // `remaining` is 0 before the first digit, because the previous chunk was read completely.
         self.remaining = self.remaining * 16 + u64::from(digit);
         Ok(State::Size(digits + 1))
@@ -141,7 +148,11 @@ impl ChunkedDecoder {
     /// Skips a byte of an extension or trailer, and continues in `state`.
     fn ignore(&mut self, byte: u8, state: State) -> Result<State, BadChunk> {
         self.ignored_bytes += 1;
-        let is_text = byte == b'\t' || (byte >= b' ' && byte != 0x7f);
-        if is_text && self.ignored_bytes <= IGNORED_BYTES_MAX { Ok(state) } else { Err(BadChunk) }
+
+        let is_text = byte == b'\t' || !byte.is_ascii_control();
+        if !is_text || self.ignored_bytes > IGNORED_BYTES_MAX {
+            return Err(BadChunk);
+        }
+        Ok(state)
     }
 }

@@ -3,17 +3,28 @@
 
 use std::borrow::Cow;
 
-/// Typographic quotation marks: the opening mark, the marks that may close it, and the ASCII mark
-/// that they stand for.
-const TYPOGRAPHIC_QUOTES: [(char, &[char], char); 7] = [
-    ('“', &['”', '“'], '"'),
-    ('„', &['“', '”'], '"'),
-    ('”', &['”'], '"'),
-    ('«', &['»'], '"'),
-    ('‘', &['’', '‘'], '\''),
-    ('‚', &['‘', '’'], '\''),
-    ('’', &['’'], '\''),
+/// A style of typographic quotation marks.
+struct QuoteStyle {
+    opening: char,
+    /// The marks that may close the quotation.
+    closing: &'static [char],
+    /// The mark that replaces the opening and closing marks.
+    ascii: char,
+}
+
+const TYPOGRAPHIC_QUOTES: [QuoteStyle; 7] = [
+    QuoteStyle { opening: '“', closing: &['”', '“'], ascii: '"' },
+    QuoteStyle { opening: '„', closing: &['“', '”'], ascii: '"' },
+    QuoteStyle { opening: '”', closing: &['”'], ascii: '"' },
+    QuoteStyle { opening: '«', closing: &['»'], ascii: '"' },
+    QuoteStyle { opening: '‘', closing: &['’', '‘'], ascii: '\'' },
+    QuoteStyle { opening: '‚', closing: &['‘', '’'], ascii: '\'' },
+    QuoteStyle { opening: '’', closing: &['’'], ascii: '\'' },
 ];
+
+/// The escapes that mail and chat programs put into URLs, and the characters that they stand for.
+const URL_ESCAPES: [(&str, &str); 6] =
+    [("%23", "#"), ("%2f", "/"), ("%3a", ":"), ("%2c", ","), ("%5b", "["), ("%5d", "]")];
 
 /// Returns whether this is a quotation mark in any language.
 fn is_quote(char: char) -> bool {
@@ -35,15 +46,21 @@ fn is_blank(char: char) -> bool {
 pub fn typographic_flag(word: &str) -> Option<&str> {
     let flag = word.trim_start_matches(|char| "-‐‑‒–—―−﹣－".contains(char));
     let dashes = &word[..word.len() - flag.len()];
-    (!dashes.is_ascii() && flag.starts_with(|first: char| first.is_ascii_alphabetic()))
-        .then_some(flag)
+
+    let starts_with_letter = flag.starts_with(|first: char| first.is_ascii_alphabetic());
+    if dashes.is_ascii() || !starts_with_letter {
+        return None;
+    }
+    Some(flag)
 }
 
 /// Strips surrounding whitespace, and quotation marks if there is one at each end.
 pub fn unquote(text: &str) -> &str {
     let text = text.trim_matches(is_blank);
-    let inner = text.strip_prefix(is_quote).and_then(|text| text.strip_suffix(is_quote));
-    inner.map_or(text, unquote)
+    match text.strip_prefix(is_quote).and_then(|text| text.strip_suffix(is_quote)) {
+        Some(inner) => unquote(inner),
+        None => text,
+    }
 }
 
 /// Cleans up a URL that was pasted from mail, a chat program or a terminal. Removes line breaks,
@@ -53,11 +70,11 @@ pub fn clean_url(text: &str) -> String {
     let is_noise =
         |char: char| is_blank(char) || is_quote(char) || char.is_control() || "<>\\".contains(char);
     let mut cleaned: String = text.chars().filter(|char| !is_noise(*char)).collect();
-    for (code, char) in
-        [("%23", "#"), ("%2f", "/"), ("%3a", ":"), ("%2c", ","), ("%5b", "["), ("%5d", "]")]
-    {
-        cleaned = cleaned.replace(code, char).replace(&code.to_ascii_uppercase(), char);
+
+    for (escape, decoded) in URL_ESCAPES {
+        cleaned = cleaned.replace(escape, decoded).replace(&escape.to_ascii_uppercase(), decoded);
     }
+
     cleaned.trim_matches(['.', ',', ';', '(', ')']).to_owned()
 }
 
@@ -81,6 +98,7 @@ pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
     if line.is_ascii() {
         return Cow::Borrowed(line);
     }
+
     let mut cleaned = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
@@ -89,7 +107,8 @@ pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
             cleaned += &quoted;
             rest = after;
         } else {
-            cleaned.push(if is_blank(first) && first != '\t' { ' ' } else { first });
+            let becomes_space = is_blank(first) && first != '\t';
+            cleaned.push(if becomes_space { ' ' } else { first });
             rest = &rest[first.len_utf8()..];
         }
     }
@@ -105,31 +124,52 @@ pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
 fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let first = rest.chars().next()?;
     let inner = &rest[first.len_utf8()..];
+
     if matches!(first, '"' | '\'' | '`') {
         // Include both quotation marks, which are one byte each.
-        let (quoted, after) = rest.split_at(closing_quote(inner.as_bytes(), first)? + 2);
+        let quoted_len = closing_quote(inner.as_bytes(), first)? + 2;
+        let (quoted, after) = rest.split_at(quoted_len);
         return Some((Cow::Borrowed(quoted), after));
     }
-    let (_, closing, mark) = TYPOGRAPHIC_QUOTES.iter().find(|(opening, ..)| *opening == first)?;
-    let ends_word = |after: &str| {
-        after.is_empty() || after.starts_with(|char| is_blank(char) || "),]#".contains(char))
+
+    let style = TYPOGRAPHIC_QUOTES.iter().find(|style| style.opening == first)?;
+    let (content, after) = split_at_closing_mark(inner, style)?;
+    let quoted = if style.ascii == '"' {
+        format!("\"{}\"", content.replace('"', "\\\""))
+    } else {
+        format!("'{content}'")
     };
+    Some((Cow::Owned(quoted), after))
+}
+
+/// Returns the text before and after the first closing mark that ends a word.
+fn split_at_closing_mark<'a>(text: &'a str, style: &QuoteStyle) -> Option<(&'a str, &'a str)> {
     // Some editors replace only one of the two marks.
-    let is_closing = |char: char| closing.contains(&char) || char == *mark;
-    let mut ends = inner.char_indices().filter(|(_, char)| is_closing(*char));
-    let (end, char) = ends.find(|(end, char)| ends_word(&inner[end + char.len_utf8()..]))?;
-    let escaped = inner[..end].replace(*mark, if *mark == '"' { "\\\"" } else { "'" });
-    Some((format!("{mark}{escaped}{mark}").into(), &inner[end + char.len_utf8()..]))
+    let is_closing = |char: char| style.closing.contains(&char) || char == style.ascii;
+    let is_word_boundary = |char: char| is_blank(char) || "),]#".contains(char);
+
+    for (index, mark) in text.match_indices(is_closing) {
+        let after = &text[index + mark.len()..];
+        if after.is_empty() || after.starts_with(is_word_boundary) {
+            return Some((&text[..index], after));
+        }
+    }
+    None
 }
 
 /// The index of the closing ASCII `quote`. `text` starts after the opening quote.
 pub fn closing_quote(text: &[u8], quote: char) -> Option<usize> {
     let mut is_escaped = false;
-    text.iter().position(|byte| {
-        let ends = char::from(*byte) == quote && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped && quote == '"';
-        ends
-    })
+    for (index, &byte) in text.iter().enumerate() {
+        if is_escaped {
+            is_escaped = false;
+        } else if char::from(byte) == quote {
+            return Some(index);
+        } else if byte == b'\\' && quote == '"' {
+            is_escaped = true;
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -137,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blanks_and_quotes_around_a_value_go() {
+    fn strips_whitespace_and_quotes_around_values() {
         for text in [
             "10s",
             " 10s\r\n",
@@ -151,17 +191,20 @@ mod tests {
         ] {
             assert_eq!(unquote(text), "10s", "{text:?}");
         }
+
         for text in ["it's", "5\"", "“a", "a b", "", "\""] {
             assert_eq!(unquote(text), text);
         }
+
         let list = "“http://a:1”, 'http://b:1',, \"c\"";
         assert_eq!(split_commas(list).collect::<Vec<_>>(), ["http://a:1", "http://b:1", "c"]);
+
         let list = "http://a:1; “http://b:1” 'c',\n d";
         assert_eq!(split_words(list).collect::<Vec<_>>(), ["http://a:1", "http://b:1", "c", "d"]);
     }
 
     #[test]
-    fn flags_with_typographic_dashes() {
+    fn recognizes_flags_with_typographic_dashes() {
         for (word, expected) in [
             ("—prefix", Some("prefix")),
             ("––ttl=5s", Some("ttl=5s")),
@@ -178,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn typographic_quotes_of_a_line() {
+    fn straightens_only_the_quotes_around_words() {
         for (line, expected) in [
             ("put k “a b”", "put k \"a b\""),
             ("put k „a \"b\"“ x", "put k \"a \\\"b\\\"\" x"),

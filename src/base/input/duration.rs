@@ -23,6 +23,21 @@ const UNITS: [(&[&str], u64); 8] = [
     (&["w", "week", "weeks"], 604_800_000_000_000),
 ];
 
+/// The units that `write_duration` uses, largest first.
+const WRITTEN_UNITS: [(&str, Duration); 6] = [
+    ("h", HOUR),
+    ("m", Duration::from_secs(60)),
+    ("s", SECOND),
+    ("ms", MILLISECOND),
+    ("us", Duration::from_micros(1)),
+    ("ns", Duration::from_nanos(1)),
+];
+
+const DAY_S: u64 = 86_400;
+
+/// Further digits of a fraction are less than a nanosecond or a byte of any unit.
+const FRACTION_DIGITS_MAX: usize = 15;
+
 const HINT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
 
 /// Why a text is not a valid duration. Each variant holds the text.
@@ -51,6 +66,13 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, DurationE
         return Err(DurationError::Negative(text.into()));
     }
 
+    let nanos = sum_parts(text, unit)?;
+    let nanos = i64::try_from(nanos).map_err(|_| DurationError::TooLong(text.into()))?;
+    Ok(Duration::from_nanos(nanos as u64))
+}
+
+/// Adds up the parts of a duration such as `1h 30m`, in nanoseconds.
+fn sum_parts(text: &str, default_unit: Duration) -> Result<u128, DurationError> {
     let malformed = || DurationError::Malformed(text.into());
     let lower = text.to_lowercase();
     let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
@@ -61,12 +83,12 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, DurationE
     loop {
         let (number, after) = split_at_first(rest, |char| !char.is_ascii_digit() && char != '.');
         let (name, after) = split_at_first(after.trim_start(), |char| !char.is_alphabetic());
-        let is_plain_number =
-            name.is_empty() && after.is_empty() && rest == lower.trim_start_matches('+');
+        let is_first_part = rest == lower.trim_start_matches('+');
+        let is_plain_number = is_first_part && name.is_empty() && after.is_empty();
 
         let scale = match UNITS.iter().find(|(names, _)| names.contains(&name)) {
             Some((_, scale)) => u128::from(*scale),
-            None if is_plain_number => unit.as_nanos(),
+            None if is_plain_number => default_unit.as_nanos(),
             None if name.is_empty() && !number.is_empty() => {
                 return Err(DurationError::MissingUnit(text.into()));
             }
@@ -77,12 +99,9 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, DurationE
 
         rest = after.trim_start();
         if rest.is_empty() {
-            break;
+            return Ok(nanos);
         }
     }
-
-    let nanos = i64::try_from(nanos).map_err(|_| DurationError::TooLong(text.into()))?;
-    Ok(Duration::from_nanos(nanos as u64))
 }
 
 fn split_at_first(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
@@ -93,42 +112,43 @@ fn split_at_first(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
 pub(super) fn scale_decimal(number: &str, scale: u128) -> Option<u128> {
     let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_digits = integer.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
-    if !is_digits || integer.len() + fraction.len() == 0 {
+    let is_empty = integer.is_empty() && fraction.is_empty();
+    if !is_digits || is_empty {
         return None;
     }
+
     let integer: u128 = if integer.is_empty() { 0 } else { integer.parse().unwrap_or(u128::MAX) };
-    // Beyond 15 digits a fraction is less than a nanosecond or a byte of any unit.
-    let digits = &fraction[..fraction.len().min(15)];
-    let part: u128 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
-    Some(
-        integer
-            .saturating_mul(scale)
-            .saturating_add(part * scale / 10_u128.pow(digits.len() as u32)),
-    )
+    let scaled_integer = integer.saturating_mul(scale);
+
+    let digits = &fraction[..fraction.len().min(FRACTION_DIGITS_MAX)];
+    let numerator: u128 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
+    let denominator = 10_u128.pow(digits.len() as u32);
+
+    Some(scaled_integer.saturating_add(numerator * scale / denominator))
 }
 
 /// Rounds up to whole seconds, for leases and invitations.
 pub fn ceil_seconds(value: Duration) -> i64 {
-    let seconds = value.as_secs().saturating_add(u64::from(value.subsec_nanos() > 0));
+    let seconds = value.as_nanos().div_ceil(SECOND.as_nanos());
     i64::try_from(seconds).unwrap_or(i64::MAX)
 }
 
 /// The shortest form in whole units: `1h30m`, `1m30s` for 90 s, `0s`.
 pub fn write_duration(value: Duration) -> String {
+    if value.is_zero() {
+        return "0s".into();
+    }
+
     let mut nanos = value.as_nanos();
     let mut text = String::new();
-    for (unit, scale) in
-        [("h", 3_600_000_000_000_u128), ("m", 60_000_000_000), ("s", 1_000_000_000)]
-            .into_iter()
-            .chain([("ms", 1_000_000), ("us", 1_000), ("ns", 1)])
-    {
-        let (count, rest) = (nanos / scale, nanos % scale);
+    for (name, unit) in WRITTEN_UNITS {
+        let count = nanos / unit.as_nanos();
         if count > 0 {
-            text += &format!("{count}{unit}");
+            text += &format!("{count}{name}");
         }
-        nanos = rest;
+        nanos %= unit.as_nanos();
     }
-    if text.is_empty() { "0s".into() } else { text }
+    text
 }
 
 /// How `format_duration` treats the part that is smaller than its unit.
@@ -143,20 +163,27 @@ pub enum Rounding {
 /// Formats seconds for people, in one unit: `90 s`, `5 min`, `24 h`, `3 days`. A rounded number is
 /// at least 2.
 pub fn format_duration(seconds: u64, rounding: Rounding) -> String {
-    // The largest unit that fits is used. An exact single day is written as `24 h`, which avoids
-    // `1 days`.
-    let fits = |&(scale, _): &(u64, &str)| match rounding {
-        Rounding::Exact => {
-            seconds.is_multiple_of(scale)
-                && seconds >= scale
-                && (seconds, scale) != (86_400, 86_400)
+    for (name, unit_s) in [("days", DAY_S), ("h", 3600), ("min", 60)] {
+        if fits_unit(seconds, unit_s, rounding) {
+            let count = match rounding {
+                Rounding::Nearest => seconds.saturating_add(unit_s / 2) / unit_s,
+                Rounding::Down | Rounding::Exact => seconds / unit_s,
+            };
+            return format!("{count} {name}");
         }
-        Rounding::Down | Rounding::Nearest => seconds >= 2 * scale,
-    };
-    let (scale, unit) =
-        [(86_400, "days"), (3600, "h"), (60, "min")].into_iter().find(fits).unwrap_or((1, "s"));
-    let half = if rounding == Rounding::Nearest { scale / 2 } else { 0 };
-    format!("{} {unit}", seconds.saturating_add(half) / scale)
+    }
+
+    format!("{seconds} s")
+}
+
+/// Returns whether `seconds` may be written in a unit of `unit_s` seconds.
+fn fits_unit(seconds: u64, unit_s: u64, rounding: Rounding) -> bool {
+    match rounding {
+        // A single day is written as `24 h`, which avoids `1 days`.
+        Rounding::Exact if seconds == DAY_S && unit_s == DAY_S => false,
+        Rounding::Exact => seconds >= unit_s && seconds.is_multiple_of(unit_s),
+        Rounding::Down | Rounding::Nearest => seconds >= 2 * unit_s,
+    }
 }
 
 #[cfg(test)]
@@ -164,9 +191,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_for_people() {
+    fn formats_durations_in_the_largest_unit_that_fits() {
         let format =
             |rounding| [0, 119, 3600, 9000, 86_399, 259_200].map(|s| format_duration(s, rounding));
+
         assert_eq!(format(Rounding::Down), ["0 s", "119 s", "60 min", "2 h", "23 h", "3 days"]);
         assert_eq!(format(Rounding::Nearest), ["0 s", "119 s", "60 min", "3 h", "24 h", "3 days"]);
         assert_eq!(
@@ -176,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn as_people_go_and_systemd_write_them() {
+    fn parses_go_systemd_and_everyday_notation() {
         let ms = Duration::from_millis;
         for (text, expected) in [
             ("0", ms(0)),
@@ -210,13 +238,14 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text, SECOND), Ok(expected), "{text:?}");
         }
+
         assert_eq!(parse_duration("100", MILLISECOND), Ok(ms(100)));
         assert_eq!(parse_duration("1", HOUR), Ok(ms(3_600_000)));
         assert_eq!(parse_duration("1s", HOUR), Ok(ms(1000)));
     }
 
     #[test]
-    fn what_is_refused_comes_with_an_example() {
+    fn errors_name_the_problem_and_give_an_example() {
         let long = "9".repeat(99);
         for (text, problem) in [
             ("", "is not a duration"),
@@ -241,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn written_durations_parse_to_the_same_value() {
         for nanos in
             [0, 1, 999, 1_000, 1_500_000, 90_000_000_000, 3_600_000_000_000, 5_400_000_000_001]
         {

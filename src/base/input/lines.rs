@@ -3,6 +3,9 @@
 
 use std::io::{self, BufRead, Read as _};
 
+const LF: u16 = b'\n' as u16;
+const CR: u16 = b'\r' as u16;
+
 /// Why input could not be read as text. The first line has number 1.
 #[derive(Debug, thiserror::Error)]
 pub enum TextError {
@@ -63,13 +66,13 @@ impl<R: BufRead> LineReader<R> {
                 _ => TextError::Io(error),
             })?;
 
-            // A line ends at LF (0x0a) or CR (0x0d). An LF directly after a CR is skipped, since
-            // that line has already ended.
-            let after_cr = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
+            let after_cr = self.after_cr;
+            self.after_cr = unit == Some(CR);
             match unit {
                 None => break true,
-                Some(0x0a) if after_cr => {}
-                Some(0x0a | 0x0d) => break false,
+                // This is the second half of the previous line's CR LF.
+                Some(LF) if after_cr => {}
+                Some(LF | CR) => break false,
                 Some(unit) => units.push(unit),
             }
         };
@@ -92,6 +95,7 @@ impl<R: BufRead> LineReader<R> {
             [0, second, ..] if *second != 0 => (Encoding::Utf16Big, 0),
             _ => (Encoding::Utf8, 0),
         };
+
         self.input.consume(bom_bytes);
         self.encoding = Some(encoding);
         Ok(encoding)
@@ -103,11 +107,13 @@ impl<R: BufRead> LineReader<R> {
         if encoding == Encoding::Utf8 {
             return Ok(Some(first.into()));
         }
+
         let second = self.read_byte()?.ok_or(io::ErrorKind::UnexpectedEof)?;
-        Ok(Some(match encoding {
+        let unit = match encoding {
             Encoding::Utf16Big => u16::from_be_bytes([first, second]),
             _ => u16::from_le_bytes([first, second]),
-        }))
+        };
+        Ok(Some(unit))
     }
 
     fn read_byte(&mut self) -> io::Result<Option<u8>> {
@@ -150,9 +156,10 @@ mod tests {
     }
 
     #[test]
-    fn texts_however_they_were_saved() {
+    fn decodes_every_encoding_and_line_ending() {
         const TEXT: &str = "a = 'Küche 😀'\n\nb = 1\n";
         let windows = TEXT.replace('\n', "\r\n");
+
         for bytes in [
             TEXT.as_bytes().to_vec(),
             format!("\u{feff}{TEXT}").into_bytes(),
@@ -165,13 +172,14 @@ mod tests {
         ] {
             assert_eq!(decode_text(&bytes).expect("valid text"), TEXT, "{bytes:?}");
         }
+
         for kept in ["", "a", "a\nb", "\n", "\n\n\na"] {
             assert_eq!(decode_text(kept.as_bytes()).expect("valid text"), kept);
         }
     }
 
     #[test]
-    fn other_encodings_are_named_with_their_line() {
+    fn encoding_errors_name_the_line() {
         let error = |bytes: &[u8]| decode_text(bytes).expect_err("invalid text").to_string();
 
         assert_eq!(

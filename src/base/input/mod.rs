@@ -1,10 +1,9 @@
 //! Tolerant parsers for values that users type or save in files, with one function for each kind of
 //! value.
 //!
-//! ```text
-//!   a flag, variable, setting or query --> unquote --> parse_duration | parse_size | parse_integer | parse_bool
-//!   a file or standard input -----------> LineReader --> UTF-8 with "\n", whatever it was saved as
-//! ```
+//! A flag, variable, setting or query parameter goes to `parse_duration`, `parse_size`,
+//! `parse_integer` or `parse_bool`. A file or standard input goes through `LineReader`, which
+//! returns UTF-8 lines, whatever the text was saved as.
 //!
 //! - Letter case, surrounding whitespace and surrounding quotation marks are ignored.
 //! - An ambiguous value is rejected, with an example of a valid one. Nothing is guessed.

@@ -29,12 +29,17 @@ pub fn parse_integer(input: &str, range: RangeInclusive<i64>) -> Result<i64, Int
         return Err(IntegerError::Malformed { text: text.into(), min, max });
     }
 
+    // The syntax is valid, so parsing can only fail by overflow.
     let saturated = if text.starts_with('-') { i128::MIN } else { i128::MAX };
-    match text.parse::<i128>().unwrap_or(saturated) {
-        number if number < min.into() => Err(IntegerError::TooSmall { text: text.into(), min }),
-        number if number > max.into() => Err(IntegerError::TooLarge { text: text.into(), max }),
-        number => Ok(number as i64),
+    let number = text.parse::<i128>().unwrap_or(saturated);
+
+    if number < i128::from(min) {
+        return Err(IntegerError::TooSmall { text: text.into(), min });
     }
+    if number > i128::from(max) {
+        return Err(IntegerError::TooLarge { text: text.into(), max });
+    }
+    Ok(number as i64)
 }
 
 /// Returns the digits of a hexadecimal ID, without an optional `0x` prefix.
@@ -58,9 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_numbers_within_a_range() {
+    fn accepts_only_whole_numbers_within_the_range() {
         assert_eq!(parse_integer(" “128” ", 1..=128), Ok(128));
         assert_eq!(parse_integer("+5", 1..=128), Ok(5));
+
         for (text, expected) in [
             ("129", "129 is too large. The maximum is 128"),
             ("0", "0 is too small. The minimum is 1"),
@@ -76,14 +82,14 @@ mod tests {
     }
 
     #[test]
-    fn ids_with_and_without_a_prefix() {
+    fn the_hex_prefix_is_optional() {
         for text in ["7Fab", "0x7Fab", " “0X7Fab”"] {
             assert_eq!(strip_hex_prefix(text), "7Fab");
         }
     }
 
     #[test]
-    fn switches_in_any_letter_case() {
+    fn parses_booleans_in_any_letter_case() {
         for (text, expected) in [
             ("True", Some(true)),
             ("YES", Some(true)),

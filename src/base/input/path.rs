@@ -5,6 +5,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+/// The ways to write the home directory at the start of a path.
+const HOME_PREFIXES: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
+
 /// Why the start of a path cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
@@ -26,19 +29,24 @@ pub fn home() -> Option<PathBuf> {
 pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, PathError> {
     let input = input.as_ref();
     let bytes = input.as_bytes();
-    let prefixes: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
-    let rest = prefixes.iter().find_map(|home| bytes.strip_prefix(*home));
-
-    let home = || home.ok_or_else(|| PathError::NoHome(input.into()));
-    match rest {
-        None if !bytes.starts_with(b"$") => Ok(input.into()),
-        Some(b"") => home().map(Path::to_path_buf),
-        Some(rest @ [b'/', ..]) => {
-            let start = rest.iter().position(|byte| *byte != b'/').unwrap_or(rest.len());
-            Ok(home()?.join(OsStr::from_bytes(&rest[start..])))
-        }
-        _ => Err(PathError::UnsupportedPrefix(input.into())),
+    if !bytes.starts_with(b"~") && !bytes.starts_with(b"$") {
+        return Ok(input.into());
     }
+
+    // Reject other users' directories (`~bob`) and other variables (`$HOMES`).
+    let rest = match HOME_PREFIXES.iter().find_map(|prefix| bytes.strip_prefix(*prefix)) {
+        Some(rest) if rest.is_empty() || rest.starts_with(b"/") => rest,
+        _ => return Err(PathError::UnsupportedPrefix(input.into())),
+    };
+
+    let home = home.ok_or_else(|| PathError::NoHome(input.into()))?;
+    if rest.is_empty() {
+        return Ok(home.to_path_buf());
+    }
+
+    // Joining a path that starts with a slash would discard `home`.
+    let slashes = rest.iter().take_while(|&&byte| byte == b'/').count();
+    Ok(home.join(OsStr::from_bytes(&rest[slashes..])))
 }
 
 #[cfg(test)]
@@ -48,6 +56,7 @@ mod tests {
     #[test]
     fn a_tilde_is_the_home_directory() {
         let read = |text: &str| expand_home(text, Some(Path::new("/home/ann")));
+
         for (text, expected) in [
             ("~/x", "/home/ann/x"),
             ("~", "/home/ann"),
@@ -63,6 +72,7 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok(expected.into()), "{text}");
         }
+
         for other in ["~bob/x", "$HOMES/x", "$XDG_DATA_HOME/x", "$"] {
             assert_eq!(read(other), Err(PathError::UnsupportedPrefix(other.into())));
         }

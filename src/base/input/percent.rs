@@ -16,38 +16,42 @@ pub struct BadEscape;
 /// Percent-encodes every byte except the unreserved characters of RFC 3986 and the ASCII characters
 /// in `kept`.
 pub fn percent_encode(text: &str, kept: &[u8]) -> String {
-    let encoded = utf8_percent_encode(text, ESCAPED).to_string();
+    let mut encoded = utf8_percent_encode(text, ESCAPED).to_string();
+
     // The encoder accepts only static sets, so the kept characters are restored afterwards.
-    let restore = |text: String, &byte| {
-        text.replace(percent_encode_byte(byte), &char::from(byte).to_string())
-    };
-    kept.iter().fold(encoded, restore)
+    for &byte in kept {
+        encoded = encoded.replace(percent_encode_byte(byte), &char::from(byte).to_string());
+    }
+    encoded
 }
 
 /// Decodes `%41` and nothing else: a path has no other escapes, and `.` and `..` stay as they are.
 pub fn decode_path(path: &str) -> Result<Vec<u8>, BadEscape> {
     // `percent_decode_str` would copy an invalid escape unchanged.
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    if !path.split('%').skip(1).all(is_escape) {
-        return Err(BadEscape);
+    for after_percent in path.split('%').skip(1) {
+        match after_percent.as_bytes() {
+            [high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {}
+            _ => return Err(BadEscape),
+        }
     }
+
     Ok(Cow::from(percent_decode_str(path)).into_owned())
 }
 
 /// Decodes a query string into its `key[=value]` pairs, in order.
 /// As in forms, `+` is a space. A key without a value has an empty one.
 pub fn decode_query(query: &str) -> Result<Vec<(String, String)>, BadEscape> {
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    pairs
-        .map(|pair| {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Ok((decode_form_value(key)?, decode_form_value(value)?))
-        })
-        .collect()
+    let mut pairs = Vec::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+        pairs.push((decode_form_value(key)?, decode_form_value(value)?));
+    }
+    Ok(pairs)
 }
 
 fn decode_form_value(text: &str) -> Result<String, BadEscape> {
-    String::from_utf8(decode_path(&text.replace('+', " "))?).map_err(|_| BadEscape)
+    let bytes = decode_path(&text.replace('+', " "))?;
+    String::from_utf8(bytes).map_err(|_| BadEscape)
 }
 
 #[cfg(test)]
@@ -70,6 +74,7 @@ mod tests {
             ("%+1", Err(BadEscape)),
             ("%4\u{fc}", Err(BadEscape)),
         ];
+
         for (path, expected) in table {
             assert_eq!(decode_path(path).as_deref(), expected.as_deref(), "{path}");
         }
@@ -81,13 +86,15 @@ mod tests {
         assert_eq!(percent_encode("a-._~/%2F \u{fc}", b"/"), "a-._~/%252F%20%C3%BC");
     }
 
+    /// Decodes a query, and formats it as `key:value key:value`.
+    fn pairs(query: &str) -> Result<String, BadEscape> {
+        let decoded = decode_query(query)?;
+        let pairs: Vec<_> = decoded.iter().map(|(key, value)| format!("{key}:{value}")).collect();
+        Ok(pairs.join(" "))
+    }
+
     #[test]
-    fn queries_are_pairs() {
-        let pairs = |query| {
-            let text = |(key, value)| format!("{key}:{value}");
-            decode_query(query)
-                .map(|pairs| pairs.into_iter().map(text).collect::<Vec<_>>().join(" "))
-        };
+    fn decodes_queries_into_ordered_pairs() {
         assert_eq!(pairs("prefix").as_deref(), Ok("prefix:"));
         assert_eq!(pairs("ttl=10s&a=b%26c&a=2").as_deref(), Ok("ttl:10s a:b&c a:2"));
         assert_eq!(pairs("q=a+b%2B=").as_deref(), Ok("q:a b+="));

@@ -34,17 +34,20 @@ pub fn parse_size(input: &str) -> Result<i64, SizeError> {
 
     let invalid = || SizeError::Malformed(text.into());
     let lower = text.to_ascii_lowercase();
-    let (number, unit) =
-        lower.split_at(lower.find(|char: char| char.is_ascii_alphabetic()).unwrap_or(lower.len()));
+    let unit_start = lower.find(|char: char| char.is_ascii_alphabetic()).unwrap_or(lower.len());
+    let (number, unit) = lower.split_at(unit_start);
     let power = UNITS.iter().position(|names| names.contains(&unit)).ok_or_else(invalid)?;
+    let unit_bytes = 1024_u128.pow(power as u32);
 
     let (sign, number) = match number.strip_prefix('-') {
         Some(number) => (-1, number),
         None => (1, number.strip_prefix('+').unwrap_or(number)),
     };
-    let size = scale_decimal(number.trim_end(), 1 << (10 * power)).ok_or_else(invalid)?;
-    let size = i128::try_from(size).ok().and_then(|size| i64::try_from(sign * size).ok());
-    size.ok_or_else(|| SizeError::TooLarge(text.into()))
+    let magnitude = scale_decimal(number.trim_end(), unit_bytes).ok_or_else(invalid)?;
+
+    let too_large = |_| SizeError::TooLarge(text.into());
+    let magnitude = i128::try_from(magnitude).map_err(too_large)?;
+    i64::try_from(sign * magnitude).map_err(too_large)
 }
 
 /// The conventions that `format_size` follows.
@@ -79,6 +82,8 @@ pub fn format_size(bytes: u64, style: SizeStyle) -> String {
     if style == SizeStyle::Etcdctl {
         number = (number * 10.0).round() / 10.0;
     }
+
+    // Only numbers that round to less than 10 get a decimal.
     let decimals = if number < 9.95 { 1 } else { 0 };
     format!("{number:.decimals$} {unit}")
 }
@@ -88,8 +93,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_as_people_write_them() {
+    fn parses_sizes_with_units_and_fractions() {
         const MIB: i64 = 1 << 20;
+
         for (text, expected) in [
             ("0", 0),
             ("-1", -1),
@@ -110,6 +116,10 @@ mod tests {
         ] {
             assert_eq!(parse_size(text), Ok(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn rejects_invalid_sizes_with_an_example() {
         for text in [
             "",
             "MB",

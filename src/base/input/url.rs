@@ -73,13 +73,8 @@ impl Url {
 
         let malformed = || UrlError::MalformedAddress(text.into());
         let (host, port) = authority.rsplit_once(':').ok_or_else(malformed)?;
-        let host = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
-            Some(Some(host)) if is_ipv6(host) => host,
-            None if is_host_name(host) => host,
-            _ => return Err(malformed()),
-        };
-        let port = Some(port).filter(|port| port.bytes().all(|byte| byte.is_ascii_digit()));
-        let port = port.and_then(|port| port.parse().ok()).ok_or_else(malformed)?;
+        let host = parse_host(host).ok_or_else(malformed)?;
+        let port = parse_port(port).ok_or_else(malformed)?;
         Ok(Url { is_tls, host: host.into(), port })
     }
 
@@ -108,8 +103,13 @@ impl Url {
     /// The `host:port` at which other machines can use HTTPS, given a URL that a member has
     /// published. A member's HTTP addresses accept HTTPS too. `None` for a loopback or invalid URL.
     pub fn https_host(url: &str) -> Option<String> {
-        let url = Url::parse(url).ok().filter(|url| !url.is_loopback())?;
-        Some(Url { is_tls: true, ..url }.to_string().trim_start_matches("https://").to_owned())
+        let url = Url::parse(url).ok()?;
+        if url.is_loopback() {
+            return None;
+        }
+
+        let https_url = Url { is_tls: true, ..url }.to_string();
+        Some(https_url.trim_start_matches("https://").to_owned())
     }
 
     /// Returns whether the host means all addresses. Such a URL can be listened on but not
@@ -117,6 +117,24 @@ impl Url {
     pub fn is_unspecified(&self) -> bool {
         self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
+}
+
+/// Validates a host, and removes the brackets around an IPv6 address.
+fn parse_host(text: &str) -> Option<&str> {
+    if is_host_name(text) {
+        return Some(text);
+    }
+
+    let address = text.strip_prefix('[')?.strip_suffix(']')?;
+    if is_ipv6(address) { Some(address) } else { None }
+}
+
+fn parse_port(text: &str) -> Option<u16> {
+    // `parse` alone would accept a plus sign.
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 /// Returns whether the host is an IPv6 address. A link-local address may name its interface:
@@ -142,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_a_url() {
+    fn accepts_only_a_scheme_a_host_and_a_port() {
         for (text, expected) in [
             ("http://127.0.0.1:2379", "http://127.0.0.1:2379"),
             ("http://localhost:0/", "http://localhost:0"),
@@ -174,12 +192,13 @@ mod tests {
         ] {
             assert_eq!(parsed(Url::parse_listen(text)), expected, "{text}");
         }
+
         assert_eq!(parsed(Url::parse("https://a:1")), "https://a:1");
         assert_eq!(parsed(Url::parse("http://:2379")), "URL has no host: http://:2379");
     }
 
     #[test]
-    fn where_to_listen() {
+    fn binds_only_to_ip_addresses_and_localhost() {
         for (text, expected) in [
             ("http://localhost:1", "127.0.0.1:1"),
             ("http://LocalHost:1", "127.0.0.1:1"),
@@ -187,8 +206,8 @@ mod tests {
             ("http://[::]:1", "[::]:1"),
             (
                 "http://example.com:1",
-                "expected IP in URL for binding (http://example.com:1): use one of this board's addresses, \
-                 or 0.0.0.0 for all",
+                "expected IP in URL for binding (http://example.com:1): \
+                 use one of this board's addresses, or 0.0.0.0 for all",
             ),
         ] {
             let address = Url::parse_listen(text).expect("a URL").bind_address();
@@ -197,32 +216,24 @@ mod tests {
     }
 
     #[test]
-    fn where_members_use_https() {
+    fn only_valid_remote_urls_have_an_https_host() {
         assert_eq!(Url::https_host("http://10.0.0.5:2379").as_deref(), Some("10.0.0.5:2379"));
         assert_eq!(Url::https_host("https://[fd00::5]:1").as_deref(), Some("[fd00::5]:1"));
-        assert_eq!(
-            (Url::https_host("http://localhost:2379"), Url::https_host("kitchen")),
-            (None, None)
-        );
+        assert_eq!(Url::https_host("http://localhost:2379"), None);
+        assert_eq!(Url::https_host("kitchen"), None);
     }
 
     #[test]
-    fn loopback() {
+    fn recognizes_loopback_hosts() {
         let is_loopback = |url| Url::parse(url).expect("a URL").is_loopback();
-        assert!(
-            [
-                "http://localhost:1",
-                "http://127.9.9.9:1",
-                "http://[::1]:1",
-                "http://[::ffff:127.0.0.1]:1"
-            ]
-            .into_iter()
-            .all(is_loopback)
-        );
-        assert!(
-            !["http://10.0.0.1:1", "http://localhost.example:1", "http://[::]:1"]
-                .into_iter()
-                .any(is_loopback)
-        );
+
+        assert!(is_loopback("http://localhost:1"));
+        assert!(is_loopback("http://127.9.9.9:1"));
+        assert!(is_loopback("http://[::1]:1"));
+        assert!(is_loopback("http://[::ffff:127.0.0.1]:1"));
+
+        assert!(!is_loopback("http://10.0.0.1:1"));
+        assert!(!is_loopback("http://localhost.example:1"));
+        assert!(!is_loopback("http://[::]:1"));
     }
 }

@@ -29,68 +29,80 @@ pub(super) fn write(
     if logger.journal {
         let _ = write!(line, "<{priority}>");
     }
-    let mut escaped =
-        EscapingWriter { line, json: logger.format == Format::Json, bytes_left: LINE_BYTES_MAX };
-    match (logger.format, logger.journal) {
-        (Format::Json, _) => {
-            let _ = write!(escaped.line, r#"{{"level":"{name}","ts":""#);
-            time::write(escaped.line, now);
-            escaped.line.push_str(r#"","msg":""#);
-            escaped.write_message(message);
+
+    match logger.format {
+        Format::Json => {
+            let _ = write!(line, r#"{{"level":"{name}","ts":""#);
+            time::write(line, now);
+            line.push_str(r#"","msg":""#);
+            write_message(line, logger.format, message);
             line.push_str("\"}");
         }
-        (Format::Console, journal) => {
-            if !journal {
-                time::write(escaped.line, now);
-                escaped.line.push(' ');
+        Format::Console => {
+            if !logger.journal {
+                time::write(line, now);
+                line.push(' ');
             }
-            let _ = write!(escaped.line, "{name:<5} ");
-            escaped.write_message(message);
+            let _ = write!(line, "{name:<5} ");
+            write_message(line, logger.format, message);
         }
     }
     line.push('\n');
 }
 
+/// Appends the escaped message, with the names of the members that it mentions.
+fn write_message(line: &mut String, format: Format, message: &fmt::Arguments<'_>) {
+    let start = line.len();
+    let mut writer =
+        EscapingWriter { line, is_json: format == Format::Json, bytes_left: LINE_BYTES_MAX };
+
+    // The only possible error is that the message exceeds the length limit.
+    let is_truncated = writer.write_fmt(*message).is_err();
+    if is_truncated {
+        line.push_str("...");
+    }
+
+    names::insert(line, start);
+}
+
 /// Escapes text as it is formatted, so that it stays on one line, and cuts it if it is too long.
 struct EscapingWriter<'a> {
     line: &'a mut String,
-    json: bool,
+    is_json: bool,
     bytes_left: usize,
 }
 
 impl EscapingWriter<'_> {
-    fn write_message(&mut self, message: &fmt::Arguments<'_>) {
-        let start = self.line.len();
-        // The only possible error is that the message exceeds the length limit.
-        if self.write_fmt(*message).is_err() {
-            self.line.push_str("...");
-        }
-        names::insert(self.line, start);
-    }
-
+    /// Appends one character. If its escaped form does not fit, appends nothing and fails.
     fn push(&mut self, c: char) -> fmt::Result {
-        let before = self.line.len();
-        match (c, self.json) {
-            ('"' | '\\', true) => self.line.extend(['\\', c]),
-            ('\n', _) => self.line.push_str("\\n"),
-            ('\t', _) => self.line.push_str("\\t"),
-            ('\r', _) => self.line.push_str("\\r"),
-            (c, true) if c.is_control() => write!(self.line, "\\u{:04x}", u32::from(c))?,
-            (c, false) if c.is_control() => write!(self.line, "{}", c.escape_default())?,
-            (c, _) => self.line.push(c),
+        let start = self.line.len();
+        match c {
+            '"' | '\\' if self.is_json => self.line.extend(['\\', c]),
+            '\n' => self.line.push_str("\\n"),
+            '\t' => self.line.push_str("\\t"),
+            '\r' => self.line.push_str("\\r"),
+            _ if c.is_control() && self.is_json => write!(self.line, "\\u{:04x}", u32::from(c))?,
+            _ if c.is_control() => write!(self.line, "{}", c.escape_default())?,
+            _ => self.line.push(c),
         }
-        let Some(bytes_left) = self.bytes_left.checked_sub(self.line.len() - before) else {
-            self.line.truncate(before);
+
+        let bytes_written = self.line.len() - start;
+        if bytes_written > self.bytes_left {
+            self.line.truncate(start);
             return Err(fmt::Error);
-        };
-        self.bytes_left = bytes_left;
+        }
+
+        self.bytes_left -= bytes_written;
         Ok(())
     }
 }
 
 impl Write for EscapingWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.chars().try_for_each(|c| self.push(c))
+        for c in text.chars() {
+            self.push(c)?;
+        }
+        Ok(())
     }
 }
 
@@ -108,8 +120,9 @@ mod tests {
     }
 
     #[test]
-    fn lines() {
+    fn formats_lines_for_the_console_the_journal_and_json() {
         use Format::{Console, Json};
+
         for (format, journal, level, message, expected) in [
             (Console, false, Level::Info, "serving", "2026-05-01T06:07:08.009Z info  serving\n"),
             (Console, false, Level::Error, "a\nb", "2026-05-01T06:07:08.009Z error a\\nb\n"),
@@ -133,7 +146,8 @@ mod tests {
                 true,
                 Level::Error,
                 "\"\\\n\u{0}",
-                "<3>{\"level\":\"error\",\"ts\":\"2026-05-01T06:07:08.009Z\",\"msg\":\"\\\"\\\\\\n\\u0000\"}\n",
+                "<3>{\"level\":\"error\",\"ts\":\"2026-05-01T06:07:08.009Z\",\
+                 \"msg\":\"\\\"\\\\\\n\\u0000\"}\n",
             ),
         ] {
             assert_eq!(line(format, journal, level, message), expected);
@@ -141,22 +155,22 @@ mod tests {
     }
 
     #[test]
-    fn json_stays_json() {
+    fn escaped_messages_are_valid_json() {
         let message: String = (0..300).filter_map(char::from_u32).collect();
+
         let line = line(Format::Json, false, Level::Info, &message);
+
         let parsed: serde_json::Value = serde_json::from_str(&line).expect("JSON");
         assert_eq!(parsed["msg"], message.as_str());
     }
 
     #[test]
-    fn what_is_too_long_is_cut_between_characters() {
+    fn long_messages_are_truncated_between_characters() {
         for filler in ["x", "é", "\u{1}", "\u{10ffff}"] {
             let line = line(Format::Console, true, Level::Info, &filler.repeat(100_000));
-            assert!(
-                line.len() <= LINE_BYTES_MAX + 20 && line.len() > LINE_BYTES_MAX - 10,
-                "{}",
-                line.len()
-            );
+
+            assert!(line.len() > LINE_BYTES_MAX - 10, "{}", line.len());
+            assert!(line.len() <= LINE_BYTES_MAX + 20, "{}", line.len());
             assert!(line.ends_with("...\n"));
         }
     }

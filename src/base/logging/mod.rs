@@ -1,9 +1,9 @@
 //! The logger. It writes one line per event to standard error.
 //!
 //! ```text
-//! console    2026-05-01T06:07:08.009Z info  serving clients on http://127.0.0.1:2379
-//! journal    <6>info  serving clients on http://127.0.0.1:2379
-//! json       {"level":"info","ts":"2026-05-01T06:07:08.009Z","msg":"serving clients on http://127.0.0.1:2379"}
+//! console    2026-05-01T06:07:08.009Z info  serving clients
+//! journal    <6>info  serving clients
+//! json       {"level":"info","ts":"2026-05-01T06:07:08.009Z","msg":"serving clients"}
 //! ```
 //!
 //! - Under systemd's journal (`JOURNAL_STREAM` refers to standard error), console lines have no
@@ -28,7 +28,8 @@ use std::env;
 use std::io::{self, Write as _};
 use std::time::SystemTime;
 
-use log::{LevelFilter, Log, Metadata, Record};
+use log::{Level, LevelFilter, Log, Metadata, Record};
+use rustix::fs::fstat;
 
 pub use self::names::{set_member_names, with_member_names};
 pub use self::rate_limit::{RateLimit, Suppressed};
@@ -37,6 +38,9 @@ pub use self::time::{format_utc, now_s, now_utc};
 
 /// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.
 const LINE_BYTES_MAX: usize = 4096;
+
+/// The initial size of a thread's buffer, which is enough for most lines.
+const BUFFER_BYTES: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -69,6 +73,7 @@ impl Format {
 pub fn init(options: Options) {
     let journal = env::var("JOURNAL_STREAM").is_ok_and(|stream| is_journal(&stream));
     let logger = Box::new(Logger { format: options.format, journal });
+
     if log::set_boxed_logger(logger).is_ok() {
         log::set_max_level(options.level);
     }
@@ -77,39 +82,47 @@ pub fn init(options: Options) {
 /// Returns whether `JOURNAL_STREAM` refers to this process's standard error. A service's children
 /// inherit the variable even if their output goes elsewhere.
 fn is_journal(stream: &str) -> bool {
-    let stat = rustix::fs::fstat(io::stderr());
-    stat.is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
+    let Ok(stderr) = fstat(io::stderr()) else { return false };
+    stream == format!("{}:{}", stderr.st_dev, stderr.st_ino)
 }
 
 struct Logger {
     format: Format,
+    /// Standard error is connected to systemd's journal.
     journal: bool,
 }
 
 thread_local! {
-    static LINE: RefCell<String> = RefCell::new(String::with_capacity(256));
+    static BUFFER: RefCell<String> = RefCell::new(String::with_capacity(BUFFER_BYTES));
+}
+
+impl Logger {
+    fn write_record(&self, record: &Record<'_>, buffer: &mut String) {
+        buffer.clear();
+        line::write(buffer, self, record.level(), SystemTime::now(), record.args());
+
+        // If standard error is closed, there is nothing to do.
+        let _ = io::stderr().lock().write_all(buffer.as_bytes());
+    }
 }
 
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.level() <= log::max_level()
-            && (is_solder_target(metadata.target()) || metadata.level() <= log::Level::Warn)
+        if metadata.level() > log::max_level() {
+            return false;
+        }
+        is_solder_target(metadata.target()) || metadata.level() <= Level::Warn
     }
 
     fn log(&self, record: &Record<'_>) {
         if !self.enabled(record.metadata()) {
             return;
         }
-        let write = |line: &mut String| {
-            line.clear();
-            line::write(line, self, record.level(), SystemTime::now(), record.args());
-            // If standard error is closed, there is nothing to do.
-            let _ = io::stderr().lock().write_all(line.as_bytes());
-        };
+
         // The buffer is already borrowed if formatting a message logs another message.
-        LINE.with(|line| match line.try_borrow_mut() {
-            Ok(mut line) => write(&mut line),
-            Err(_) => write(&mut String::new()),
+        BUFFER.with(|buffer| match buffer.try_borrow_mut() {
+            Ok(mut buffer) => self.write_record(record, &mut buffer),
+            Err(_) => self.write_record(record, &mut String::new()),
         });
     }
 
@@ -123,23 +136,24 @@ fn is_solder_target(target: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{io, is_journal, is_solder_target};
+    use super::*;
 
     #[test]
-    fn all_crates_are_ours() {
-        assert!(
-            is_solder_target(module_path!())
-                && is_solder_target("solder")
-                && is_solder_target("solder_node::member::engine")
-        );
-        assert!(!is_solder_target("solders::a") && !is_solder_target("rustls::client"));
+    fn distinguishes_solder_crates_from_dependencies() {
+        assert!(is_solder_target(module_path!()));
+        assert!(is_solder_target("solder"));
+        assert!(is_solder_target("solder_node::member::engine"));
+
+        assert!(!is_solder_target("solders::a"));
+        assert!(!is_solder_target("rustls::client"));
     }
 
     #[test]
-    fn the_journal_is_where_standard_error_goes() {
-        let here = rustix::fs::fstat(io::stderr()).expect("it is open");
-        assert!(is_journal(&format!("{}:{}", here.st_dev, here.st_ino)));
-        for foreign in ["", "8:1", &format!("{}:{}", here.st_dev, here.st_ino + 1)] {
+    fn the_journal_stream_must_match_standard_error() {
+        let stderr = fstat(io::stderr()).expect("standard error is open");
+
+        assert!(is_journal(&format!("{}:{}", stderr.st_dev, stderr.st_ino)));
+        for foreign in ["", "8:1", &format!("{}:{}", stderr.st_dev, stderr.st_ino + 1)] {
             assert!(!is_journal(foreign), "{foreign}");
         }
     }

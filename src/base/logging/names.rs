@@ -11,22 +11,30 @@ const NAME_CHARS_MAX: usize = 64;
 /// The word before an id.
 const ID_PREFIX: &str = "member ";
 
-/// Ids in hexadecimal, and names.
-static NAMES: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
+static NAMES: RwLock<Vec<MemberName>> = RwLock::new(Vec::new());
+
+struct MemberName {
+    /// In hexadecimal.
+    id: String,
+    name: String,
+}
 
 /// Replaces the table with these pairs of a hexadecimal id and a name. Members without a name are
 /// left out.
 pub fn set_member_names(members: impl Iterator<Item = (String, String)>) {
-    let sanitize = |name: String| {
-        name.chars()
-            .filter(|c| !c.is_control() && !"\"\\".contains(*c))
-            .take(NAME_CHARS_MAX)
-            .collect()
-    };
-    let named = members
-        .map(|(id, name)| (id, sanitize(name)))
-        .filter(|(_, name): &(_, String)| !name.is_empty());
-    *NAMES.write().unwrap_or_else(PoisonError::into_inner) = named.collect();
+    let table = members
+        .map(|(id, name)| MemberName { id, name: sanitize(&name) })
+        .filter(|member| !member.name.is_empty())
+        .collect();
+
+    *NAMES.write().unwrap_or_else(PoisonError::into_inner) = table;
+}
+
+/// Shortens a name and removes the characters that need escaping, because names are inserted into
+/// lines that are already escaped.
+fn sanitize(name: &str) -> String {
+    let needs_escape = |c: char| c.is_control() || c == '"' || c == '\\';
+    name.chars().filter(|&c| !needs_escape(c)).take(NAME_CHARS_MAX).collect()
 }
 
 /// Adds names to the member IDs in a text that is not logged.
@@ -38,24 +46,28 @@ pub fn with_member_names(mut text: String) -> String {
 /// Adds names to the member IDs in `line`, starting at byte `start`.
 pub(super) fn insert(line: &mut String, start: usize) {
     if line[start..].contains(ID_PREFIX) {
-        insert_from_table(&NAMES.read().unwrap_or_else(PoisonError::into_inner), line, start);
+        let names = NAMES.read().unwrap_or_else(PoisonError::into_inner);
+        insert_from_table(&names, line, start);
     }
 }
 
-fn insert_from_table(names: &[(String, String)], line: &mut String, mut start: usize) {
+fn insert_from_table(names: &[MemberName], line: &mut String, mut start: usize) {
     while let Some(offset) = line[start..].find(ID_PREFIX) {
         start += offset + ID_PREFIX.len();
         let rest = &line[start..];
-        let id = &rest[..rest.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(rest.len())];
+        let id_len = rest.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(rest.len());
+        let (id, after_id) = rest.split_at(id_len);
+
         // An id that is followed by a parenthesis is taken to have its name already.
-        let is_named = rest[id.len()..].starts_with(" (");
-        let Some((id, name)) = names.iter().find(|(member_id, _)| member_id == id && !is_named)
-        else {
+        if after_id.starts_with(" (") {
             continue;
-        };
-        let label = format!("{name} ({id})");
-        line.replace_range(start..start + id.len(), &label);
-        start += label.len();
+        }
+
+        if let Some(member) = names.iter().find(|member| member.id == id) {
+            let label = format!("{} ({id})", member.name);
+            line.replace_range(start..start + id_len, &label);
+            start += label.len();
+        }
     }
 }
 
@@ -65,8 +77,11 @@ mod tests {
 
     #[test]
     fn ids_get_their_names() {
-        let names = [("8e9e05c52164694d", "shed"), ("b", "hall")]
-            .map(|(id, name)| (id.to_owned(), name.to_owned()));
+        let names = [
+            MemberName { id: "8e9e05c52164694d".into(), name: "shed".into() },
+            MemberName { id: "b".into(), name: "hall".into() },
+        ];
+
         for (line, expected) in [
             (
                 "connected with member 8e9e05c52164694d",
@@ -83,8 +98,9 @@ mod tests {
             insert_from_table(&names, &mut line, 0);
             assert_eq!(line, expected);
         }
+
         let mut line = "member b member b".to_owned();
         insert_from_table(&names, &mut line, 2);
-        assert_eq!(line, "member b member hall (b)", "what stands before the message stays");
+        assert_eq!(line, "member b member hall (b)", "text before the message is unchanged");
     }
 }

@@ -3,8 +3,8 @@
 //! The log is on the same SD card as the store. If the card is slow, every request is slow, and a
 //! line for each would make it slower still.
 
-use std::mem;
 use std::time::{Duration, Instant};
+use std::{fmt, mem};
 
 /// At this interval, a minute of lines takes less than one block of an SD card.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
@@ -84,7 +84,8 @@ impl<Reason: PartialEq> RateLimit<Reason> {
 
         self.interval = next_interval.min(self.interval_max);
         self.last_logged = Some((reason, now));
-        Some(Suppressed(mem::take(&mut self.suppressed)))
+        let suppressed = mem::take(&mut self.suppressed);
+        Some(Suppressed(suppressed))
     }
 }
 
@@ -93,8 +94,8 @@ impl<Reason: PartialEq> RateLimit<Reason> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suppressed(pub u64);
 
-impl std::fmt::Display for Suppressed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Display for Suppressed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             0 => Ok(()),
             more => write!(f, " (and {more} more since the last such line)"),
@@ -107,21 +108,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_in_ten_seconds_and_what_was_left_out() {
+    fn allows_one_line_per_interval_and_counts_the_rest() {
         let mut rate_limit = RateLimit::default();
         let start = Instant::now();
-        let logged: Vec<(u64, Suppressed)> = (0..31_000)
-            .filter_map(|ms| Some((ms, rate_limit.try_acquire(start + Duration::from_millis(ms))?)))
-            .collect();
+
+        let mut logged = Vec::new();
+        for ms in 0..31_000 {
+            if let Some(suppressed) = rate_limit.try_acquire(start + Duration::from_millis(ms)) {
+                logged.push((ms, suppressed));
+            }
+        }
+
         let more = Suppressed(9_999);
         assert_eq!(logged, [(0, Suppressed(0)), (10_000, more), (20_000, more), (30_000, more)]);
+
+        let later = start + Duration::from_secs(100);
+        assert_eq!(rate_limit.try_acquire(later), Some(Suppressed(999)));
+        assert_eq!(rate_limit.try_acquire(start), None);
+    }
+
+    #[test]
+    fn displays_the_suppressed_count_unless_it_is_zero() {
         assert_eq!(format!("slow{}", Suppressed(0)), "slow");
         assert_eq!(format!("slow{}", Suppressed(3)), "slow (and 3 more since the last such line)");
-        let later = start + Duration::from_secs(100);
-        assert_eq!(
-            (rate_limit.try_acquire(later), rate_limit.try_acquire(start)),
-            (Some(Suppressed(999)), None)
-        );
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::civil::{DateTime, date};
 
+/// Appends the timestamp of a log line: `2026-05-01T06:07:08.009Z`.
 pub(super) fn write(text: &mut String, now: SystemTime) {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let _ = write!(text, "{}.{:03}Z", date_and_time(since.as_secs()), since.subsec_millis());
@@ -21,8 +22,8 @@ const PLAUSIBLE_AFTER_S: u64 = 1_735_689_600;
 
 /// Seconds since 1970. `None`: the clock has not been set yet.
 pub fn now_s() -> Option<u64> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Some(now.as_secs()).filter(|seconds| *seconds > PLAUSIBLE_AFTER_S)
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    if seconds > PLAUSIBLE_AFTER_S { Some(seconds) } else { None }
 }
 
 /// The current time, formatted by `format_utc`. `None` if the clock has not been set yet.
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates() {
+    fn formats_dates_around_leap_days() {
         for (seconds, expected) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_399, "2000-02-28T23:59:59.000Z"),
@@ -55,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_before_1970() {
+    fn times_before_1970_are_clamped() {
         let mut text = String::new();
         write(&mut text, UNIX_EPOCH - Duration::from_secs(5));
         assert_eq!(text, "1970-01-01T00:00:00.000Z");
@@ -63,20 +64,12 @@ mod tests {
 
     #[test]
     fn each_day_follows_the_one_before() {
-        let date = |day: u64| {
-            let time = date_and_time(day * 86_400);
-            (time.year(), time.month(), time.day())
-        };
-        let mut last = date(0);
+        let mut previous = date_and_time(0).date();
+
         for day in 1..200_000 {
-            let (year, month, number) = date(day);
-            let follows = match (number, month) {
-                (1, 1) => last == (year - 1, 12, 31),
-                (1, _) => last.0 == year && last.1 + 1 == month && last.2 >= 28,
-                _ => last == (year, month, number - 1),
-            };
-            assert!(follows, "{last:?} then {:?}", (year, month, number));
-            last = (year, month, number);
+            let current = date_and_time(day * 86_400).date();
+            assert_eq!(current, previous.tomorrow().expect("a date in range"));
+            previous = current;
         }
     }
 }

@@ -5,6 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+/// Permission bits.
+const OWNER: u32 = 0o700;
 const GROUP_AND_OTHERS: u32 = 0o077;
 
 /// Removes other users' permissions from a file or directory that a version before 0.1 left
@@ -16,7 +18,8 @@ pub fn restrict_to_owner(path: &Path) {
     if mode & GROUP_AND_OTHERS == 0 {
         return;
     }
-    if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & 0o700)) {
+
+    if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & OWNER)) {
         log::debug!("cannot restrict {} to its owner: {error}", path.display());
     }
 }
@@ -27,18 +30,23 @@ pub fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let mut file = create_private(&temporary)?;
     // A temporary file that was left behind may have other permissions.
     restrict_to_owner(&temporary);
+
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     rename_durably(&temporary, path)
 }
 
+/// Makes a directory's entries durable. An empty path, which is the parent of a bare file name,
+/// means the current directory.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(if path == Path::new("") { Path::new(".") } else { path })?.sync_all()
+    let directory = if path == Path::new("") { Path::new(".") } else { path };
+    File::open(directory)?.sync_all()
 }
 
 /// Renames a synced file, and returns once the rename is durable.
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
+
     // On FAT, a file's size is in its directory entry. Only a sync of the file itself writes the
     // size under the new name. Without it, the file is empty after a power cut.
     File::open(to)?.sync_all()?;
@@ -61,8 +69,9 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 /// Turns the error for a missing file into `None`.
 pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
+        Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
+        Err(error) => Err(error),
     }
 }
 
@@ -70,21 +79,24 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 mod tests {
     use super::*;
 
+    fn mode_after_restricting(path: &Path, mode: u32) -> u32 {
+        fs::set_permissions(path, Permissions::from_mode(mode)).expect("the test owns the path");
+        restrict_to_owner(path);
+        fs::metadata(path).expect("the path exists").permissions().mode() & 0o777
+    }
+
     #[test]
-    fn nobody_else_reads_it() {
+    fn removes_the_permissions_of_other_users() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let (path, mode) = (dir.path().join("x"), |path: &Path| {
-            fs::metadata(path).expect("it is there").permissions().mode()
-        });
-        fs::write(&path, "x").expect("room");
+        let path = dir.path().join("x");
+        fs::write(&path, "x").expect("free space");
+
         for (given, expected) in [(0o644, 0o600), (0o600, 0o600), (0o400, 0o400), (0o466, 0o400)] {
-            fs::set_permissions(&path, Permissions::from_mode(given)).expect("it is ours");
-            restrict_to_owner(&path);
-            assert_eq!(mode(&path) & 0o777, expected, "{given:o}");
+            assert_eq!(mode_after_restricting(&path, given), expected, "{given:o}");
         }
-        fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("it is ours");
-        restrict_to_owner(dir.path());
-        assert_eq!(mode(dir.path()) & 0o777, 0o700);
+        assert_eq!(mode_after_restricting(dir.path(), 0o755), 0o700);
+
+        // A missing path is ignored.
         restrict_to_owner(&dir.path().join("nothing"));
     }
 }

@@ -1,7 +1,9 @@
 //! Listening sockets, and this board's name and addresses.
 
-use std::io;
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
+use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
@@ -25,24 +27,33 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 /// If the second attempt fails too, returns the first error, unless the second one is that the
 /// address is in use.
 pub fn listen_freebind(address: SocketAddr) -> io::Result<TcpListener> {
-    match listen(address) {
-        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => bind_unassigned(address)
-            .map_err(
-                |second| if second.kind() == io::ErrorKind::AddrInUse { second } else { error },
-            ),
-        bound => bound,
+    let first_error = match listen(address) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => error,
+        result => return result,
+    };
+
+    match bind_unassigned(address) {
+        Ok(listener) => Ok(listener),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => Err(error),
+        Err(_) => Err(first_error),
     }
+}
+
+fn tcp_socket(family: AddressFamily) -> Result<OwnedFd, Errno> {
+    socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)
 }
 
 /// Binds with `IP_FREEBIND`, which allows addresses that no interface has.
 fn bind_unassigned(address: SocketAddr) -> io::Result<TcpListener> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let socket = tcp_socket(family)?;
+
     match address {
         SocketAddr::V4(_) => sockopt::set_ip_freebind(&socket, true)?,
         SocketAddr::V6(_) => sockopt::set_ipv6_freebind(&socket, true)?,
     }
     sockopt::set_socket_reuseaddr(&socket, true)?;
+
     bind(&socket, &address)?;
     rustix::net::listen(&socket, BACKLOG)?;
     Ok(TcpListener::from(socket))
@@ -51,13 +62,14 @@ fn bind_unassigned(address: SocketAddr) -> io::Result<TcpListener> {
 /// Binds all IPv6 and IPv4 addresses with one socket. Falls back to IPv4 alone.
 fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
     let only_v4 = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
-    let socket =
-        match socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None) {
-            Err(Errno::AFNOSUPPORT) => return only_v4(),
-            result => result?,
-        };
+
+    let socket = match tcp_socket(AddressFamily::INET6) {
+        Err(Errno::AFNOSUPPORT) => return only_v4(),
+        result => result?,
+    };
     sockopt::set_ipv6_v6only(&socket, false)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
+
     match bind(&socket, &SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, port, 0, 0)) {
         Err(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => return only_v4(),
         bound => bound?,
@@ -78,23 +90,20 @@ pub fn host_name() -> String {
 }
 
 /// Explains why an address cannot be bound. `flag` is the setting that selects the address.
-pub fn explain_bind_error(
-    address: impl std::fmt::Display,
-    flag: &str,
-    error: &io::Error,
-) -> String {
+pub fn explain_bind_error(address: impl Display, flag: &str, error: &io::Error) -> String {
     let cause = match error.kind() {
-        io::ErrorKind::AddrInUse => {
+        ErrorKind::AddrInUse => {
             format!("another program uses this port. Stop it, or choose another port with {flag}")
         }
-        io::ErrorKind::AddrNotAvailable => {
+        ErrorKind::AddrNotAvailable => {
             "this board has no such address. See `ip address`".to_owned()
         }
-        io::ErrorKind::PermissionDenied => {
+        ErrorKind::PermissionDenied => {
             format!("ports below 1024 need privileges. Choose another port with {flag}")
         }
         _ => error.to_string(),
     };
+
     format!("cannot listen on {address}: {cause}")
 }
 
@@ -106,45 +115,50 @@ mod tests {
 
     /// Uses addresses reserved for documentation (RFC 5737, RFC 3849), which no board has.
     #[test]
-    fn an_address_that_is_not_there_yet() {
+    fn binds_an_address_that_is_not_assigned_yet() {
         for address in ["192.0.2.20:0", "[2001:db8::20]:0"] {
             let address: SocketAddr = address.parse().expect("an address");
             if address.is_ipv6() && TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
                 continue;
             }
+
             assert!(!is_own_address(address.ip()));
-            assert_eq!(
-                listen(address).expect_err("no board has it").kind(),
-                io::ErrorKind::AddrNotAvailable
-            );
-            let early = listen_freebind(address).expect("it may come");
-            assert_eq!(early.local_addr().expect("bound").ip(), address.ip());
-            let taken =
-                listen_freebind(early.local_addr().expect("bound")).expect_err("by this test");
-            assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+            let error = listen(address).expect_err("no board has the address");
+            assert_eq!(error.kind(), ErrorKind::AddrNotAvailable);
+
+            let listener = listen_freebind(address).expect("the address need not be assigned");
+            let bound = listener.local_addr().expect("bound");
+            assert_eq!(bound.ip(), address.ip());
+
+            let taken = listen_freebind(bound).expect_err("the port is in use");
+            assert_eq!(taken.kind(), ErrorKind::AddrInUse);
         }
+
         assert!(is_own_address(Ipv4Addr::LOCALHOST.into()));
     }
 
     #[test]
-    fn addresses_of_this_board() {
+    fn recognizes_the_addresses_of_this_board() {
         assert!(is_own_address(Ipv4Addr::LOCALHOST.into()));
         // An address reserved for documentation, which no board has.
         assert!(!is_own_address(Ipv4Addr::new(192, 0, 2, 1).into()));
     }
 
     #[test]
-    fn everywhere_is_both() {
+    fn the_ipv6_wildcard_accepts_ipv4_and_ipv6() {
         let listener = listen((Ipv6Addr::UNSPECIFIED, 0).into()).expect("a free port");
         let port = listener.local_addr().expect("bound").port();
+
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("by IPv4");
         let (_, from) = listener.accept().expect("a connection");
         assert!(from.ip().to_canonical().is_ipv4(), "{from}");
+
         // Some machines have no IPv6.
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
             TcpStream::connect((Ipv6Addr::LOCALHOST, port)).expect("by IPv6");
         }
+
         let taken = listen((Ipv6Addr::UNSPECIFIED, port).into()).expect_err("it is taken");
-        assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(taken.kind(), ErrorKind::AddrInUse);
     }
 }

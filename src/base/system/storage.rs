@@ -9,7 +9,7 @@ use rustix::fs::{
     IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, major, minor, statfs,
 };
 use rustix::io::Errno;
-use rustix::ioctl::{Updater, ioctl, opcode};
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::system::sysinfo;
 
 /// File system types, from `linux/magic.h`.
@@ -38,10 +38,13 @@ pub enum VolatileStorage {
 pub fn detect_volatile(file: &Path) -> Option<VolatileStorage> {
     let handle = File::open(file).ok()?;
     let stat = fstatfs(&handle).ok()?;
+
     match fs_type(&stat) {
         TMPFS | RAMFS => Some(VolatileStorage::Memory),
-        OVERLAYFS => is_overlay_in_memory(&handle).then_some(VolatileStorage::Overlay),
-        _ => is_memory_disk(&handle).then_some(VolatileStorage::Memory),
+        OVERLAYFS if is_overlay_in_memory(&handle) => Some(VolatileStorage::Overlay),
+        OVERLAYFS => None,
+        _ if is_memory_disk(&handle) => Some(VolatileStorage::Memory),
+        _ => None,
     }
 }
 
@@ -55,7 +58,8 @@ pub enum UnsuitableFs {
 
 /// Detects a file system that may lose or block this file. Returns `None` if none is detected.
 pub fn detect_unsuitable(file: &Path) -> Option<UnsuitableFs> {
-    match fs_type(&statfs(file).ok()?) {
+    let stat = statfs(file).ok()?;
+    match fs_type(&stat) {
         FAT | EXFAT => Some(UnsuitableFs::Fat),
         NFS | CIFS | SMB2 => Some(UnsuitableFs::Network),
         _ => None,
@@ -72,16 +76,21 @@ fn fs_type(stat: &StatFs) -> u32 {
 /// boot, but the overlay forwards ioctls to it. Disk file systems report a file's extents, and
 /// in-memory ones do not. ZFS does not either, but it is larger than the memory.
 fn is_overlay_in_memory(file: &File) -> bool {
-    let size = fstatvfs(file).map_or(u64::MAX, |stat| stat.f_blocks.saturating_mul(stat.f_frsize));
-    !supports_fiemap(file) && size <= memory_bytes()
+    let size_bytes = match fstatvfs(file) {
+        Ok(stat) => stat.f_blocks.saturating_mul(stat.f_frsize),
+        Err(_) => u64::MAX,
+    };
+
+    !supports_fiemap(file) && size_bytes <= memory_bytes()
 }
 
 /// The size of the memory, with swap.
 #[allow(clippy::unnecessary_cast, reason = "the numbers have 32 bits on some boards")]
 fn memory_bytes() -> u64 {
     let memory = sysinfo();
-    (memory.totalram as u64 + memory.totalswap as u64)
-        .saturating_mul(u64::from(memory.mem_unit.max(1)))
+    let units = memory.totalram as u64 + memory.totalswap as u64;
+    let unit_bytes = u64::from(memory.mem_unit.max(1));
+    units.saturating_mul(unit_bytes)
 }
 
 /// `struct fiemap` without space for extents: the kernel then only counts them.
@@ -99,8 +108,9 @@ struct Fiemap {
 /// Returns whether the file system answers the FIEMAP ioctl, which lists the extents of a file.
 #[allow(unsafe_code)]
 fn supports_fiemap(file: &File) -> bool {
-    const FS_IOC_FIEMAP: rustix::ioctl::Opcode = opcode::read_write::<Fiemap>(b'f', 11);
+    const FS_IOC_FIEMAP: Opcode = opcode::read_write::<Fiemap>(b'f', 11);
     let mut request = Fiemap { length: u64::MAX, ..Fiemap::default() };
+
     // SAFETY: this is the layout that the request has, and the kernel writes no extents where
     // `extent_count` is 0.
     let result = unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, Fiemap>::new(&mut request)) };
@@ -109,35 +119,49 @@ fn supports_fiemap(file: &File) -> bool {
 
 /// True for files on `/dev/ram0`, or on `/dev/zram0`, which some tools use to reduce SD card wear.
 fn is_memory_disk(file: &File) -> bool {
-    let Ok(stat) = file.metadata() else { return false };
-    let device = format!("/sys/dev/block/{}:{}", major(stat.dev()), minor(stat.dev()));
-    let name =
-        fs::read_link(device).ok().and_then(|link| Some(link.file_name()?.to_str()?.to_owned()));
-    name.is_some_and(|name| name.trim_start_matches('z').starts_with("ram"))
+    block_device_name(file).is_some_and(|name| name.trim_start_matches('z').starts_with("ram"))
+}
+
+/// The name of the block device that holds a file, such as `mmcblk0p2`.
+fn block_device_name(file: &File) -> Option<String> {
+    let device = file.metadata().ok()?.dev();
+    let link = format!("/sys/dev/block/{}:{}", major(device), minor(device));
+
+    let target = fs::read_link(link).ok()?;
+    let name = target.file_name()?.to_str()?;
+    Some(name.to_owned())
 }
 
 /// On btrfs, disables copy-on-write for files that are later created in this directory. With
 /// copy-on-write, a file cannot be changed once the disk is full, and each small write costs the SD
 /// card several.
 pub fn disable_copy_on_write(directory: &Path) {
-    if statfs(directory).map_or(true, |stat| fs_type(&stat) != BTRFS) {
+    let is_btrfs = statfs(directory).is_ok_and(|stat| fs_type(&stat) == BTRFS);
+    if !is_btrfs {
         return;
     }
-    let handle =
-        File::open(directory).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
-    let result = handle.and_then(|handle| match ioctl_getflags(&handle)? {
-        flags if flags.contains(IFlags::NOCOW) => Ok(()),
-        flags => ioctl_setflags(&handle, flags | IFlags::NOCOW),
-    });
-    if let Err(error) = result {
+
+    if let Err(error) = set_nocow_flag(directory) {
         log::debug!("cannot disable copy-on-write for {}: {error}", directory.display());
     }
+}
+
+fn set_nocow_flag(directory: &Path) -> Result<(), Errno> {
+    let handle =
+        File::open(directory).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+
+    let flags = ioctl_getflags(&handle)?;
+    if !flags.contains(IFlags::NOCOW) {
+        ioctl_setflags(&handle, flags | IFlags::NOCOW)?;
+    }
+    Ok(())
 }
 
 /// Returns whether this file is on btrfs and uses copy-on-write. It then predates
 /// `disable_copy_on_write`, or was created in another directory.
 pub fn is_copy_on_write(file: &Path) -> bool {
     let Ok(handle) = File::open(file) else { return false };
+
     let is_btrfs = fstatfs(&handle).is_ok_and(|stat| fs_type(&stat) == BTRFS);
     is_btrfs && ioctl_getflags(&handle).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
 }
@@ -146,20 +170,25 @@ pub fn is_copy_on_write(file: &Path) -> bool {
 mod tests {
     use super::*;
 
+    /// Returns the type of a directory's file system, and whether a new file there is volatile.
+    fn probe(directory: &str) -> (u32, Option<VolatileStorage>) {
+        let file = tempfile::NamedTempFile::new_in(directory).expect("a temporary file");
+        let stat = statfs(directory).expect("the directory exists");
+        (fs_type(&stat), detect_volatile(file.path()))
+    }
+
     #[test]
     fn memory_is_volatile_and_a_disk_is_not() {
-        let here = |directory: &str| {
-            let file = tempfile::NamedTempFile::new_in(directory).expect("room");
-            (fs_type(&statfs(directory).expect("it is there")), detect_volatile(file.path()))
-        };
         if Path::new("/dev/shm").is_dir() {
-            assert_eq!(here("/dev/shm"), (TMPFS, Some(VolatileStorage::Memory)));
+            assert_eq!(probe("/dev/shm"), (TMPFS, Some(VolatileStorage::Memory)));
         }
-        let (kind, stat) = here(env!("CARGO_MANIFEST_DIR"));
-        assert!(stat.is_none() || [TMPFS, RAMFS, OVERLAYFS].contains(&kind), "{kind:x}: {stat:?}");
-        assert_eq!(
-            (detect_volatile(Path::new("/nowhere/at/all")), detect_unsuitable(Path::new("/"))),
-            (None, None)
-        );
+
+        let (kind, volatile) = probe(env!("CARGO_MANIFEST_DIR"));
+        if ![TMPFS, RAMFS, OVERLAYFS].contains(&kind) {
+            assert_eq!(volatile, None, "file system type {kind:x}");
+        }
+
+        assert_eq!(detect_volatile(Path::new("/nowhere/at/all")), None);
+        assert_eq!(detect_unsuitable(Path::new("/")), None);
     }
 }

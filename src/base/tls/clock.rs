@@ -2,13 +2,11 @@
 //!
 //! Boards have no clock battery. After a power cut the clock shows 1970, or the time of the last
 //! shutdown, until a time server responds. That time server may itself depend on the store, which
-//! is waiting for its peers. So CA-signed certificates are checked at this time:
+//! is waiting for its peers. So CA-signed certificates are checked at the latest of these times:
 //!
-//! ```text
-//! now = the latest of   the wall clock
-//!                       the date of this release              (it cannot be earlier)
-//!                       notBefore of the certificates shown   (their CA says that it is not earlier)
-//! ```
+//! - The wall clock.
+//! - The date of this release, because the real time cannot be earlier.
+//! - The `notBefore` of the presented certificates, because their CA states that it is not earlier.
 //!
 //! This is safe enough. Signature, name and key are checked as usual, and only "not yet valid" is
 //! ignored. That check does not protect against the key's holder anyway, since the CA has already
@@ -44,7 +42,8 @@ impl Clock {
 
     /// Returns the wall clock time, or `None` if it is before the release date and therefore wrong.
     pub fn plausible_time(self) -> Option<Duration> {
-        Some(self.wall()).filter(|now| *now >= RELEASE_DATE)
+        let now = self.wall();
+        if now >= RELEASE_DATE { Some(now) } else { None }
     }
 
     pub fn now(self) -> UnixTime {
@@ -65,11 +64,10 @@ mod tests {
     #[test]
     fn a_clock_before_the_release_is_ignored() {
         for clock in [Clock(|| UNIX_EPOCH), Clock(|| UNIX_EPOCH - Duration::from_secs(1))] {
-            assert_eq!(
-                (clock.now().as_secs(), clock.plausible_time()),
-                (RELEASE_DATE.as_secs(), None)
-            );
+            assert_eq!(clock.now().as_secs(), RELEASE_DATE.as_secs());
+            assert_eq!(clock.plausible_time(), None);
         }
+
         let later = Clock(|| UNIX_EPOCH + RELEASE_DATE + Duration::from_secs(5));
         assert_eq!(later.now().as_secs(), RELEASE_DATE.as_secs() + 5);
         assert_eq!(later.plausible_time(), Some(RELEASE_DATE + Duration::from_secs(5)));

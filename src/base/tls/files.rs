@@ -15,6 +15,15 @@ use crate::input::{self, TextError};
 /// Certificates and keys take a few KB, so a larger file must be the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// A DER value is a tag, a length and the content. This is the tag of a sequence.
+const DER_SEQUENCE: u8 = 0x30;
+
+/// If the first byte of a DER length has this bit, its other bits count the length bytes after it.
+const DER_LONG_LENGTH: u8 = 0x80;
+
+/// The integer 3 in DER, which is the version of PKCS#12.
+const PKCS12_VERSION: [u8; 3] = [2, 1, 3];
+
 /// Why a certificate or key could not be read from a file.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFileError {
@@ -53,6 +62,7 @@ pub enum TlsFileError {
 /// Reads the first private or public key in a PEM file, and returns its kind and DER.
 pub fn read_signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), TlsFileError> {
     use SectionKind::{EcPrivateKey, PrivateKey, PublicKey, RsaPrivateKey};
+
     let text = read(path)?;
     let mut rest = &text[..];
     while let Ok(Some((kind, der))) = from_buf(&mut rest) {
@@ -60,6 +70,7 @@ pub fn read_signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), TlsFileEr
             return Ok((kind, der));
         }
     }
+
     Err(TlsFileError::NoKey { path: path.into() })
 }
 
@@ -85,7 +96,7 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileEr
     let bytes = read(path)?;
 
     let contains = |mark: &str| bytes.windows(mark.len()).any(|part| part == mark.as_bytes());
-    if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].into_iter().any(contains) {
+    if contains("BEGIN ENCRYPTED PRIVATE KEY") || contains("Proc-Type: 4,ENCRYPTED") {
         return Err(TlsFileError::EncryptedKey { path: path.into() });
     }
 
@@ -99,7 +110,7 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileEr
 
 /// Whether the bytes start with a long DER sequence. No text starts that way.
 fn is_der(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&0x30) && bytes.get(1).is_some_and(|length| *length >= 0x80)
+    matches!(bytes, [DER_SEQUENCE, length, ..] if length & DER_LONG_LENGTH != 0)
 }
 
 /// Tells a certificate from other DER, such as a key. rustls ignores the dates of a root, so it
@@ -108,13 +119,18 @@ fn is_certificate(der: &CertificateDer<'static>) -> bool {
     Validity::parse(der).is_some() || roots([der.clone()]).is_ok()
 }
 
-/// Whether the bytes are PKCS#12, which is a sequence that starts with the integer 3.
-fn is_pfx(bytes: &[u8]) -> bool {
-    let length_bytes = bytes.get(1).map_or(0, |first| usize::from(first & 0x7f));
-    is_der(bytes)
-        && bytes.get(2 + length_bytes..).is_some_and(|inner| inner.starts_with(&[2, 1, 3]))
+/// Whether the bytes are PKCS#12, which is a sequence that starts with its version.
+fn is_pkcs12(bytes: &[u8]) -> bool {
+    if !is_der(bytes) {
+        return false;
+    }
+
+    // Skip the tag, the first byte of the length, and the rest of the length.
+    let content_start = 2 + usize::from(bytes[1] & !DER_LONG_LENGTH);
+    bytes.get(content_start..).is_some_and(|content| content.starts_with(&PKCS12_VERSION))
 }
 
+/// Reads a file as DER or as UTF-8 text.
 fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     let io_error = |source| TlsFileError::Io { path: path.into(), source };
 
@@ -124,7 +140,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsFileError> {
     }
 
     let bytes = fs::read(path).map_err(io_error)?;
-    if is_pfx(&bytes) {
+    if is_pkcs12(&bytes) {
         return Err(TlsFileError::Pkcs12 { path: path.into() });
     }
 
@@ -146,31 +162,27 @@ mod tests {
 
     /// Covers the formats in which other systems save them.
     #[test]
-    fn certificates_and_keys_in_other_forms() {
-        let dir = TempDir::new().expect("room");
+    fn reads_pem_and_der_and_identifies_unsupported_formats() {
+        let dir = TempDir::new().expect("a temporary directory");
         let path = dir.path().join("file");
-        let save = |bytes: &[u8]| fs::write(&path, bytes).expect("room");
+        let save = |bytes: &[u8]| fs::write(&path, bytes).expect("free space");
+
         let key_pair = rcgen::KeyPair::generate().expect("a key");
         let params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
         let certificate = params.self_signed(&key_pair).expect("a certificate");
-        let windows: Vec<u8> = "\u{feff}"
-            .encode_utf16()
-            .chain(certificate.pem().encode_utf16())
-            .flat_map(u16::to_le_bytes)
-            .collect();
+        let with_bom = format!("\u{feff}{}", certificate.pem());
+        let windows: Vec<u8> = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
         for bytes in [certificate.pem().as_bytes(), &windows, certificate.der()] {
             save(bytes);
-            assert_eq!(
-                read_certificates(&path).expect("a certificate"),
-                [certificate.der().clone()]
-            );
+            let chain = read_certificates(&path).expect("a certificate");
+            assert_eq!(chain, [certificate.der().clone()]);
         }
+
         for bytes in [key_pair.serialize_pem().as_bytes(), key_pair.serialized_der()] {
             save(bytes);
-            assert_eq!(
-                super::read_private_key(&path).expect("a key").secret_der(),
-                key_pair.serialized_der()
-            );
+            let key = read_private_key(&path).expect("a key");
+            assert_eq!(key.secret_der(), key_pair.serialized_der());
         }
 
         save(b"-----BEGIN ENCRYPTED PRIVATE KEY-----\nMII=\n-----END ENCRYPTED PRIVATE KEY-----\n");

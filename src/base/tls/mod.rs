@@ -16,6 +16,7 @@ mod reload;
 mod server;
 mod system;
 mod trust;
+mod verifier;
 mod x509;
 
 pub use self::clock::{Clock, FIXED_CLOCK};
@@ -24,13 +25,15 @@ pub use self::pem::pem;
 pub use self::reload::{Expiry, Reloadable, expiries};
 pub use self::server::{ClientPolicy, ClientVerifier, ServerTlsSettings, server_config};
 pub use self::system::system_authorities;
-pub use self::trust::{
-    BOARD_NAME, ClientCertificate, ServerVerifier, Trust, UnknownBoard, roots, sha256,
-};
+pub use self::trust::{ClientCertificate, Trust};
+pub use self::verifier::{BOARD_NAME, ServerVerifier, UnknownBoard, roots, sha256};
 pub use self::x509::{Subject, Validity, authority_key_id, public_key, subject_key_id};
 
+/// The TLS versions that a connection may use.
+type Versions = &'static [&'static rustls::SupportedProtocolVersion];
+
 /// Members use only TLS 1.3 among each other.
-pub const ONLY_TLS13: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
+pub const ONLY_TLS13: Versions = &[&rustls::version::TLS13];
 
 /// MicroPython, and etcd's Go clients and servers up to 3.5.7, have only TLS 1.2.
-const ANY_VERSION: &[&rustls::SupportedProtocolVersion] = rustls::ALL_VERSIONS;
+const ANY_VERSION: Versions = rustls::ALL_VERSIONS;

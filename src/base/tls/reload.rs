@@ -14,9 +14,11 @@ use rustls::pki_types::CertificateDer;
 
 use super::{Clock, Validity};
 
+const DAY_S: u64 = 86_400;
+
 /// When to warn about expiry: 30 days, 7 days and one day before, and once the certificate has
 /// expired.
-const WARN_BEFORE_S: [u64; 4] = [30 * 86_400, 7 * 86_400, 86_400, 0];
+const WARN_BEFORE_S: [u64; 4] = [30 * DAY_S, 7 * DAY_S, DAY_S, 0];
 
 /// The earliest certificate expiry in seconds since 1970, and the file that holds that certificate.
 pub type Expiry = Option<(u64, PathBuf)>;
@@ -70,10 +72,10 @@ impl<T: Clone> Reloadable<T> {
         let (value, expiry) = load()?;
 
         let load: Loader<T> = Box::new(move || Ok(load()?));
-        let mut this =
+        let mut reloadable =
             Self { description, paths, load, clock, value, stamps, expiry, warnings_logged: 0 };
-        this.warn_about_expiry();
-        Ok(this)
+        reloadable.warn_about_expiry();
+        Ok(reloadable)
     }
 
     /// The value from the current files, or from the last ones that could be used.
@@ -84,6 +86,7 @@ impl<T: Clone> Reloadable<T> {
             self.stamps = stamps;
             self.reload();
         }
+
         self.value.clone()
     }
 
@@ -91,7 +94,10 @@ impl<T: Clone> Reloadable<T> {
         let description = self.description;
         match (self.load)() {
             Ok((value, expiry)) => {
-                (self.value, self.expiry, self.warnings_logged) = (value, expiry, 0);
+                self.value = value;
+                self.expiry = expiry;
+                self.warnings_logged = 0;
+
                 log::info!("reloaded the {description}: {}", self.paths[0].display());
                 self.warn_about_expiry();
             }
@@ -104,26 +110,24 @@ impl<T: Clone> Reloadable<T> {
     /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock is
     /// implausible.
     pub fn warn_about_expiry(&mut self) {
-        let (Some(now), Some((expiry_s, file))) = (self.clock.plausible_time(), &self.expiry)
-        else {
-            return;
-        };
+        let Some(now) = self.clock.plausible_time() else { return };
+        let Some((expiry_s, file)) = &self.expiry else { return };
+
         let left_s = expiry_s.saturating_sub(now.as_secs());
-        let reached = WARN_BEFORE_S.iter().filter(|before| left_s <= **before).count();
-        if reached <= self.warnings_logged {
+        let warnings_due = WARN_BEFORE_S.iter().filter(|&&before_s| left_s <= before_s).count();
+        if warnings_due <= self.warnings_logged {
             return;
         }
-        self.warnings_logged = reached;
+        self.warnings_logged = warnings_due;
+
         let file = file.display();
-        match left_s {
-            0 => log::error!(
-                "a certificate in {file} has expired, so the other side will reject it. Replace the \
-                 certificate, or set this board's clock if it is wrong"
-            ),
-            _ => log::warn!(
-                "a certificate in {file} expires in {} days: replace it",
-                left_s / 86_400
-            ),
+        if left_s == 0 {
+            log::error!(
+                "a certificate in {file} has expired, so the other side will reject it. \
+                 Replace the certificate, or set this board's clock if it is wrong"
+            );
+        } else {
+            log::warn!("a certificate in {file} expires in {} days: replace it", left_s / DAY_S);
         }
     }
 }
@@ -137,10 +141,13 @@ pub fn expiries(
     path: &Path,
     chain: &[CertificateDer<'_>],
 ) -> impl Iterator<Item = (u64, PathBuf)> + use<> {
-    let end = |der: &CertificateDer<'_>| {
-        Validity::parse(der).map(|validity| (validity.not_after_s, path.to_owned()))
-    };
-    chain.iter().filter_map(end).collect::<Vec<_>>().into_iter()
+    let mut expiries = Vec::new();
+    for der in chain {
+        if let Some(validity) = Validity::parse(der) {
+            expiries.push((validity.not_after_s, path.to_owned()));
+        }
+    }
+    expiries.into_iter()
 }
 
 #[cfg(test)]
@@ -162,30 +169,31 @@ mod tests {
     /// 2060-01-01.
     const END_S: u64 = 2_840_140_800;
 
-    const DAY_S: u64 = 86_400;
-
-    fn write(path: &Path, end_of_year: i32) {
+    fn write_certificate(path: &Path, expiry_year: i32) {
         let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
-        params.not_after = rcgen::date_time_ymd(end_of_year, 1, 1);
+        params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
         let key_pair = rcgen::KeyPair::generate().expect("a key");
-        fs::write(path, params.self_signed(&key_pair).expect("a certificate").pem()).expect("room");
+        let certificate = params.self_signed(&key_pair).expect("a certificate");
+
+        fs::write(path, certificate.pem()).expect("free space");
     }
 
     fn watched(path: &Path, clock: Clock) -> Reloadable<usize> {
         let file = path.to_owned();
         let load = move || -> Result<_, TlsFileError> {
-            let all = read_certificates(&file)?;
-            Ok((all[0].len(), expiries(&file, &all).min()))
+            let chain = read_certificates(&file)?;
+            Ok((chain[0].len(), expiries(&file, &chain).min()))
         };
         Reloadable::load("certificates", vec![path.to_owned()], clock, load).expect("a good file")
     }
 
     #[test]
     fn each_expiry_step_warns_once_and_only_by_a_plausible_clock() {
-        let dir = TempDir::new().expect("room");
+        let dir = TempDir::new().expect("a temporary directory");
         let path = dir.path().join("cert");
-        write(&path, 2060);
+        write_certificate(&path, 2060);
         let mut watched = watched(&path, Clock(now));
+
         let mut steps = Vec::new();
         for now_s in [
             5,
@@ -202,25 +210,30 @@ mod tests {
             steps.push(watched.warnings_logged);
         }
         assert_eq!(steps, [0, 0, 1, 1, 2, 3, 3, 4]);
-        write(&path, 2070);
+
+        write_certificate(&path, 2070);
         watched.current();
         assert_eq!(watched.warnings_logged, 0, "the new file ends later");
     }
 
     #[test]
     fn an_unusable_file_is_read_once() {
-        let dir = TempDir::new().expect("room");
+        let dir = TempDir::new().expect("a temporary directory");
         let path = dir.path().join("cert");
-        write(&path, 2060);
+        write_certificate(&path, 2060);
         let mut watched = watched(&path, Clock(SystemTime::now));
         let first = watched.current();
-        fs::write(&path, "half a certifi").expect("room");
+
+        fs::write(&path, "half a certifi").expect("free space");
         assert_eq!(watched.current(), first);
         let stamps = watched.stamps.clone();
-        assert_eq!((watched.current(), &watched.stamps), (first, &stamps), "the bad one is known");
+        assert_eq!(watched.current(), first);
+        assert_eq!(watched.stamps, stamps, "the unusable file is remembered");
+
         fs::remove_file(&path).expect("it was there");
         assert_eq!(watched.current(), first);
-        write(&path, 2061);
+
+        write_certificate(&path, 2061);
         watched.current();
         assert_eq!(
             watched.expiry.as_ref().map(|(expiry_s, _)| *expiry_s),

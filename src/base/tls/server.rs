@@ -40,7 +40,9 @@ impl ServerTlsSettings {
         let verifier = if self.client_authorities.is_empty() {
             None
         } else {
-            Some(ClientVerifier::new(roots(self.client_authorities)?, !requires_certificate)?)
+            let roots = roots(self.client_authorities)?;
+            let is_optional = !requires_certificate;
+            Some(ClientVerifier::new(roots, is_optional)?)
         };
 
         let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
@@ -64,17 +66,19 @@ pub fn server_config(
     versions: &[&'static SupportedProtocolVersion],
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
-    let config =
-        ServerConfig::builder_with_details(Arc::new(ring::default_provider()), Arc::new(clock))
-            .with_protocol_versions(versions)?;
-    let config = match verifier {
-        Some(verifier) => config.with_client_cert_verifier(Arc::new(verifier)),
-        None => config.with_no_client_auth(),
+    let provider = Arc::new(ring::default_provider());
+    let builder = ServerConfig::builder_with_details(provider, Arc::new(clock))
+        .with_protocol_versions(versions)?;
+    let builder = match verifier {
+        Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
+        None => builder.with_no_client_auth(),
     };
-    let mut config = config.with_single_cert(chain, key)?;
+    let mut config = builder.with_single_cert(chain, key)?;
+
     // Disable resumption, which would hold memory for clients that may never return.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
+
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(config)
 }
@@ -82,25 +86,31 @@ pub fn server_config(
 /// Verifies client certificates against a set of roots. Accepts certificates that are not yet valid
 /// (see `clock`).
 #[derive(Debug)]
-pub struct ClientVerifier(Arc<dyn ClientCertVerifier>);
+pub struct ClientVerifier {
+    webpki: Arc<dyn ClientCertVerifier>,
+}
 
 impl ClientVerifier {
     /// `is_optional` also accepts clients without a certificate.
     pub fn new(roots: Arc<RootCertStore>, is_optional: bool) -> Result<ClientVerifier, Error> {
         let provider = Arc::new(ring::default_provider());
-        let builder = WebPkiClientVerifier::builder_with_provider(roots, provider);
-        let builder = if is_optional { builder.allow_unauthenticated() } else { builder };
-        Ok(ClientVerifier(builder.build().map_err(|error| Error::General(error.to_string()))?))
+        let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider);
+        if is_optional {
+            builder = builder.allow_unauthenticated();
+        }
+
+        let webpki = builder.build().map_err(|error| Error::General(error.to_string()))?;
+        Ok(ClientVerifier { webpki })
     }
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.0.client_auth_mandatory()
+        self.webpki.client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        self.webpki.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -110,7 +120,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let now = ServerVerifier::verification_time(now, end_entity, intermediates);
-        self.0.verify_client_cert(end_entity, intermediates, now)
+        self.webpki.verify_client_cert(end_entity, intermediates, now)
     }
 
     fn verify_tls12_signature(
@@ -119,7 +129,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, signed)
+        self.webpki.verify_tls12_signature(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -128,10 +138,10 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, signed)
+        self.webpki.verify_tls13_signature(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }

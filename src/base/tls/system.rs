@@ -16,6 +16,8 @@ const FILES: [&str; 4] = [
 
 /// Reads the first bundle that exists.
 pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let file = FILES.iter().map(Path::new).find(|file| file.exists());
-    read_certificates(file.ok_or(TlsFileError::NoSystemBundle)?)
+    match FILES.iter().map(Path::new).find(|file| file.exists()) {
+        Some(bundle) => read_certificates(bundle),
+        None => Err(TlsFileError::NoSystemBundle),
+    }
 }

@@ -94,7 +94,10 @@ pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
 pub fn public_key(der: &[u8]) -> Option<Vec<u8>> {
     let (_rest, info) = SubjectPublicKeyInfo::from_der(der).ok()?;
     let key = info.subject_public_key;
-    (key.unused_bits == 0).then(|| key.data.into_owned())
+    if key.unused_bits != 0 {
+        return None;
+    }
+    Some(key.data.into_owned())
 }
 
 #[cfg(test)]
@@ -140,11 +143,8 @@ mod tests {
             ("24010100000xZ", None),
         ] {
             let der = patched_certificate(b"010101000000Z", text.as_bytes());
-            assert_eq!(
-                Validity::parse(&der).map(|validity| validity.not_before_s),
-                seconds,
-                "{text}"
-            );
+            let not_before_s = Validity::parse(&der).map(|validity| validity.not_before_s);
+            assert_eq!(not_before_s, seconds, "{text}");
         }
     }
 
@@ -168,20 +168,23 @@ mod tests {
         for date in [b"20600230000000Z", b"99991231235960Z"] {
             let der = patched_certificate(b"20600101000000Z", date);
             std::fs::write(&file, &der).expect("free space");
+
             let chain = crate::tls::read_certificates(file.path()).expect("a certificate");
             assert_eq!(chain, [der.into()]);
         }
     }
 
     #[test]
-    fn certificates() {
+    fn reads_the_validity_of_complete_certificates_only() {
         let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
         params.not_before = rcgen::date_time_ymd(2024, 2, 29);
         params.not_after = rcgen::date_time_ymd(2060, 1, 1);
         let key = rcgen::KeyPair::generate().expect("a key");
         let der = params.self_signed(&key).expect("a certificate").der().to_vec();
+
         let validity = Validity { not_before_s: 1_709_164_800, not_after_s: 2_840_140_800 };
         assert_eq!(Validity::parse(&der), Some(validity));
+
         for length in 0..der.len() {
             assert_eq!(Validity::parse(&der[..length]), None, "{length} bytes");
         }
@@ -190,33 +193,41 @@ mod tests {
     }
 
     #[test]
-    fn subjects_and_keys() {
+    fn reads_the_common_name_and_the_public_key() {
         let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(rcgen::DnType::OrganizationName, "house");
         let key = rcgen::KeyPair::generate().expect("a key");
+
         let nameless = params.self_signed(&key).expect("a certificate");
         assert_eq!(Subject::parse(nameless.der()), None);
+
         params.distinguished_name.push(rcgen::DnType::CommonName, "alice");
         let named = params.self_signed(&key).expect("a certificate");
         let info = rcgen::PublicKeyData::subject_public_key_info(&key);
         let subject = Subject { common_name: "alice".into(), key_hash: sha256(&info) };
         assert_eq!(Subject::parse(named.der()), Some(subject));
         assert_eq!(public_key(&info).as_deref(), Some(rcgen::PublicKeyData::der_bytes(&key)));
-        assert_eq!((Subject::parse(b"x"), public_key(b"")), (None, None));
+
+        assert_eq!(Subject::parse(b"x"), None);
+        assert_eq!(public_key(b""), None);
     }
 
     #[test]
-    fn identifiers_of_keys() {
+    fn reads_key_identifiers() {
         let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
         params.is_ca = rcgen::IsCa::ExplicitNoCa;
         let key = rcgen::KeyPair::generate().expect("a key");
+
         let without = params.self_signed(&key).expect("a certificate");
         assert_eq!(authority_key_id(without.der()), None);
+
         params.use_authority_key_identifier_extension = true;
         let with = params.self_signed(&key).expect("a certificate");
-        let id = subject_key_id(with.der()).expect("it has one");
-        assert_eq!((id.len(), authority_key_id(with.der())), (20, Some(id)));
+        let id = subject_key_id(with.der()).expect("a subject key identifier");
+        assert_eq!(id.len(), 20);
+        assert_eq!(authority_key_id(with.der()), Some(id));
+
         for length in 0..with.der().len() {
             assert_eq!(authority_key_id(&with.der()[..length]), None, "{length} bytes");
         }

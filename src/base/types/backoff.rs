@@ -37,11 +37,16 @@ mod tests {
     #[test]
     fn pauses_double_up_to_the_limit() {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
-        assert_eq!([(); 5].map(|()| backoff.next_pause().as_secs()), [1, 2, 4, 5, 5]);
+        for expected_s in [1, 2, 4, 5, 5] {
+            assert_eq!(backoff.next_pause().as_secs(), expected_s);
+        }
+
         backoff.reset();
         assert_eq!(backoff.next_pause().as_secs(), 1);
+
         backoff.skip_to_longest();
         assert_eq!(backoff.next_pause().as_secs(), 5);
+
         assert_eq!(Backoff::new(Duration::MAX, Duration::ZERO).next_pause(), Duration::ZERO);
     }
 }

@@ -36,7 +36,7 @@ impl AsRef<[u8]> for Bytes {
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Bytes {
-        Bytes((!bytes.is_empty()).then(|| Arc::from(bytes)))
+        if bytes.is_empty() { Bytes(None) } else { Bytes(Some(Arc::from(bytes))) }
     }
 }
 

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A row that uses none of the version 2 fields is written as version 1, so that members at level 1
-//! can read it. A *level* is a version of the cluster's protocol.
+//! can read it. A *level* is a version of the cluster's protocol. The *autopilot* chooses the
+//! voters automatically.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -85,13 +86,19 @@ impl ClusterRow {
     /// Heartbeat interval and election timeout, in milliseconds, if they are set.
     pub fn timeouts_ms(&self) -> Option<(u32, u32)> {
         let Timeouts { heartbeat_ms, election_ms, .. } = self.timeouts;
-        (heartbeat_ms > 0 && election_ms > 0).then_some((heartbeat_ms, election_ms))
+        if heartbeat_ms == 0 || election_ms == 0 {
+            return None;
+        }
+        Some((heartbeat_ms, election_ms))
     }
 
     pub fn encode(&self) -> Bytes {
-        let settings =
-            [self.voters_max, self.replace_after_s, self.learners_max, self.forming.into()];
-        let fits_v1 = settings == [0; 4] && self.follows == 0;
+        let fits_v1 = self.voters_max == 0
+            && self.replace_after_s == 0
+            && self.learners_max == 0
+            && u32::from(self.forming) == 0
+            && self.follows == 0;
+
         if fits_v1 { encode(ROW_V1, &(self.timeouts, self.level)) } else { encode(ROW_V2, self) }
     }
 
@@ -191,6 +198,7 @@ mod tests {
             let change = ClusterChange { timeouts: Some(given), level: None };
             assert_eq!(Command::UpdateCluster(change).encode()[..], [1, 10, 1, 10, stored_ms, 0]);
         }
+
         assert_eq!(Timeouts::from_stored((0, 0)), Timeouts::default());
     }
 
@@ -222,6 +230,7 @@ mod tests {
                 follows: 9,
             };
             let bytes = [&[2, 10, 50, 3, 5, 6, 7], stored, &[9]].concat();
+
             assert_eq!(row.encode()[..], bytes);
             assert_eq!(ClusterRow::decode(&bytes), Ok(row));
         }

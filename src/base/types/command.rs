@@ -13,9 +13,9 @@
 //!                 version
 //! ```
 //!
-//! From level 4 on, a client's write also carries the auth revision at which it was authorized,
-//! because it must not take effect at a later auth revision. The value 0 means that authentication
-//! was disabled.
+//! The *auth revision* counts the changes to users and roles. From level 4 on, a client's write
+//! also carries the auth revision at which it was authorized, because it must not take effect at a
+//! later auth revision. The value 0 means that authentication was disabled.
 //!
 //! ```text
 //! | 0       | 1 ..              | .. end        |
@@ -43,7 +43,7 @@ const WITH_REVISION: u8 = 2;
 const LEVEL: u32 = 4;
 
 /// The number of `Command` variants. The variant index that follows the version byte must be lower.
-const KINDS: u32 = 15 + cfg!(feature = "testing") as u32;
+const VARIANT_COUNT: u32 = if cfg!(feature = "testing") { 16 } else { 15 };
 
 /// A command to the store. Every member that applies it at the same log index gets the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,12 +146,15 @@ impl Command {
         LEVEL
     }
 
-    /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to imitate
-    /// an older or newer version.
+    /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to 1 to
+    /// imitate the previous level, or to 3 to imitate the next level.
     #[cfg(feature = "testing")]
     pub fn supported_level() -> u32 {
-        static KNOWN: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
-        *KNOWN.get_or_init(|| match std::env::var("SOLDER_TEST_LEVEL").as_deref() {
+        use std::env;
+        use std::sync::OnceLock;
+
+        static SUPPORTED: OnceLock<u32> = OnceLock::new();
+        *SUPPORTED.get_or_init(|| match env::var("SOLDER_TEST_LEVEL").as_deref() {
             Ok("1") => LEVEL - 1,
             Ok("3") => LEVEL + 1,
             _ => LEVEL,
@@ -177,7 +180,9 @@ impl Command {
 
     /// An estimate, so that encoding most commands needs only one allocation.
     fn expected_bytes(&self) -> usize {
+        /// Enough for the lengths, lease and flags of a put.
         const FIELDS_BYTES: usize = 40;
+
         match self {
             Command::Put(put) => FIELDS_BYTES + put.key.len() + put.value.len(),
             _ => 4 * FIELDS_BYTES,
@@ -214,26 +219,26 @@ impl Command {
         let (version, body) = codec::split_version(bytes, WITH_REVISION)?;
         let (command, rest) = match postcard::take_from_bytes::<Command>(body) {
             Ok(decoded) => decoded,
-            Err(_) if variant_index(body) >= KINDS => {
+            Err(_) if variant_index(body) >= VARIANT_COUNT => {
                 return Err(DecodeError::Kind(variant_index(body)));
             }
             Err(error) => return Err(DecodeError::Malformed(error)),
         };
-        let (auth_revision, rest) = match version {
-            VERSION => (None, rest),
-            _ => postcard::take_from_bytes(rest)
-                .map(|(revision, rest)| (Some(revision), rest))
-                .map_err(DecodeError::Malformed)?,
+
+        let auth_revision = match version {
+            WITH_REVISION => Some(codec::decode(rest)?),
+            _ if rest.is_empty() => None,
+            _ => return Err(DecodeError::Trailing),
         };
-        match rest {
-            [] if command.level() <= Command::supported_level() => Ok((command, auth_revision)),
-            [] => Err(DecodeError::Kind(variant_index(body))),
-            _ => Err(DecodeError::Trailing),
+
+        if command.level() > Command::supported_level() {
+            return Err(DecodeError::Kind(variant_index(body)));
         }
+        Ok((command, auth_revision))
     }
 }
 
-/// Why a command could not be decoded.
+/// Why a command, or a row of the `members` table, could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("an empty command")]
@@ -243,8 +248,11 @@ pub enum DecodeError {
     )]
     Version(u8),
     /// A command from a higher level, identified by its variant index.
-    #[error("a command of kind {0}, but this version supports only commands up to level {level}. \
-             Install the version that the other members run", level = Command::supported_level())]
+    #[error(
+        "a command of kind {0}, but this version supports only commands up to level {level}. \
+         Install the version that the other members run",
+        level = Command::supported_level()
+    )]
     Kind(u32),
     #[error("a command that cannot be read: {0}")]
     Malformed(postcard::Error),
@@ -262,29 +270,36 @@ mod tests {
     use super::*;
     use crate::types::{TxnOp, limits};
 
+    fn sample_put() -> Command {
+        Command::Put(PutRequest { key: b"a".into(), value: b"1".into(), ..PutRequest::default() })
+    }
+
+    fn nested_txn(depth: usize) -> Command {
+        let mut txn = TxnRequest::default();
+        for _ in 0..depth {
+            txn = TxnRequest { success: vec![TxnOp::Txn(Box::new(txn))], ..TxnRequest::default() };
+        }
+        Command::Txn(txn)
+    }
+
     #[test]
-    fn the_bytes_of_a_put() {
-        let put = Command::Put(PutRequest {
-            key: b"a".into(),
-            value: b"1".into(),
-            ..PutRequest::default()
-        });
+    fn encodes_a_put_in_the_documented_format() {
+        let put = sample_put();
         let bytes = put.encode();
+
         assert_eq!(bytes[..], [1, 0, 1, b'a', 1, b'1', 0, 0, 0, 0]);
         assert_eq!(Command::decode(&bytes), Ok(put));
     }
 
     #[test]
-    fn the_bytes_of_an_allowed_put() {
-        let put = Command::Put(PutRequest {
-            key: b"a".into(),
-            value: b"1".into(),
-            ..PutRequest::default()
-        });
+    fn an_authorized_put_ends_with_the_auth_revision() {
+        let put = sample_put();
         let bytes = put.encode_authorized(300);
+
         assert_eq!(bytes[..], [2, 0, 1, b'a', 1, b'1', 0, 0, 0, 0, 0xac, 2]);
         assert_eq!(Command::decode_authorized(&bytes), Ok((put.clone(), Some(300))));
         assert_eq!(Command::decode_authorized(&put.encode()), Ok((put, None)));
+
         assert!(matches!(Command::decode(&bytes[..10]), Err(DecodeError::Malformed(_))));
         assert_eq!(Command::decode(&[&bytes[..], &[0]].concat()), Err(DecodeError::Trailing));
     }
@@ -299,17 +314,13 @@ mod tests {
 
     #[test]
     fn nesting_is_bounded() {
-        let nest = |depth: usize| {
-            (0..depth).fold(TxnRequest::default(), |inner, _| TxnRequest {
-                success: vec![TxnOp::Txn(Box::new(inner))],
-                ..TxnRequest::default()
-            })
-        };
-        let deepest = Command::Txn(nest(limits::TXN_DEPTH_MAX));
+        let deepest = nested_txn(limits::TXN_DEPTH_MAX);
         assert_eq!(Command::decode(&deepest.encode()), Ok(deepest));
-        let deeper = Command::Txn(nest(limits::TXN_DEPTH_MAX + 1)).encode();
-        assert!(matches!(Command::decode(&deeper), Err(DecodeError::Malformed(_))));
+
+        let too_deep = nested_txn(limits::TXN_DEPTH_MAX + 1).encode();
+        assert!(matches!(Command::decode(&too_deep), Err(DecodeError::Malformed(_))));
+
         // An error resets the depth counter.
-        assert!(Command::decode(&Command::Txn(nest(2)).encode()).is_ok());
+        assert!(Command::decode(&nested_txn(2).encode()).is_ok());
     }
 }

@@ -11,8 +11,8 @@ pub enum Error {
     EmptyKey,
     /// The keys belong to the cluster itself; see `private`.
     #[error(
-        "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: `solder invite list` shows \
-         invitations, `solder invite remove ID` revokes them"
+        "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: \
+         `solder invite list` shows invitations, `solder invite remove ID` revokes them"
     )]
     PrivateKeys,
     #[error("etcdserver: key is too long ({bytes} bytes, limit {})", limits::KEY_BYTES_MAX)]
@@ -79,8 +79,8 @@ pub enum Error {
     NameTaken,
     /// Members are identified by keys, so adding one by its id alone is not possible.
     #[error(
-        "this cluster identifies members by TLS keys, and `member add` does not know the new board's key. \
-         Start the board with a URL from `solder invite` instead"
+        "this cluster identifies members by TLS keys, and `member add` does not know the new \
+         board's key. Start the board with a URL from `solder invite` instead"
     )]
     InviteRequired,
     #[error("etcdserver: too many learner members in cluster")]
@@ -124,13 +124,19 @@ pub enum Error {
 
 /// Appends `reason` to an etcd error message, without repeating text that they share.
 pub fn append_reason(message: &str, reason: &str) -> String {
-    let mut starts =
-        std::iter::once(0).chain(message.match_indices(": ").map(|(start, _)| start + 2));
-    let start = starts.find(|start| reason.starts_with(&message[*start..]));
-    match start {
-        Some(start) => format!("{}{reason}", &message[..start]),
-        None => format!("{message}: {reason}"),
+    if reason.starts_with(message) {
+        return reason.to_owned();
     }
+
+    // The reason may repeat the last parts of the message: "no leader" in "etcdserver: no leader".
+    for (index, separator) in message.match_indices(": ") {
+        let (head, tail) = message.split_at(index + separator.len());
+        if reason.starts_with(tail) {
+            return format!("{head}{reason}");
+        }
+    }
+
+    format!("{message}: {reason}")
 }
 
 /// Formats `BadTimeouts` with etcd's messages about its flags.
@@ -141,16 +147,19 @@ fn bad_timeouts(&heartbeat: &u32, &election: &u32, f: &mut fmt::Formatter<'_>) -
     if election == 0 {
         return f.write_str("--election-timeout must be >0 (set to 0ms)");
     }
+
     if election > limits::ELECTION_MS_MAX {
-        let most = limits::ELECTION_MS_MAX;
+        let max_ms = limits::ELECTION_MS_MAX;
         return write!(
             f,
-            "--election-timeout[{election}ms] is too long, and should be set less than {most}ms"
+            "--election-timeout[{election}ms] is too long, and should be set less than {max_ms}ms"
         );
     }
+
     write!(
         f,
-        "--election-timeout[{election}ms] should be at least as {} times as --heartbeat-interval[{heartbeat}ms]",
+        "--election-timeout[{election}ms] should be at least as {} times as \
+         --heartbeat-interval[{heartbeat}ms]",
         limits::ELECTION_HEARTBEATS_MIN
     )
 }
@@ -162,6 +171,7 @@ mod tests {
     #[test]
     fn common_text_is_not_repeated() {
         let reason = "no leader: 1 of 3 voters reachable";
+
         assert_eq!(
             append_reason("context deadline exceeded", reason),
             format!("context deadline exceeded: {reason}")

@@ -21,8 +21,10 @@ impl<const FIRST_US: u64, const BUCKETS: usize> Default for Histogram<FIRST_US, 
 
 impl<const FIRST_US: u64, const BUCKETS: usize> Histogram<FIRST_US, BUCKETS> {
     pub fn observe(&mut self, duration: Duration) {
-        let bucket = (0..BUCKETS).find(|&bucket| duration <= Self::bound(bucket));
-        *bucket.map_or(&mut self.overflow, |bucket| &mut self.counts[bucket]) += 1;
+        match (0..BUCKETS).find(|&bucket| duration <= Self::bound(bucket)) {
+            Some(bucket) => self.counts[bucket] += 1,
+            None => self.overflow += 1,
+        }
         self.sum += duration;
     }
 
@@ -57,16 +59,16 @@ mod tests {
     fn buckets_are_cumulative_and_hold_their_bounds() {
         let mut histogram = Histogram::<100, 16>::default();
         let us = Duration::from_micros;
-        [0, 100, 101, 3_276_800, 3_276_801]
-            .iter()
-            .for_each(|duration| histogram.observe(us(*duration)));
+
+        for duration_us in [0, 100, 101, 3_276_800, 3_276_801] {
+            histogram.observe(us(duration_us));
+        }
+
         let buckets: Vec<(Duration, u64)> = histogram.buckets().collect();
         assert_eq!(buckets[..3], [(us(100), 2), (us(200), 3), (us(400), 3)]);
-        assert_eq!(
-            (buckets.len(), buckets[15]),
-            (16, (us(3_276_800), 4)),
-            "the infinite one is not among them"
-        );
-        assert_eq!((histogram.count(), histogram.sum()), (5, us(6_553_802)));
+        assert_eq!(buckets.len(), 16, "the infinite bucket is not included");
+        assert_eq!(buckets[15], (us(3_276_800), 4));
+        assert_eq!(histogram.count(), 5);
+        assert_eq!(histogram.sum(), us(6_553_802));
     }
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty), $show:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[derive(derive_more::Debug)]
+        #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Serialize, Deserialize, derive_more::Debug)]
         #[debug("{self}")]
         pub struct $name(pub $inner);
 
@@ -104,10 +104,13 @@ impl KeyRev {
     /// The next position. It saturates at the maximum instead of wrapping around, because a peer
     /// may send any value.
     pub fn next(self) -> KeyRev {
-        match (self.sub.checked_add(1), self.main.0.checked_add(1)) {
-            (Some(sub), _) => KeyRev { main: self.main, sub },
-            (None, Some(main)) => KeyRev { main: Revision(main), sub: 0 },
-            (None, None) => self,
+        if let Some(sub) = self.sub.checked_add(1) {
+            return KeyRev { main: self.main, sub };
+        }
+
+        match self.main.0.checked_add(1) {
+            Some(main) => KeyRev::new(main, 0),
+            None => self,
         }
     }
 }
@@ -129,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_place_has_no_successor() {
+    fn the_next_position_saturates_at_the_maximum() {
         assert_eq!(KeyRev::new(1, 0).next(), KeyRev::new(1, 1));
         assert_eq!(KeyRev::end_of(Revision(1)).next(), KeyRev::new(2, 0));
         assert_eq!(KeyRev::new(i64::MAX, 0).next(), KeyRev::new(i64::MAX, 1));

@@ -4,6 +4,7 @@
 //! (`serializable`, `physical`) are handled before the command is built.
 
 use std::cell::Cell;
+use std::cmp::Ordering;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -149,7 +150,7 @@ impl Compare {
 impl CompareResult {
     /// Returns whether a compare holds, given how the stored value is ordered relative to the
     /// operand.
-    pub fn accepts(self, order: std::cmp::Ordering) -> bool {
+    pub fn accepts(self, order: Ordering) -> bool {
         match self {
             CompareResult::Equal => order.is_eq(),
             CompareResult::NotEqual => order.is_ne(),
@@ -190,8 +191,10 @@ fn deserialize_nested<'de, D: Deserializer<'de>>(
     if DEPTH.get() >= limits::TXN_DEPTH_MAX {
         return Err(de::Error::custom("transactions nested too deep"));
     }
+
     DEPTH.set(DEPTH.get() + 1);
     let request = TxnRequest::deserialize(deserializer);
     DEPTH.set(DEPTH.get() - 1);
+
     request.map(Box::new)
 }

@@ -66,11 +66,15 @@ pub struct RoleChange {
 
 impl MemberRow {
     pub fn encode(&self) -> Bytes {
-        let v1_fields =
-            (&self.name, &self.peer_urls, &self.client_urls, self.level, self.incarnation);
         let fits_v1 =
             self.key.is_empty() && self.board.is_empty() && !self.is_replica && self.since_s == 0;
-        if fits_v1 { encode(ROW_V1, &v1_fields) } else { encode(ROW_V2, self) }
+        if !fits_v1 {
+            return encode(ROW_V2, self);
+        }
+
+        let v1_fields =
+            (&self.name, &self.peer_urls, &self.client_urls, self.level, self.incarnation);
+        encode(ROW_V1, &v1_fields)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<MemberRow, DecodeError> {
@@ -103,7 +107,8 @@ impl RoleChange {
     /// Returns `None` for invalid bytes, which includes anything that versions before 0.1 wrote
     /// here.
     pub fn decode(bytes: &[u8]) -> Option<RoleChange> {
-        decode(bytes.strip_prefix(&[ROLE_CHANGE_V1])?).ok()
+        let fields = bytes.strip_prefix(&[ROLE_CHANGE_V1])?;
+        decode(fields).ok()
     }
 }
 
@@ -117,6 +122,7 @@ mod tests {
         let bytes = change.encode();
         assert_eq!(bytes[..], *b"\x01\xac\x02\x03why");
         assert_eq!(RoleChange::decode(&bytes), Some(change));
+
         for other in [&b""[..], b"\x01", b"\x02\x00\x00", b"\x01\x00\x00\x00", b"words"] {
             assert_eq!(RoleChange::decode(other), None, "{other:?}");
         }
@@ -132,9 +138,11 @@ mod tests {
             incarnation: 300,
             ..MemberRow::default()
         };
+
         let bytes = row.encode();
         assert_eq!(bytes[..], *b"\x01\x01a\x01\x0ahttp://h:1\x00\x01\xac\x02");
         assert_eq!(MemberRow::decode(&bytes), Ok(row.clone()));
+
         let joined = MemberRow { key: b"k".into(), board: b"b".into(), since_s: 3, ..row };
         let bytes = joined.encode();
         assert_eq!(bytes[..], *b"\x02\x01a\x01\x0ahttp://h:1\x00\x01\xac\x02\x01k\x01b\x00\x03");

@@ -57,17 +57,50 @@ impl Membership {
     /// invalid if it adds an existing or removed member, names an unknown member or one with the
     /// wrong role, or leaves no voter.
     pub fn with_change(&self, change: MembershipChange) -> Option<Membership> {
+        if !self.can_apply(change) {
+            return None;
+        }
+
         let mut next = self.clone();
-        let is_valid = match change {
-            MembershipChange::AddVoter(id) => self.is_new(id) && next.voters.insert(id),
-            MembershipChange::AddLearner(id) => self.is_new(id) && next.learners.insert(id),
-            MembershipChange::Promote(id) => next.learners.remove(&id) && next.voters.insert(id),
-            MembershipChange::Remove(id) => {
-                (next.learners.remove(&id) || next.voters.remove(&id)) && next.removed.insert(id)
+        next.apply(change);
+        if next.voters.is_empty() {
+            return None;
+        }
+        Some(next)
+    }
+
+    /// Returns whether the member's current role allows the change.
+    fn can_apply(&self, change: MembershipChange) -> bool {
+        let id = change.node();
+        let is_voter = self.voters.contains(&id);
+        let is_learner = self.learners.contains(&id);
+
+        match change {
+            MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_) => self.is_new(id),
+            MembershipChange::Promote(_) => is_learner && !is_voter,
+            MembershipChange::Demote(_) => is_voter && !is_learner,
+            MembershipChange::Remove(_) => (is_voter || is_learner) && !self.removed.contains(&id),
+        }
+    }
+
+    fn apply(&mut self, change: MembershipChange) {
+        match change {
+            MembershipChange::AddVoter(id) | MembershipChange::Promote(id) => {
+                self.learners.remove(&id);
+                self.voters.insert(id);
             }
-            MembershipChange::Demote(id) => next.voters.remove(&id) && next.learners.insert(id),
-        };
-        (is_valid && !next.voters.is_empty()).then_some(next)
+            MembershipChange::AddLearner(id) | MembershipChange::Demote(id) => {
+                self.voters.remove(&id);
+                self.learners.insert(id);
+            }
+            MembershipChange::Remove(id) => {
+                let was_learner = self.learners.remove(&id);
+                if !was_learner {
+                    self.voters.remove(&id);
+                }
+                self.removed.insert(id);
+            }
+        }
     }
 
     fn is_new(&self, id: NodeId) -> bool {
@@ -90,37 +123,42 @@ impl MembershipChange {
 
 #[cfg(test)]
 mod tests {
+    use super::MembershipChange::{AddLearner, AddVoter, Demote, Promote, Remove};
     use super::*;
 
     #[test]
     fn a_removed_id_is_never_used_again() {
-        let one = Membership::from_voters([NodeId(1)]);
-        let two = one.with_change(MembershipChange::AddLearner(NodeId(2))).expect("a new id");
-        let without = two.with_change(MembershipChange::Remove(NodeId(2))).expect("a member");
-        assert_eq!(without.with_change(MembershipChange::AddLearner(NodeId(2))), None);
-        assert_eq!(without.with_change(MembershipChange::AddVoter(NodeId(2))), None);
+        let initial = Membership::from_voters([NodeId(1)]);
+        let added = initial.with_change(AddLearner(NodeId(2))).expect("a new id");
+
+        let removed = added.with_change(Remove(NodeId(2))).expect("a member");
+
+        assert_eq!(removed.with_change(AddLearner(NodeId(2))), None);
+        assert_eq!(removed.with_change(AddVoter(NodeId(2))), None);
     }
 
     #[test]
     fn the_last_voter_cannot_be_removed() {
-        let one = Membership::from_voters([NodeId(1)]);
-        assert_eq!(one.with_change(MembershipChange::Remove(NodeId(1))), None);
+        let membership = Membership::from_voters([NodeId(1)]);
+        assert_eq!(membership.with_change(Remove(NodeId(1))), None);
     }
 
     #[test]
     fn a_demoted_voter_is_a_learner() {
-        let two = Membership::from_voters([1, 2].map(NodeId));
-        let one = two.with_change(MembershipChange::Demote(NodeId(2))).expect("a voter");
-        assert_eq!(one.learners, [NodeId(2)].into());
-        assert_eq!(one.with_change(MembershipChange::Demote(NodeId(2))), None, "a learner");
-        assert_eq!(one.with_change(MembershipChange::Demote(NodeId(1))), None, "the last voter");
-        assert_eq!(one.with_change(MembershipChange::Promote(NodeId(2))), Some(two));
+        let initial = Membership::from_voters([NodeId(1), NodeId(2)]);
+
+        let demoted = initial.with_change(Demote(NodeId(2))).expect("a voter");
+
+        assert_eq!(demoted.learners, [NodeId(2)].into());
+        assert_eq!(demoted.with_change(Demote(NodeId(2))), None, "a learner");
+        assert_eq!(demoted.with_change(Demote(NodeId(1))), None, "the last voter");
+        assert_eq!(demoted.with_change(Promote(NodeId(2))), Some(initial));
     }
 
     #[test]
     fn only_a_learner_is_promoted() {
-        let one = Membership::from_voters([NodeId(1)]);
-        assert_eq!(one.with_change(MembershipChange::Promote(NodeId(1))), None);
-        assert_eq!(one.with_change(MembershipChange::Promote(NodeId(2))), None);
+        let membership = Membership::from_voters([NodeId(1)]);
+        assert_eq!(membership.with_change(Promote(NodeId(1))), None);
+        assert_eq!(membership.with_change(Promote(NodeId(2))), None);
     }
 }

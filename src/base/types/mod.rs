@@ -1,12 +1,13 @@
 //! The types that all modules share: ids, log entries, commands and their outcomes, key ranges,
 //! errors, limits.
 //!
-//! This module holds only plain data and simple calculations: no sockets, files, clocks, threads or
-//! randomness.
+//! Apart from the test hooks, this module holds only plain data and simple calculations: no
+//! sockets, files, clocks, threads or randomness.
 //!
 //! The types are stored on disk and sent to peers in postcard's encoding, so the order of fields
 //! and variants is part of the format. Add new ones at the end, and never reorder or reuse them.
 
+mod auth_error;
 mod backoff;
 mod bugs;
 mod bytes;
@@ -31,6 +32,7 @@ mod start;
 mod test_hooks;
 mod users;
 
+pub use auth_error::AuthError;
 pub use backoff::Backoff;
 pub use bugs::{Bug, Bugs};
 pub use bytes::Bytes;
@@ -54,6 +56,5 @@ pub use reserve::ReservePurpose;
 pub use start::{ProcessStart, StartHistory};
 pub use test_hooks::{crash_point, pause_point, scaled_timeout};
 pub use users::{
-    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User,
-    check_users_size,
+    AuthChange, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User, check_users_size,
 };

@@ -2,15 +2,16 @@
 //! Clients cannot read, watch, compare, write or save these keys.
 //!
 //! ```text
-//!                 /_solder/        /_solder0
-//!   ..............[  private       )..............
-//!   [ a range that covers them          )            is seen as two: [     )              [  )
+//!                        /_solder/   /_solder0
+//!   all keys     ........[  private  )........
+//!   requested       [                      )
+//!   visible         [    )           [     )
 //! ```
 //!
 //! All client requests are checked here. A range that covers only private keys is rejected. A
 //! larger range is trimmed or split to exclude them.
 
-use super::{Error, KeyRange, RangeEnd};
+use super::{Error, KeyRange};
 
 /// The prefix of all private keys.
 pub const PRIVATE_PREFIX: &[u8] = b"/_solder/";
@@ -36,27 +37,32 @@ impl KeyRange {
     /// The visible part of the range. Errors: `PrivateKeys` if there is none.
     pub fn visible(&self) -> Result<VisibleRange, Error> {
         if self.is_single() {
-            return if is_private(&self.key) {
-                Err(Error::PrivateKeys)
-            } else {
-                Ok(VisibleRange::All)
-            };
-        }
-        // `ends_after`: the range extends beyond the private keys. `ends_before`: it ends before
-        // the first of them.
-        let ends_after = !matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_END);
-        let ends_before = matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_PREFIX);
-        if self.is_empty() || ends_before || &self.key[..] >= PRIVATE_END {
+            if is_private(&self.key) {
+                return Err(Error::PrivateKeys);
+            }
             return Ok(VisibleRange::All);
         }
-        let before = || KeyRange::new(self.key.clone(), PRIVATE_PREFIX);
-        let after = || KeyRange::new(PRIVATE_END, self.range_end.clone());
+
+        // "Before" and "after" are relative to the private keys.
+        let ends_before = self.ends_by(PRIVATE_PREFIX);
+        let starts_after = &self.key[..] >= PRIVATE_END;
+        if self.is_empty() || ends_before || starts_after {
+            return Ok(VisibleRange::All);
+        }
+
         let starts_before = &self.key[..] < PRIVATE_PREFIX;
-        match (starts_before, ends_after) {
-            (true, true) => Ok(VisibleRange::Split(before(), after())),
-            (true, false) => Ok(VisibleRange::Trimmed(before())),
-            (false, true) => Ok(VisibleRange::Trimmed(after())),
-            (false, false) => Err(Error::PrivateKeys),
+        let ends_after = !self.ends_by(PRIVATE_END);
+        let part_before = || KeyRange::new(self.key.clone(), PRIVATE_PREFIX);
+        let part_after = || KeyRange::new(PRIVATE_END, self.range_end.clone());
+
+        if starts_before && ends_after {
+            Ok(VisibleRange::Split(part_before(), part_after()))
+        } else if starts_before {
+            Ok(VisibleRange::Trimmed(part_before()))
+        } else if ends_after {
+            Ok(VisibleRange::Trimmed(part_after()))
+        } else {
+            Err(Error::PrivateKeys)
         }
     }
 }
@@ -65,8 +71,17 @@ impl KeyRange {
 mod tests {
     use super::*;
 
+    fn visible_parts(range: &KeyRange) -> Vec<KeyRange> {
+        match range.visible() {
+            Ok(VisibleRange::All) => vec![range.clone()],
+            Ok(VisibleRange::Trimmed(part)) => vec![part],
+            Ok(VisibleRange::Split(first, second)) => vec![first, second],
+            Err(_) => Vec::new(),
+        }
+    }
+
     #[test]
-    fn the_visible_part_of_a_range() {
+    fn private_keys_are_cut_out_of_a_range() {
         let range = |key: &str, end: &str| KeyRange::new(key.as_bytes(), end.as_bytes());
         let parts = |a, b| Ok(VisibleRange::Split(a, b));
         let cases = [
@@ -93,8 +108,9 @@ mod tests {
                 parts(range("/_solder", "/_solder/"), range("/_solder0", "/_soldes")),
             ),
         ];
-        for (range, seen) in cases {
-            assert_eq!(range.visible(), seen, "{range:?}");
+
+        for (range, expected) in cases {
+            assert_eq!(range.visible(), expected, "{range:?}");
         }
     }
 
@@ -112,23 +128,17 @@ mod tests {
             "/_solder0\0",
             "a",
         ];
-        for (from, end) in
-            keys.iter().flat_map(|from| keys.iter().chain([&""]).map(move |end| (from, end)))
-        {
-            let range = KeyRange::new(from.as_bytes(), end.as_bytes());
-            let parts = match range.visible() {
-                Ok(VisibleRange::All) => vec![range.clone()],
-                Ok(VisibleRange::Trimmed(part)) => vec![part],
-                Ok(VisibleRange::Split(first, second)) => vec![first, second],
-                Err(_) => Vec::new(),
-            };
-            for key in keys.map(str::as_bytes) {
-                let times = parts.iter().filter(|part| part.contains(key)).count();
-                assert_eq!(
-                    times,
-                    usize::from(range.contains(key) && !is_private(key)),
-                    "{key:?} of {range:?}"
-                );
+
+        for start in keys {
+            for end in keys.into_iter().chain([""]) {
+                let range = KeyRange::new(start, end);
+                let parts = visible_parts(&range);
+
+                for key in keys.map(str::as_bytes) {
+                    let count = parts.iter().filter(|part| part.contains(key)).count();
+                    let expected = if range.contains(key) && !is_private(key) { 1 } else { 0 };
+                    assert_eq!(count, expected, "{key:?} of {range:?}");
+                }
             }
         }
     }

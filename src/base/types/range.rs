@@ -1,8 +1,10 @@
 //! Key ranges, with etcd's rules for `range_end`.
 
+use std::cmp;
+
 use serde::{Deserialize, Serialize};
 
-use super::Bytes;
+use super::{Bytes, limits};
 
 /// The keys of a request: `[key, end)`, in etcd's notation.
 ///
@@ -45,7 +47,8 @@ impl KeyRange {
     /// The first valid key after `key`, where the next page of a range starts. A key of the maximum
     /// length cannot be extended.
     pub fn key_after(key: &[u8]) -> Bytes {
-        if key.len() == super::limits::KEY_BYTES_MAX && key.iter().any(|byte| *byte != 0xff) {
+        let has_max_length = key.len() == limits::KEY_BYTES_MAX;
+        if has_max_length && key.iter().any(|&byte| byte != 0xff) {
             KeyRange::prefix(key).range_end
         } else {
             [key, b"\0"].concat().into()
@@ -54,17 +57,18 @@ impl KeyRange {
 
     /// All keys that start with `prefix`. An empty prefix means all keys.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
+        if prefix.is_empty() {
+            return KeyRange::all();
+        }
+
         // The end is the prefix with its last byte below 0xff incremented, and the rest cut off. If
         // all bytes are 0xff, the range is open-ended.
-        match prefix.iter().rposition(|&byte| byte != 0xff) {
-            None if prefix.is_empty() => KeyRange::all(),
-            None => KeyRange::new(prefix, b"\0"),
-            Some(last) => {
-                let mut end = prefix[..=last].to_vec();
-                end[last] += 1;
-                KeyRange::new(prefix, end)
-            }
-        }
+        let Some(last) = prefix.iter().rposition(|&byte| byte != 0xff) else {
+            return KeyRange::new(prefix, b"\0");
+        };
+        let mut end = prefix[..=last].to_vec();
+        end[last] += 1;
+        KeyRange::new(prefix, end)
     }
 
     pub fn end(&self) -> RangeEnd<'_> {
@@ -83,24 +87,32 @@ impl KeyRange {
 
     /// Returns whether no key can be in the range.
     pub fn is_empty(&self) -> bool {
-        matches!(self.end(), RangeEnd::Before(end) if end <= &self.key[..])
+        self.ends_by(&self.key)
+    }
+
+    /// Returns whether the range has an explicit end, and that end is not greater than `limit`.
+    pub(super) fn ends_by(&self, limit: &[u8]) -> bool {
+        matches!(self.end(), RangeEnd::Before(end) if end <= limit)
     }
 
     /// The intersection of two ranges, or `None` if it is empty.
     pub fn intersection(&self, other: &KeyRange) -> Option<KeyRange> {
-        for (one, all) in [(self, other), (other, self)] {
-            if one.is_single() {
-                return all.contains(&one.key).then(|| one.clone());
-            }
+        if self.is_single() {
+            return if other.contains(&self.key) { Some(self.clone()) } else { None };
         }
+        if other.is_single() {
+            return other.intersection(self);
+        }
+
+        let key = cmp::max(&self.key, &other.key);
         let range_end = match (self.end(), other.end()) {
             (RangeEnd::Open, _) => &other.range_end,
             (_, RangeEnd::Open) => &self.range_end,
-            _ => (&self.range_end).min(&other.range_end),
+            _ => cmp::min(&self.range_end, &other.range_end),
         };
-        let common =
-            KeyRange { key: (&self.key).max(&other.key).clone(), range_end: range_end.clone() };
-        Some(common).filter(|common| !common.is_empty())
+
+        let common = KeyRange::new(key.clone(), range_end.clone());
+        if common.is_empty() { None } else { Some(common) }
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -117,28 +129,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_both() {
-        let (keys, ends) = (["a", "b", "b\0", "c"], ["", "\0", "a", "b", "b\0", "c"]);
-        let ranges =
-            keys.iter().flat_map(|key| ends.iter().map(move |end| KeyRange::new(*key, *end)));
-        let ranges: Vec<KeyRange> = ranges.collect();
-        for (one, other) in
-            ranges.iter().flat_map(|one| ranges.iter().map(move |other| (one, other)))
-        {
-            let common = one.intersection(other);
-            for key in keys.map(str::as_bytes) {
-                let is_in_both = one.contains(key) && other.contains(key);
-                assert_eq!(
-                    common.as_ref().is_some_and(|common| common.contains(key)),
-                    is_in_both,
-                    "{one:?} {other:?}"
-                );
+    fn an_intersection_contains_the_keys_that_are_in_both_ranges() {
+        let keys = ["a", "b", "b\0", "c"];
+        let mut ranges = Vec::new();
+        for key in keys {
+            for end in ["", "\0", "a", "b", "b\0", "c"] {
+                ranges.push(KeyRange::new(key, end));
+            }
+        }
+
+        for first in &ranges {
+            for second in &ranges {
+                let common = first.intersection(second);
+
+                for key in keys.map(str::as_bytes) {
+                    let is_in_both = first.contains(key) && second.contains(key);
+                    let is_in_common = common.as_ref().is_some_and(|common| common.contains(key));
+                    assert_eq!(is_in_common, is_in_both, "{first:?} {second:?}");
+                }
             }
         }
     }
 
     #[test]
-    fn range_end_rules() {
+    fn the_range_end_follows_the_rules_of_etcd() {
         type Keys = &'static [&'static [u8]];
         let cases: [(KeyRange, Keys, Keys); 6] = [
             (KeyRange::single(b"b"), &[b"b"], &[b"a", b"b\0", b"c", b""]),
@@ -148,6 +162,7 @@ mod tests {
             (KeyRange::new(b"\0", b"\0\0"), &[b"\0"], &[b"\0\0", b"a"]),
             (KeyRange::all(), &[b"\0", b"a", b"\xff"], &[b""]),
         ];
+
         for (range, inside, outside) in cases {
             assert!(inside.iter().all(|key| range.contains(key)), "{range:?}");
             assert!(!outside.iter().any(|key| range.contains(key)), "{range:?}");
@@ -155,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes() {
+    fn a_prefix_range_ends_after_the_last_key_with_the_prefix() {
         assert_eq!(KeyRange::prefix(b"ab"), KeyRange::new(b"ab", b"ac"));
         assert_eq!(KeyRange::prefix(b"a\xff"), KeyRange::new(b"a\xff", b"b"));
         assert_eq!(KeyRange::prefix(b"\xff\xff"), KeyRange::new(b"\xff\xff", b"\0"));

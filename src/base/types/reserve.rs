@@ -1,4 +1,7 @@
 //! The small writes that a board may still make when the store is full.
+//!
+//! Commands to devices, and the status reports of their boards, are keys in the store. A *reserve*
+//! is space beyond the store's quota, so that a user can still switch an output off.
 
 /// The reason for a write beyond the store's quota. Each purpose has its own reserve on each board,
 /// so that frequent writes of one kind cannot use up the space for another.

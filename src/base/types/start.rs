@@ -22,7 +22,10 @@ impl ProcessStart {
 
 /// The latest starts of a member, according to its own storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StartHistory(VecDeque<ProcessStart>);
+pub struct StartHistory {
+    /// Oldest first.
+    starts: VecDeque<ProcessStart>,
+}
 
 impl StartHistory {
     /// The number of starts to keep. An SD card image that is more starts behind than this is
@@ -35,49 +38,52 @@ impl StartHistory {
 
     /// Builds the list from starts in ascending order of their numbers.
     pub fn new(starts: impl IntoIterator<Item = ProcessStart>) -> StartHistory {
-        let mut list = StartHistory::default();
-        starts.into_iter().for_each(|start| list.push(start));
-        list
+        let mut history = StartHistory::default();
+        for start in starts {
+            history.push(start);
+        }
+        history
     }
 
     pub fn iter(&self) -> impl Iterator<Item = ProcessStart> {
-        self.0.iter().copied()
+        self.starts.iter().copied()
     }
 
     /// The current start.
     pub fn last(&self) -> ProcessStart {
-        self.0.back().copied().unwrap_or_default()
+        self.starts.back().copied().unwrap_or_default()
     }
 
     /// Adds the next start, with this mark.
     pub fn record_start(&mut self, mark: u64) {
-        self.push(ProcessStart { number: self.last().number.saturating_add(1), mark });
+        let number = self.last().number.saturating_add(1);
+        self.push(ProcessStart { number, mark });
     }
 
     /// Resets the list once rolled-back storage has recovered all its data. The current start gets
     /// a number above any that other members remember, so the lost starts no longer count as
     /// missing.
     pub fn reset(&mut self) {
-        if let Some(last) = self.0.pop_back() {
+        if let Some(last) = self.starts.pop_back() {
             let number = last.number.saturating_add(StartHistory::LOST_MAX);
-            self.0 = VecDeque::from([ProcessStart { number, ..last }]);
+            self.starts = VecDeque::from([ProcessStart { number, ..last }]);
         }
     }
 
     fn push(&mut self, start: ProcessStart) {
-        if self.0.len() == StartHistory::CAPACITY {
-            self.0.pop_front();
+        if self.starts.len() == StartHistory::CAPACITY {
+            self.starts.pop_front();
         }
-        self.0.push_back(start);
+        self.starts.push_back(start);
     }
 
     /// Returns whether `start` is missing from this list. A start that is older than the whole list
     /// does not count.
     pub fn is_missing(&self, start: ProcessStart) -> bool {
-        let is_kept = |oldest: &ProcessStart| start.number >= oldest.number;
-        start != ProcessStart::NONE
-            && self.0.front().is_some_and(is_kept)
-            && !self.0.contains(&start)
+        let Some(oldest) = self.starts.front() else { return false };
+
+        let should_be_listed = start != ProcessStart::NONE && start.number >= oldest.number;
+        should_be_listed && !self.starts.contains(&start)
     }
 }
 
@@ -85,31 +91,56 @@ impl StartHistory {
 mod tests {
     use super::*;
 
+    fn start(number: u64, mark: u64) -> ProcessStart {
+        ProcessStart { number, mark }
+    }
+
+    /// A history in which the mark of each start is ten times its number.
+    fn history_after(starts: u64) -> StartHistory {
+        let mut history = StartHistory::default();
+        for number in 1..=starts {
+            history.record_start(number * 10);
+        }
+        history
+    }
+
+    #[test]
+    fn nothing_is_missing_from_an_empty_history() {
+        assert!(!StartHistory::default().is_missing(start(1, 10)));
+    }
+
     #[test]
     fn missing_starts_are_detected() {
-        let mut starts = StartHistory::default();
-        assert!(!starts.is_missing(ProcessStart { number: 1, mark: 10 }), "it counts none");
-        (1..=3).for_each(|mark| starts.record_start(mark * 10));
-        let start = |number, mark| ProcessStart { number, mark };
-        assert_eq!(starts.last(), start(3, 30));
-        assert!(!starts.is_missing(start(2, 20)) && !starts.is_missing(ProcessStart::default()));
-        assert!(starts.is_missing(start(4, 40)), "later than the copy");
-        assert!(starts.is_missing(start(3, 31)), "another start than the one after the copy");
-        (4..=70).for_each(|mark| starts.record_start(mark * 10));
-        assert_eq!(starts.iter().count(), StartHistory::CAPACITY);
-        assert!(!starts.is_missing(start(6, 60)), "forgotten");
-        assert!(starts.is_missing(start(7, 71)));
-        starts.reset();
-        assert!(
-            !starts.is_missing(start(7, 71)) && !starts.is_missing(start(90, 9)),
-            "all of that is back"
-        );
-        let anew = starts.last();
-        assert_eq!(anew.mark, 700);
-        starts.record_start(710);
-        assert!(
-            !starts.is_missing(anew)
-                && starts.is_missing(ProcessStart { mark: 711, ..starts.last() })
-        );
+        let history = history_after(3);
+
+        assert_eq!(history.last(), start(3, 30));
+        assert!(!history.is_missing(start(2, 20)));
+        assert!(!history.is_missing(ProcessStart::default()));
+        assert!(history.is_missing(start(4, 40)), "a later start");
+        assert!(history.is_missing(start(3, 31)), "the same number with a different mark");
+    }
+
+    #[test]
+    fn starts_older_than_the_history_are_not_missing() {
+        let history = history_after(70);
+
+        assert_eq!(history.iter().count(), StartHistory::CAPACITY);
+        assert!(!history.is_missing(start(6, 60)));
+        assert!(history.is_missing(start(7, 71)));
+    }
+
+    #[test]
+    fn only_later_starts_can_be_missing_after_a_reset() {
+        let mut history = history_after(70);
+
+        history.reset();
+        let renumbered = history.last();
+        assert_eq!(renumbered.mark, 700);
+        assert!(!history.is_missing(start(7, 71)));
+        assert!(!history.is_missing(start(90, 9)));
+
+        history.record_start(710);
+        assert!(!history.is_missing(renumbered));
+        assert!(history.is_missing(start(history.last().number, 711)));
     }
 }

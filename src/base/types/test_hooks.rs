@@ -1,13 +1,23 @@
 //! Test hooks that crash the process as a power failure would, pause it, or shorten its timeouts.
 
+use std::path::Path;
 use std::time::Duration;
+use std::{env, fs, process, thread};
+
+/// How often a paused process checks whether it may continue.
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Reads an environment variable that only has an effect with the `testing` feature.
+fn test_variable(name: &str) -> Option<String> {
+    if cfg!(feature = "testing") { env::var(name).ok() } else { None }
+}
 
 /// Marks a crash point between two steps. With the `testing` feature, the process aborts here if
 /// the environment variable `SOLDER_TEST_DIE_AT` equals `name`. Otherwise this does nothing.
 pub fn crash_point(name: &str) {
-    if cfg!(feature = "testing") && std::env::var("SOLDER_TEST_DIE_AT").is_ok_and(|at| at == name) {
+    if test_variable("SOLDER_TEST_DIE_AT").as_deref() == Some(name) {
         // Exit immediately, like kill -9, without writing or closing anything.
-        std::process::abort();
+        process::abort();
     }
 }
 
@@ -15,27 +25,28 @@ pub fn crash_point(name: &str) {
 /// `SOLDER_TEST_HOLD_AT` is `NAME=FILE` and that file exists. It first creates `FILE.reached` to
 /// notify the test.
 pub fn pause_point(name: &str) {
-    if cfg!(feature = "testing")
-        && let Ok(at) = std::env::var("SOLDER_TEST_HOLD_AT")
-        && let Some((held, file)) = at.split_once('=')
-        && held == name
-    {
-        if std::path::Path::new(file).exists() {
-            std::fs::write(format!("{file}.reached"), "")
-                .expect("a test that holds a process gives it a directory");
-        }
-        while std::path::Path::new(file).exists() {
-            std::thread::sleep(std::time::Duration::from_millis(5));
-        }
+    let Some(setting) = test_variable("SOLDER_TEST_HOLD_AT") else { return };
+    let Some((point, file)) = setting.split_once('=') else { return };
+    if point != name {
+        return;
+    }
+
+    let path = Path::new(file);
+    if path.exists() {
+        fs::write(format!("{file}.reached"), "")
+            .expect("a test that holds a process gives it a directory");
+    }
+
+    while path.exists() {
+        thread::sleep(PAUSE_POLL_INTERVAL);
     }
 }
 
 /// Returns a long timeout unchanged. With the `testing` feature, divides it by
 /// `SOLDER_TEST_SPEEDUP` if that is set.
 pub fn scaled_timeout(wait: Duration) -> Duration {
-    #[cfg(feature = "testing")]
-    if let Some(factor) =
-        std::env::var("SOLDER_TEST_SPEEDUP").ok().and_then(|text| text.parse().ok())
+    if let Some(speedup) = test_variable("SOLDER_TEST_SPEEDUP")
+        && let Ok(factor) = speedup.parse()
     {
         return wait.checked_div(factor).unwrap_or(wait);
     }

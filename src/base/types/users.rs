@@ -6,8 +6,10 @@
 //!
 //! ```text
 //! | 0       | 1 ..                                                |
-//! | version | postcard(is_enabled, revision, since, users, roles) |     version = 1; no row: `AuthState::default()`
+//! | version | postcard(is_enabled, revision, since, users, roles) |     version = 1
 //! ```
+//!
+//! A missing row means `AuthState::default()`.
 //!
 //! The rules and the order of checks are etcd's (server/auth/store.go). Every change increments the
 //! auth revision, except for enabling authentication.
@@ -20,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
+use super::{AuthError, Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
 
 /// The id of the row in the `members` table. No member has this id.
 pub const USERS_ROW: NodeId = NodeId(u64::MAX);
@@ -108,80 +110,6 @@ pub enum AuthChange {
     },
 }
 
-/// Why authentication, authorization or a user management request failed. The messages are etcd's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AuthError {
-    #[error("etcdserver: root user does not exist")]
-    RootUserMissing,
-    #[error("etcdserver: root user does not have root role")]
-    RootRoleMissing,
-    #[error("etcdserver: user name is empty")]
-    UserNameEmpty,
-    #[error("etcdserver: user name already exists")]
-    UserExists,
-    #[error("etcdserver: user name not found")]
-    UserNotFound,
-    #[error("etcdserver: role name is empty")]
-    RoleNameEmpty,
-    #[error("etcdserver: role name already exists")]
-    RoleExists,
-    #[error("etcdserver: role name not found")]
-    RoleNotFound,
-    #[error("etcdserver: role is not granted to the user")]
-    RoleNotGranted,
-    #[error("etcdserver: permission not given")]
-    PermissionNotGiven,
-    #[error("etcdserver: permission is not granted to the role")]
-    PermissionNotGranted,
-    /// The change would lock out root, or grants a range without keys.
-    #[error("etcdserver: invalid auth management")]
-    InvalidChange,
-    #[error("etcdserver: authentication is not enabled")]
-    NotEnabled,
-    #[error("etcdserver: authentication failed, invalid user ID or password")]
-    WrongPassword,
-    /// The user was added without a password.
-    #[error("auth: authentication failed, password was given for no password user")]
-    NoPassword,
-    #[error("etcdserver: invalid auth token")]
-    InvalidToken,
-    #[error("etcdserver: permission denied")]
-    Denied,
-    /// Users or roles have changed since the request was authorized.
-    #[error("etcdserver: revision of auth store is old")]
-    OldRevision,
-    /// The users and roles would exceed `limits::USERS_BYTES_MAX`. etcd has no such error.
-    #[error(
-        "etcdserver: too many users and roles: their names, roles and ranges may have 256 KiB in all"
-    )]
-    TooManyUsers,
-}
-
-impl AuthError {
-    /// Every variant, so that a client can recognize their messages.
-    pub const ALL: [AuthError; 19] = [
-        AuthError::RootUserMissing,
-        AuthError::RootRoleMissing,
-        AuthError::UserNameEmpty,
-        AuthError::UserExists,
-        AuthError::UserNotFound,
-        AuthError::RoleNameEmpty,
-        AuthError::RoleExists,
-        AuthError::RoleNotFound,
-        AuthError::RoleNotGranted,
-        AuthError::PermissionNotGiven,
-        AuthError::PermissionNotGranted,
-        AuthError::InvalidChange,
-        AuthError::NotEnabled,
-        AuthError::WrongPassword,
-        AuthError::NoPassword,
-        AuthError::InvalidToken,
-        AuthError::Denied,
-        AuthError::OldRevision,
-        AuthError::TooManyUsers,
-    ];
-}
-
 impl Default for AuthState {
     fn default() -> AuthState {
         AuthState {
@@ -200,13 +128,15 @@ impl AuthState {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<AuthState, DecodeError> {
-        codec::decode(codec::split_version(bytes, VERSION)?.1)
+        let (_, fields) = codec::split_version(bytes, VERSION)?;
+        codec::decode(fields)
     }
 
     /// Whether authentication is enabled, and the auth revision, without decoding the rest.
     pub fn decode_header(bytes: &[u8]) -> Result<(bool, u64), DecodeError> {
         let (_, fields) = codec::split_version(bytes, VERSION)?;
-        Ok(postcard::take_from_bytes(fields).map_err(DecodeError::Malformed)?.0)
+        let (header, _) = postcard::take_from_bytes(fields).map_err(DecodeError::Malformed)?;
+        Ok(header)
     }
 
     /// If authentication is enabled, rejects a write that was authorized at an older auth revision.
@@ -215,33 +145,28 @@ impl AuthState {
         (is_enabled, revision): (bool, u64),
         authorized_at: u64,
     ) -> Result<(), AuthError> {
-        match authorized_at {
-            _ if !is_enabled => Ok(()),
-            0 => Err(AuthError::UserNameEmpty),
-            at if at < revision => Err(AuthError::OldRevision),
-            _ => Ok(()),
+        if !is_enabled {
+            return Ok(());
         }
+
+        if authorized_at == 0 {
+            return Err(AuthError::UserNameEmpty);
+        }
+        if authorized_at < revision {
+            return Err(AuthError::OldRevision);
+        }
+        Ok(())
     }
 
     /// Applies a change, and returns whether it had any effect.
     pub fn apply(&mut self, change: &AuthChange) -> Result<bool, AuthError> {
         let has_changed = match change {
+            // As in etcd, this change does not increment the revision.
             AuthChange::Enable => return self.enable(),
-            AuthChange::Disable => {
-                let was_enabled = std::mem::take(&mut self.is_enabled);
-                if was_enabled {
-                    self.since = self.revision + 1;
-                }
-                was_enabled
-            }
+            AuthChange::Disable => self.disable(),
             AuthChange::AddUser { name, password } => self.add_user(name, password.clone())?,
             AuthChange::DeleteUser { name } => self.delete_user(name)?,
-            AuthChange::SetPassword { name, password } => {
-                let since = self.revision + 1;
-                let user = self.users.get_mut(name).ok_or(AuthError::UserNotFound)?;
-                (user.password, user.since) = (Some(password.clone()), since);
-                true
-            }
+            AuthChange::SetPassword { name, password } => self.set_password(name, password)?,
             AuthChange::GrantRole { user, role } => self.grant_role(user, role)?,
             AuthChange::RevokeRole { user, role } => self.revoke_role(user, role)?,
             AuthChange::AddRole { name } => self.add_role(name)?,
@@ -251,7 +176,10 @@ impl AuthState {
             }
             AuthChange::RevokePermission { role, range } => self.revoke_permission(role, range)?,
         };
-        self.revision += u64::from(has_changed);
+
+        if has_changed {
+            self.revision += 1;
+        }
         Ok(has_changed)
     }
 
@@ -259,12 +187,24 @@ impl AuthState {
         if self.is_enabled {
             return Ok(false);
         }
+
         let root = self.users.get(ROOT).ok_or(AuthError::RootUserMissing)?;
         if !root.roles.contains(ROOT) {
             return Err(AuthError::RootRoleMissing);
         }
+
         self.is_enabled = true;
         Ok(true)
+    }
+
+    fn disable(&mut self) -> bool {
+        if !self.is_enabled {
+            return false;
+        }
+
+        self.is_enabled = false;
+        self.since = self.revision + 1;
+        true
     }
 
     fn add_user(&mut self, name: &str, password: Option<PasswordHash>) -> Result<bool, AuthError> {
@@ -274,6 +214,7 @@ impl AuthState {
         if self.users.contains_key(name) {
             return Err(AuthError::UserExists);
         }
+
         let user = User { password, roles: BTreeSet::new(), since: self.revision + 1 };
         self.users.insert(name.to_owned(), user);
         Ok(true)
@@ -283,7 +224,15 @@ impl AuthState {
         if self.is_enabled && name == ROOT {
             return Err(AuthError::InvalidChange);
         }
+
         self.users.remove(name).ok_or(AuthError::UserNotFound)?;
+        Ok(true)
+    }
+
+    fn set_password(&mut self, name: &str, password: &PasswordHash) -> Result<bool, AuthError> {
+        let user = self.users.get_mut(name).ok_or(AuthError::UserNotFound)?;
+        user.password = Some(password.clone());
+        user.since = self.revision + 1;
         Ok(true)
     }
 
@@ -293,6 +242,7 @@ impl AuthState {
         if role != ROOT && !self.roles.contains_key(role) {
             return Err(AuthError::RoleNotFound);
         }
+
         Ok(user.roles.insert(role.to_owned()))
     }
 
@@ -300,8 +250,13 @@ impl AuthState {
         if self.is_enabled && user == ROOT && role == ROOT {
             return Err(AuthError::InvalidChange);
         }
+
         let user = self.users.get_mut(user).ok_or(AuthError::UserNotFound)?;
-        if user.roles.remove(role) { Ok(true) } else { Err(AuthError::RoleNotGranted) }
+        let was_granted = user.roles.remove(role);
+        if !was_granted {
+            return Err(AuthError::RoleNotGranted);
+        }
+        Ok(true)
     }
 
     fn add_role(&mut self, name: &str) -> Result<bool, AuthError> {
@@ -311,6 +266,7 @@ impl AuthState {
         if self.roles.contains_key(name) {
             return Err(AuthError::RoleExists);
         }
+
         self.roles.insert(name.to_owned(), Vec::new());
         Ok(true)
     }
@@ -319,6 +275,7 @@ impl AuthState {
         if self.is_enabled && name == ROOT {
             return Err(AuthError::InvalidChange);
         }
+
         self.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
         for user in self.users.values_mut() {
             user.roles.remove(name);
@@ -330,6 +287,7 @@ impl AuthState {
         if permission.range.key.is_empty() || permission.range.is_empty() {
             return Err(AuthError::InvalidChange);
         }
+
         let permissions = self.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
         match permissions.binary_search_by(|granted| granted.range.cmp(&permission.range)) {
             Ok(index) => permissions[index] = permission.clone(),
@@ -340,8 +298,11 @@ impl AuthState {
 
     fn revoke_permission(&mut self, role: &str, range: &KeyRange) -> Result<bool, AuthError> {
         let permissions = self.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
-        let index = permissions.iter().position(|granted| granted.range == *range);
-        permissions.remove(index.ok_or(AuthError::PermissionNotGranted)?);
+        let Some(index) = permissions.iter().position(|granted| granted.range == *range) else {
+            return Err(AuthError::PermissionNotGranted);
+        };
+
+        permissions.remove(index);
         Ok(true)
     }
 
@@ -360,10 +321,13 @@ impl AuthState {
 
     /// Returns whether the user may read at least one key of the range.
     pub fn can_read_any(&self, user: &str, range: &KeyRange) -> bool {
-        let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
-        let mut readable =
-            roles.filter_map(|role| self.roles.get(role)).flatten().filter(|grant| grant.reads);
-        self.is_root(user) || readable.any(|grant| grant.range.intersection(range).is_some())
+        let Some(user) = self.users.get(user) else { return false };
+        if user.roles.contains(ROOT) {
+            return true;
+        }
+
+        self.permissions_of(user)
+            .any(|permission| permission.reads && permission.range.intersection(range).is_some())
     }
 
     /// Returns whether the user may read (or, with `writes`, write) every key of the range. Several
@@ -373,12 +337,20 @@ impl AuthState {
         if user.roles.contains(ROOT) {
             return true;
         }
-        let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-        let permissions =
-            roles.flatten().filter(|grant| if writes { grant.writes } else { grant.reads });
-        let mut ranges: Vec<&KeyRange> = permissions.map(|grant| &grant.range).collect();
+
+        let mut ranges: Vec<&KeyRange> = self
+            .permissions_of(user)
+            .filter(|permission| if writes { permission.writes } else { permission.reads })
+            .map(|permission| &permission.range)
+            .collect();
         ranges.sort();
+
         is_covered(range, &ranges)
+    }
+
+    /// The permissions of all the user's roles.
+    fn permissions_of(&self, user: &User) -> impl Iterator<Item = &Permission> {
+        user.roles.iter().filter_map(|role| self.roles.get(role)).flatten()
     }
 }
 
@@ -388,12 +360,14 @@ fn is_covered(wanted: &KeyRange, ranges: &[&KeyRange]) -> bool {
     if wanted.is_single() || wanted.is_empty() {
         return ranges.iter().any(|range| range.contains(&wanted.key));
     }
+
     // Everything from `wanted.key` up to here is covered.
     let mut covered_to = wanted.key.to_vec();
     for range in ranges {
         if range.key[..] > covered_to[..] {
             return false;
         }
+
         match range.end() {
             RangeEnd::Open => return true,
             RangeEnd::Before(end) if end > &covered_to[..] => covered_to = end.to_vec(),
@@ -401,16 +375,21 @@ fn is_covered(wanted: &KeyRange, ranges: &[&KeyRange]) -> bool {
             RangeEnd::Single if range.key[..] == covered_to[..] => covered_to.push(0),
             _ => {}
         }
-        if matches!(wanted.end(), RangeEnd::Before(end) if end <= &covered_to[..]) {
+
+        if wanted.ends_by(&covered_to) {
             return true;
         }
     }
+
     false
 }
 
 /// Checks that the encoded users and roles are small enough to fit into every message and snapshot.
 pub fn check_users_size(encoded: &Bytes) -> Result<(), AuthError> {
-    if encoded.len() > limits::USERS_BYTES_MAX { Err(AuthError::TooManyUsers) } else { Ok(()) }
+    if encoded.len() > limits::USERS_BYTES_MAX {
+        return Err(AuthError::TooManyUsers);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -445,13 +424,14 @@ mod tests {
     }
 
     #[test]
-    fn a_state_as_it_is_stored() {
+    fn encodes_the_state_in_the_documented_format() {
         let state = state(&[
             user("a"),
             AuthChange::AddRole { name: "r".into() },
             permission("k", "", true, false),
         ]);
         let bytes = state.encode();
+
         assert_eq!(
             bytes[..],
             *b"\x01\x00\x04\x00\x01\x01a\x00\x00\x02\x01\x01r\x01\x01k\x00\x01\x00"
@@ -469,17 +449,22 @@ mod tests {
         assert_eq!(state.apply(&AuthChange::Enable), Err(AuthError::RootRoleMissing));
         assert_eq!(state.apply(&grant("root", "root")), Ok(true));
         assert_eq!(state.apply(&grant("root", "root")), Ok(false));
-        assert_eq!((state.apply(&AuthChange::Enable), state.revision), (Ok(true), 3));
-        let (user, role) = ("root".to_owned(), "root".to_owned());
+        assert_eq!(state.apply(&AuthChange::Enable), Ok(true));
+        assert_eq!(state.revision, 3);
+
         for change in [
-            AuthChange::DeleteUser { name: user.clone() },
-            AuthChange::DeleteRole { name: role.clone() },
-            AuthChange::RevokeRole { user, role },
+            AuthChange::DeleteUser { name: "root".into() },
+            AuthChange::DeleteRole { name: "root".into() },
+            AuthChange::RevokeRole { user: "root".into(), role: "root".into() },
         ] {
             assert_eq!(state.apply(&change), Err(AuthError::InvalidChange), "{change:?}");
         }
-        assert!(state.is_login_valid("root", 3) && !state.is_login_valid("root", 1));
-        assert_eq!((state.apply(&AuthChange::Disable), state.revision), (Ok(true), 4));
+
+        assert!(state.is_login_valid("root", 3));
+        assert!(!state.is_login_valid("root", 1));
+
+        assert_eq!(state.apply(&AuthChange::Disable), Ok(true));
+        assert_eq!(state.revision, 4);
         assert_eq!(state.apply(&AuthChange::Enable), Ok(true));
         assert!(!state.is_login_valid("root", 3), "it was before authentication was disabled");
     }
@@ -495,6 +480,7 @@ mod tests {
             permission("c\0", "e", true, false),
             permission("x", "\0", false, true),
         ]);
+
         for (key, end, reads, writes) in [
             ("a", "", true, true),
             ("a", "c", true, true),
@@ -510,30 +496,35 @@ mod tests {
             ("b", "a", true, true),
             ("\0", "\0", false, false),
         ] {
-            let permits = |is_write| state.permits("u", &range(key, end), is_write);
-            assert_eq!((permits(false), permits(true)), (reads, writes), "{key:?} {end:?}");
+            let range = range(key, end);
+            assert_eq!(state.permits("u", &range, false), reads, "reading {range:?}");
+            assert_eq!(state.permits("u", &range, true), writes, "writing {range:?}");
         }
+
         assert!(!state.permits("nobody", &range("a", ""), false));
     }
 
     /// Compares `is_covered` with a key-by-key check, for all ranges over a few keys.
     #[test]
-    fn what_is_covered_is_permitted_key_by_key() {
+    fn every_key_of_a_covered_range_is_granted() {
         let keys = ["a", "a\0", "b", "b\0", "c"];
-        let ends = ["", "\0", "a\0", "b", "b\0", "c"];
-        let ranges: Vec<KeyRange> =
-            keys.iter().flat_map(|key| ends.iter().map(move |end| range(key, end))).collect();
-        let held = |range: &KeyRange| keys.map(|key| range.contains(key.as_bytes()));
-        for (first, second) in
-            ranges.iter().flat_map(|first| ranges.iter().map(move |second| (first, second)))
-        {
-            let mut both = [first, second];
-            both.sort();
-            for wanted in ranges.iter().filter(|wanted| !wanted.is_empty()) {
-                let (a, b, needed) = (held(first), held(second), held(wanted));
-                let each = (0..keys.len()).all(|at| !needed[at] || a[at] || b[at]);
-                if is_covered(wanted, &both) {
-                    assert!(each, "{wanted:?} by {both:?}");
+        let mut ranges = Vec::new();
+        for key in keys {
+            for end in ["", "\0", "a\0", "b", "b\0", "c"] {
+                ranges.push(range(key, end));
+            }
+        }
+
+        for first in &ranges {
+            for second in &ranges {
+                let mut granted = [first, second];
+                granted.sort();
+
+                for wanted in ranges.iter().filter(|wanted| is_covered(wanted, &granted)) {
+                    for key in keys.map(str::as_bytes) {
+                        let is_granted = first.contains(key) || second.contains(key);
+                        assert!(is_granted || !wanted.contains(key), "{wanted:?} by {granted:?}");
+                    }
                 }
             }
         }
