@@ -1,8 +1,31 @@
-//! Packs the files of the web UI.
+//! Compresses the web UI's files in `web`, so that `api/web_ui/files.rs` can embed them.
 
-#[path = "api/page/pack.rs"]
-mod page;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::{env, io};
 
-fn main() -> std::io::Result<()> {
-    page::pack()
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+const WEB_DIR: &str = "web";
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed={WEB_DIR}");
+    let out_dir = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
+
+    for entry in fs::read_dir(WEB_DIR)? {
+        let entry = entry?;
+        let mut name = entry.file_name();
+        name.push(".gz");
+        compress(&entry.path(), &out_dir.join(name))?;
+    }
+    Ok(())
+}
+
+/// The gzip header has no timestamp, so an unchanged file keeps its ETag from build to build.
+fn compress(source: &Path, target: &Path) -> io::Result<()> {
+    let mut encoder = GzEncoder::new(File::create(target)?, Compression::best());
+    io::copy(&mut File::open(source)?, &mut encoder)?;
+    encoder.finish()?;
+    Ok(())
 }

@@ -71,9 +71,7 @@ async fn serve_until_revoked(
     if endpoint.handles::<StatusRequest>()
         && let Caller::User(_) = caller
         && let Err(error) = api
-            .authorize_with(caller, &|| {
-                Needs::of(Need::Authenticated).for_users(UserRule::RootRole)
-            })
+            .authorize_with(caller, || Needs::of(Need::Authenticated).for_users(UserRule::RootRole))
             .await
     {
         return grpc.finish(Err(&error));

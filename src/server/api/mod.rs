@@ -9,7 +9,7 @@
 //!                        +-- devices      /devices, and the device parts of the other endpoints
 //!                        +-- discovery    /new, /<token>/...
 //!                        +-- monitoring   version, health, metrics
-//!                        +-- page         the web UI at /
+//!                        +-- web_ui       the web UI at /
 //!                        +-- overview     the health of boards, devices and services
 //!
 //!   http --Stream--> grpc --> auth, calls: the same RPCs for gRPC clients
@@ -47,14 +47,14 @@ mod monitoring;
 #[allow(dead_code)]
 mod no_devices;
 #[allow(dead_code)]
-mod no_page;
+mod no_web_ui;
 mod overview;
-#[cfg(feature = "page")]
-mod page;
 mod peers;
 mod rest;
 mod routes;
 mod trace;
+#[cfg(feature = "page")]
+mod web_ui;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -81,7 +81,7 @@ pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSam
 #[cfg(not(feature = "gpio"))]
 use self::no_devices as devices;
 #[cfg(not(feature = "page"))]
-use self::no_page as page;
+use self::no_web_ui as web_ui;
 pub use self::overview::{send_alerts, summarize};
 use self::routes::Route;
 pub use self::routes::paths;
@@ -171,7 +171,7 @@ pub struct ApiState {
     devices: Option<devices::View>,
     overview: overview::OverviewState,
     #[cfg(feature = "page")]
-    page: page::WebUiState,
+    web_ui: web_ui::WebUiState,
     wear: monitoring::WearMeter,
 }
 
@@ -231,7 +231,7 @@ impl Api {
                 Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await
             }
             Route::WebUi(path) | Route::PublicWebUi(path) => {
-                Box::pin(page::handle(self, caller, &path, exchange)).await
+                Box::pin(web_ui::handle(self, caller, &path, exchange)).await
             }
             Route::Metrics => Box::pin(monitoring::metrics::handle(self, caller, exchange)).await,
             Route::Redirect(to) => text::redirect(exchange, to).await,
@@ -305,7 +305,7 @@ impl Api {
             devices: None,
             overview: overview::OverviewState::default(),
             #[cfg(feature = "page")]
-            page: page::WebUiState::new(),
+            web_ui: web_ui::WebUiState::new(),
         };
         Api {
             member: member.for_client(),
@@ -330,7 +330,7 @@ impl Api {
     fn route(&self, exchange: &Exchange<'_>) -> Route {
         match routes::find(exchange.path()) {
             Route::NotFound
-                if page::is_requested(exchange) && !self.options.discovery.standalone =>
+                if web_ui::is_requested(exchange) && !self.options.discovery.standalone =>
             {
                 Route::PublicWebUi("/".to_owned())
             }

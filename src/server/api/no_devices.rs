@@ -21,7 +21,7 @@ pub(super) async fn handle(
     text::not_found(exchange).await
 }
 
-pub(super) async fn handle_page_post(
+pub(super) async fn handle_web_ui_post(
     _: &Api,
     _: &Caller,
     _: &str,

@@ -17,9 +17,10 @@ use serde_json::Value;
 use solder_base::input::Url;
 use solder_base::signal::{Job, join_all};
 use solder_base::tls::Trust;
-use solder_base::types::NodeId;
-use solder_client::client::{Endpoint, PlainRequest, Security, ask_plain};
-use solder_node::member::{AccessUrl, Member, MemberInfo};
+use solder_base::types::{Error, NodeId};
+use solder_client::client::{Endpoint, PlainError, PlainRequest, Security, send_plain};
+use solder_node::access::AccessUrl;
+use solder_node::member::{Member, MemberInfo};
 
 /// The poll interval. It grows with the number of boards, because a TLS handshake takes a small
 /// board milliseconds.
@@ -35,11 +36,55 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const URLS_MAX: usize = 3;
 
 /// Why a board's status is not available.
-#[derive(Clone, Debug)]
-pub(super) struct PollError {
-    pub(super) reason: String,
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum PollError {
+    #[error("status not received yet")]
+    NotPolled,
+    #[error("the board advertises no client URL")]
+    NoClientUrl,
+    /// The board's client URLs work only on the board itself.
+    #[error(
+        "disk usage and version are shown only on that board. Run `solder access new NAME` to let \
+         boards share them"
+    )]
+    LocalOnly,
     /// The board should have responded, but the request timed out.
-    pub(super) is_timeout: bool,
+    #[error(transparent)]
+    Timeout(Rc<PlainError>),
+    #[error(transparent)]
+    Unreachable(Rc<PlainError>),
+    #[error(
+        "{url} did not report its disk usage and version. It may run an older version of Solder"
+    )]
+    Unsupported { url: String },
+}
+
+/// Why a request to another board has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BoardRequestError {
+    #[error(transparent)]
+    MemberList(#[from] Error),
+    #[error("this cluster has no board named {board}")]
+    UnknownBoard { board: String },
+    #[error("{board} advertises no client URL")]
+    NoClientUrl { board: String },
+    #[error(transparent)]
+    Unreachable(#[from] PlainError),
+    #[error("{board} runs an older version of Solder, which does not support this request")]
+    Unsupported { board: String },
+    #[error("{board} sent an invalid response: {source}")]
+    InvalidResponse { board: String, source: serde_json::Error },
+    /// The other board has responded with this error message.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// A successful response from another board.
+pub(crate) struct BoardResponse {
+    pub(crate) board: String,
+    /// The address at which the board has responded.
+    pub(crate) endpoint: Endpoint,
+    pub(crate) json: Value,
 }
 
 type PollResult = Result<Value, PollError>;
@@ -59,11 +104,7 @@ pub(super) struct BoardPoller {
 
 impl BoardPoller {
     pub(super) fn status(&self, id: NodeId) -> PollResult {
-        self.results
-            .borrow()
-            .get(&id)
-            .cloned()
-            .unwrap_or_else(|| unavailable("status not received yet"))
+        self.results.borrow().get(&id).cloned().unwrap_or(Err(PollError::NotPolled))
     }
 
     /// Returns a job that polls the boards, if a poll is due and no other client is running one.
@@ -100,8 +141,6 @@ impl BoardPoller {
     /// Stores the results of a poll. A small board may just be busy, so only a second timeout in a
     /// row is reported.
     fn store(&self, mut results: PollResults) {
-        let is_timeout =
-            |response: &PollResult| response.as_ref().is_err_and(|unknown| unknown.is_timeout);
         let timed_out =
             results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).collect();
         let before = self.timed_out.replace(timed_out);
@@ -113,8 +152,8 @@ impl BoardPoller {
     }
 }
 
-fn unavailable(reason: impl Into<String>) -> PollResult {
-    Err(PollError { reason: reason.into(), is_timeout: false })
+fn is_timeout(result: &PollResult) -> bool {
+    matches!(result, Err(PollError::Timeout(_)))
 }
 
 /// Returns the TLS settings and the token for requests to other boards, or `None` if the boards do
@@ -129,75 +168,76 @@ fn own_security(member: &Member) -> Option<Security> {
     .ok()
 }
 
-/// Sends a GET request to one board, trying its addresses in order. The error is a message for the
-/// user.
+/// Sends a GET request to one board, trying its addresses in order.
 pub(crate) async fn get_from_board(
     member: &Member,
     board: &str,
     path: &str,
-) -> Result<Value, String> {
-    let members = member.membership().list(false).await.map_err(|error| error.to_string())?;
-    let info = members.into_iter().find(|info| info.name == board);
-    let info = info.ok_or_else(|| format!("this cluster has no board named {board}"))?;
+) -> Result<Value, BoardRequestError> {
+    let members = member.membership().list(false).await?;
+    let Some(info) = members.into_iter().find(|info| info.name == board) else {
+        return Err(BoardRequestError::UnknownBoard { board: board.to_owned() });
+    };
+
     let request = PlainRequest { method: "GET", path, content_type: "", body: "" };
     let security = own_security(member).map(Arc::new);
-    request_json(board, endpoints(&info, security.as_ref()), request)
-        .await
-        .map(|(_, response)| response)
+    let response = request_json(board, endpoints(&info, security.as_ref()), request).await?;
+    Ok(response.json)
 }
 
 /// Sends a POST request to up to `CONCURRENT_MAX` other boards concurrently. It uses only HTTPS,
-/// because `body` may contain a secret. Returns each board's name, the address at which it
-/// responded, and its response.
-pub(crate) async fn post_to_all(
-    member: &Member,
-    path: &str,
-    body: &str,
-) -> Vec<(String, String, Result<Value, String>)> {
+/// because `body` may contain a secret. Returns the successful responses.
+pub(crate) async fn post_to_all(member: &Member, path: &str, body: &str) -> Vec<BoardResponse> {
     let security = own_security(member).map(Arc::new);
     let members = member.membership().list(false).await.unwrap_or_default();
     let peers = members.into_iter().filter(|info| info.id != member.id()).take(CONCURRENT_MAX);
-    let ask = async |info: MemberInfo| {
+
+    let post = async |info: MemberInfo| {
         let request = PlainRequest { method: "POST", path, content_type: "application/json", body };
         let endpoints = endpoints(&info, security.as_ref()).into_iter().filter(Endpoint::is_tls);
-        match request_json(&info.name, endpoints.collect(), request).await {
-            Ok((endpoint, response)) => (info.name, endpoint, Ok(response)),
-            Err(reason) => (info.name, String::new(), Err(reason)),
-        }
+        request_json(&info.name, endpoints.collect(), request).await
     };
-    join_all(peers.map(&ask)).await
+    let results = join_all(peers.map(&post)).await;
+    results.into_iter().filter_map(Result::ok).collect()
 }
 
-/// Tries the endpoints in order. Returns the first that responds with JSON, and that JSON, or else
-/// the last error.
+/// Tries the endpoints in order. Returns the first successful response, or else the last error.
 async fn request_json(
     board: &str,
     endpoints: Vec<Endpoint>,
     request: PlainRequest<'_>,
-) -> Result<(String, Value), String> {
-    let mut last = format!("{board} advertises no client URL");
+) -> Result<BoardResponse, BoardRequestError> {
+    let mut last_error = BoardRequestError::NoClientUrl { board: board.to_owned() };
     for endpoint in endpoints.into_iter().take(URLS_MAX) {
-        last = match ask_plain(&endpoint, request, REQUEST_TIMEOUT).await {
-            Ok(response) if response.status == 200 => {
-                match serde_json::from_slice(&response.body) {
-                    Ok(json) => return Ok((endpoint.to_string(), json)),
-                    Err(error) => format!("{board} sent an invalid response: {error}"),
-                }
-            }
-            Ok(response) if response.status == 404 => {
-                format!(
-                    "{board} runs an older version of Solder, which does not support this request"
-                )
-            }
-            Ok(response) => String::from_utf8_lossy(&response.body).trim().to_owned(),
-            Err(reason) => reason,
-        };
+        match request_endpoint(board.to_owned(), endpoint, request).await {
+            Ok(response) => return Ok(response),
+            Err(error) => last_error = error,
+        }
     }
-    Err(last)
+    Err(last_error)
+}
+
+async fn request_endpoint(
+    board: String,
+    endpoint: Endpoint,
+    request: PlainRequest<'_>,
+) -> Result<BoardResponse, BoardRequestError> {
+    let response = send_plain(&endpoint, request, REQUEST_TIMEOUT).await?;
+    match response.status {
+        200 => match serde_json::from_slice(&response.body) {
+            Ok(json) => Ok(BoardResponse { board, endpoint, json }),
+            Err(source) => Err(BoardRequestError::InvalidResponse { board, source }),
+        },
+        404 => Err(BoardRequestError::Unsupported { board }),
+        _ => {
+            let message = String::from_utf8_lossy(&response.body);
+            Err(BoardRequestError::Rejected(message.trim().to_owned()))
+        }
+    }
 }
 
 async fn poll_board(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, PollResult) {
-    let mut last = unavailable("the board advertises no client URL");
+    let mut last = Err(PollError::NoClientUrl);
     for endpoint in endpoints(info, security).into_iter().take(URLS_MAX) {
         last = fetch_status(&endpoint, info).await;
         if last.is_ok() {
@@ -220,31 +260,29 @@ fn endpoints(info: &MemberInfo, security: Option<&Arc<Security>>) -> Vec<Endpoin
 }
 
 async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
-    const LOCAL_ONLY_TEXT: &str = "disk usage and version are shown only on that board. Run `solder access \
-        new NAME` to let boards share them";
     // A `localhost` URL reaches this board instead of the other one, unless both run on the same
     // machine.
     let is_misdirected =
         is_loopback_host(endpoint.name()) && !info.peer_urls.iter().any(|url| is_loopback_url(url));
+
     let request = PlainRequest { method: "GET", path: "/page/board", content_type: "", body: "" };
     let started = Instant::now();
-    let response = match ask_plain(endpoint, request, REQUEST_TIMEOUT).await {
+    let response = match send_plain(endpoint, request, REQUEST_TIMEOUT).await {
         Ok(response) => response,
-        Err(_) if is_misdirected => return unavailable(LOCAL_ONLY_TEXT),
-        Err(reason) if started.elapsed() >= REQUEST_TIMEOUT => {
-            return Err(PollError { reason, is_timeout: true });
+        Err(_) if is_misdirected => return Err(PollError::LocalOnly),
+        Err(error) if started.elapsed() >= REQUEST_TIMEOUT => {
+            return Err(PollError::Timeout(Rc::new(error)));
         }
-        Err(reason) => return unavailable(reason),
+        Err(error) => return Err(PollError::Unreachable(Rc::new(error))),
     };
+
     let board =
         serde_json::from_slice::<Value>(&response.body).ok().filter(|_| response.status == 200);
     match board {
         Some(board) if board["id"] == info.id.to_string() => Ok(board),
         // A different board has responded at this address.
-        Some(_) => unavailable(LOCAL_ONLY_TEXT),
-        None => unavailable(format!(
-            "{endpoint} did not report its disk usage and version. It may run an older version of Solder"
-        )),
+        Some(_) => Err(PollError::LocalOnly),
+        None => Err(PollError::Unsupported { url: endpoint.to_string() }),
     }
 }
 
@@ -258,21 +296,34 @@ fn is_loopback_url(url: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
+    /// Returns the result of polling a server that never responds.
+    fn timed_out() -> PollResult {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let url = format!("http://{}", listener.local_addr().expect("bound"));
+        let endpoint: Endpoint = url.parse().expect("a URL");
+
+        let request = PlainRequest { method: "GET", path: "/", content_type: "", body: "" };
+        let result = smol::block_on(send_plain(&endpoint, request, Duration::from_millis(1)));
+        Err(PollError::Timeout(Rc::new(result.expect_err("no response"))))
+    }
+
     #[test]
-    fn one_late_answer_is_no_trouble() {
-        let (peers, id) = (BoardPoller::default(), NodeId(2));
-        let timed_out = || Err(PollError { reason: "timed out".into(), is_timeout: true });
-        let is_timeout = |response: PollResult| {
-            peers.store(BTreeMap::from([(id, response)]));
-            peers.status(id).is_err_and(|unknown| unknown.is_timeout)
+    fn reports_only_the_second_timeout_in_a_row() {
+        let poller = BoardPoller::default();
+        let id = NodeId(2);
+        let status_after = |result: PollResult| {
+            poller.store(BTreeMap::from([(id, result)]));
+            poller.status(id)
         };
-        assert!(!is_timeout(timed_out()), "the first answer of all");
-        assert!(!is_timeout(Ok(Value::Null)));
-        assert!(!is_timeout(timed_out()));
-        assert_eq!(peers.status(id).ok(), Some(Value::Null), "what it said before");
-        assert!(is_timeout(timed_out()));
-        assert!(!is_timeout(Ok(Value::Null)));
+
+        assert!(matches!(status_after(timed_out()), Err(PollError::NotPolled)));
+        assert!(status_after(Ok(Value::Null)).is_ok());
+        assert_eq!(status_after(timed_out()).ok(), Some(Value::Null), "the previous status");
+        assert!(is_timeout(&status_after(timed_out())));
+        assert!(status_after(Ok(Value::Null)).is_ok());
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::calls::{self, Endpoint, calls};
 use super::discovery::{self, DiscoveryPath};
-use super::page;
+use super::web_ui;
 
 /// The handler that a path selects.
 #[derive(Clone)]
@@ -111,7 +111,7 @@ pub(super) fn find(path: &str) -> Route {
         under("/devices").map(Route::Devices).or_else(|| under("/services").map(Route::Services));
     let found = found.or_else(|| under("/self").map(Route::SelfInfo));
     let page = |path: String| {
-        if page::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) }
+        if web_ui::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) }
     };
     if let Some(route) = found.or_else(|| under("/page").map(page)) {
         return route;

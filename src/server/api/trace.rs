@@ -9,7 +9,6 @@ use std::rc::Rc;
 use serde_json::json;
 use solder_client::client::TRACE_HEADER;
 use solder_node::auth::Need;
-use solder_node::member::Trace;
 
 use super::Api;
 use super::auth::Caller;
@@ -37,7 +36,7 @@ pub(super) async fn serve(
     } else {
         "tracing needs a valid credential"
     };
-    let trace = may_list.then(|| Trace::start(&api.member)).flatten().map(Rc::new);
+    let trace = may_list.then(|| api.member.start_trace()).flatten().map(Rc::new);
     let ended = trace.clone();
     let lines =
         move |is_ok| ended.map_or(vec![format!("No timeline: {why}")], |trace| trace.finish(is_ok));

@@ -16,33 +16,39 @@ impl Connection {
     /// Reads a body of known length. The caller has checked the length against its limit, so it
     /// fits in a `usize`.
     pub(super) async fn read_sized(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
-        let mut body = Vec::new();
         let buffered = self.unread().len().min(length);
-        body.extend_from_slice(&self.unread()[..buffered]);
+        let mut body = self.unread()[..buffered].to_vec();
         self.consume(buffered);
+
         self.read_into(&mut body, length - buffered).await?;
         Ok(body)
     }
 
     pub(super) async fn read_chunked(&mut self, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
-        let (mut body, mut has_share) = (Vec::new(), false);
+        let mut body = Vec::new();
+        let mut has_share = false;
         let mut chunked = ChunkedDecoder::default();
+
         loop {
             let piece = chunked.decode(self.unread()).map_err(|_| BodyError::Malformed)?;
-            if piece.data.len() as u64 + chunked.pending_data() > (bytes_max - body.len()) as u64 {
+            let incoming_bytes = piece.data.len() as u64 + chunked.pending_data();
+            if incoming_bytes > (bytes_max - body.len()) as u64 {
                 return Err(BodyError::TooLarge { bytes_max });
             }
+
             // The total length is unknown, so reserve memory for the largest allowed body.
-            let known_bytes = body.len() + piece.data.len() + chunked.pending_data() as usize;
+            let known_bytes = body.len() + incoming_bytes as usize;
             if !has_share && known_bytes > BODY_BYTES_EXEMPT {
                 Box::pin(self.reserve_body(bytes_max)).await?;
                 has_share = true;
             }
+
             body.extend_from_slice(&self.unread()[piece.data]);
             self.consume(piece.consumed);
             if piece.ended {
                 return Ok(body);
             }
+
             if self.unread().is_empty() {
                 self.read_more(&mut body, &mut chunked).await?;
             }
@@ -55,16 +61,18 @@ impl Connection {
         body: &mut Vec<u8>,
         chunked: &mut ChunkedDecoder,
     ) -> Result<(), BodyError> {
-        match usize::try_from(chunked.pending_data()) {
-            Ok(remaining) if remaining >= BUFFER_BYTES => {
-                self.read_into(body, remaining).await?;
-                chunked.consume_data(remaining as u64);
-                Ok(())
-            }
-            _ => {
-                self.set_phase(Phase::Body);
-                self.fill().await.ok().filter(|&bytes| bytes > 0).map(drop).ok_or(BodyError::Closed)
-            }
+        if let Ok(remaining) = usize::try_from(chunked.pending_data())
+            && remaining >= BUFFER_BYTES
+        {
+            self.read_into(body, remaining).await?;
+            chunked.consume_data(remaining as u64);
+            return Ok(());
+        }
+
+        self.set_phase(Phase::Body);
+        match self.fill().await {
+            Ok(0) | Err(_) => Err(BodyError::Closed),
+            Ok(_) => Ok(()),
         }
     }
 
@@ -76,6 +84,7 @@ impl Connection {
                 let step = (length - body.len()).min(body.len().max(GROWTH_BYTES_MIN));
                 body.reserve_exact(step);
             }
+
             match self.socket.try_read(body) {
                 Ok(0) => return Err(BodyError::Closed),
                 Ok(read) => self.shared.count_received(read),
@@ -86,6 +95,7 @@ impl Connection {
                 Err(_) => return Err(BodyError::Closed),
             }
         }
+
         // The vector's capacity may exceed the body's length, so the read may include bytes of the
         // next request.
         self.put_back(&body[length..]);

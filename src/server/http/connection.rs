@@ -74,9 +74,12 @@ impl<H: Handler> BoardIdentity for SystemIdentity<'_, H> {
     }
 
     fn names(&self) -> Vec<String> {
-        let host = host_name();
-        let first = host.split('.').next().unwrap_or_default().to_owned();
-        [host, first].into_iter().chain(self.0.host_names()).collect()
+        let full_name = host_name();
+        let short_name = full_name.split('.').next().unwrap_or_default().to_owned();
+
+        let mut names = vec![full_name, short_name];
+        names.extend(self.0.host_names());
+        names
     }
 }
 
@@ -104,17 +107,20 @@ pub(super) async fn run<H: Handler>(
 ) -> Option<Connection> {
     // The handshake future is boxed, so that its memory is freed once it completes.
     if connection.may_use_tls() {
-        Box::pin(connection.negotiate_tls()).await?;
+        Box::pin(connection.negotiate_tls()).await.ok()?;
     }
+
     while let Some(head) = connection.next_request().await {
         if !serve(&mut connection, head, &*handler).await {
             return None;
         }
         connection.release_body();
     }
+
     if connection.has_http2_preface() {
         return Some(connection);
     }
+
     // With TLS this sends close_notify, so the client knows that nothing was truncated.
     connection.socket.shutdown_write();
     None
@@ -126,6 +132,7 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
         Box::pin(connection.reject(403, &error.to_string())).await;
         return false;
     }
+
     Backpressure(connection.shared.clone()).wait_if_exhausted().await;
     let mut exchange = Exchange::new(connection, head);
     let outcome = match exchange.method() {
@@ -134,6 +141,7 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
         "OPTIONS" => Box::pin(exchange.reply(preflight(&exchange), b"")).await,
         _ => Box::pin(handler.handle(&mut exchange)).await,
     };
+
     match outcome {
         Ok(()) => exchange.end().await,
         Err(Closed) => false,
@@ -150,6 +158,7 @@ impl Connection {
         let socket = Rc::new(socket);
         let id = shared.register(&socket);
         shared.set_phase(&socket, Phase::Head);
+
         Self {
             shared,
             socket,
@@ -171,31 +180,28 @@ impl Connection {
         handshakes.is_some_and(|handshakes| self.needs_tls || handshakes.config().is_some())
     }
 
-    /// Performs the TLS handshake if the client starts one. Returns `None` if the connection must
-    /// be closed.
-    async fn negotiate_tls(&mut self) -> Option<()> {
-        let handshakes = self.shared.handshakes.as_ref()?;
-        match self.socket.peek_byte().await.ok()?? {
-            HANDSHAKE_BYTE if handshakes.config().is_some() => self
-                .socket
-                .accept_tls(handshakes)
-                .await
-                .inspect_err(|error| self.log_tls_failure(error))
-                .ok(),
-            _ if self.needs_tls => {
-                self.reject(400, "this address requires HTTPS. Use https:// instead of http://")
-                    .await;
-                None
+    /// Performs the TLS handshake if the client starts one.
+    async fn negotiate_tls(&mut self) -> Result<(), Closed> {
+        let handshakes = self.shared.handshakes.as_ref().ok_or(Closed)?;
+        let Ok(Some(first_byte)) = self.socket.peek_byte().await else { return Err(Closed) };
+
+        if first_byte == HANDSHAKE_BYTE && handshakes.config().is_some() {
+            if let Err(error) = self.socket.accept_tls(handshakes).await {
+                self.log_tls_failure(&error);
+                return Err(Closed);
             }
-            _ => Some(()),
+        } else if self.needs_tls {
+            self.reject(400, "this address requires HTTPS. Use https:// instead of http://").await;
+            return Err(Closed);
         }
+        Ok(())
     }
 
     fn log_tls_failure(&self, error: &io::Error) {
         let from = self.addresses.peer;
         match super::tls::describe_failure(error) {
-            Some(why) => {
-                self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}"))
+            Some(reason) => {
+                self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {reason}"))
             }
             None => log::debug!("TLS handshake with the client at {from} failed: {error}"),
         }
@@ -233,19 +239,26 @@ impl Connection {
     /// Returns the unread input and releases the buffer. Used when switching to another protocol.
     pub(super) fn take_input(&mut self) -> Vec<u8> {
         let buffered = self.unread().to_vec();
-        self.shared.pool.put_back(std::mem::take(&mut self.input));
-        (self.head, self.cursor) = (0..0, 0);
+        self.release_input();
         buffered
+    }
+
+    /// Discards all input, and returns the buffer to the pool.
+    fn release_input(&mut self) {
+        self.shared.pool.put_back(std::mem::take(&mut self.input));
+        self.head = 0..0;
+        self.cursor = 0;
     }
 
     /// Reads the next request head. Returns `None` if the connection ends or switches to HTTP/2.
     async fn next_request(&mut self) -> Option<RequestHead> {
         self.head = self.cursor..self.cursor;
+
         // The number of unread bytes at the last attempt to parse.
         let mut parsed_at = 0;
         loop {
             if self.unread().is_empty() {
-                self.wait_idle().await?;
+                self.wait_idle().await.ok()?;
             } else if self.is_worth_parsing(parsed_at) {
                 parsed_at = self.unread().len();
                 match parse_head(self.unread(), self.shared.limits.head_bytes_max) {
@@ -259,10 +272,13 @@ impl Connection {
                     }
                 }
             }
+
             if !self.unread().is_empty() {
                 self.set_phase(Phase::Head);
             }
-            self.fill().await.ok().filter(|&bytes| bytes > 0)?;
+            if let Ok(0) | Err(_) = self.fill().await {
+                return None;
+            }
         }
     }
 
@@ -290,17 +306,18 @@ impl Connection {
     }
 
     /// Releases the input buffer, and waits until the socket is readable.
-    async fn wait_idle(&mut self) -> Option<()> {
+    async fn wait_idle(&mut self) -> Result<(), Closed> {
         if self.is_eof || self.shared.is_stopping() {
-            return None;
+            return Err(Closed);
         }
-        self.shared.pool.put_back(std::mem::take(&mut self.input));
-        (self.head, self.cursor) = (0..0, 0);
+
+        self.release_input();
+
         // A new connection stays in `Head`, so that the head timeout applies to its first request.
         if self.socket.phase() != Phase::Head {
             self.set_phase(Phase::Idle);
         }
-        self.socket.readable().await.ok()
+        self.socket.readable().await.map_err(|_| Closed)
     }
 
     /// Reads more input, waiting under the current phase's timeout if needed. Returns 0 at the end
@@ -320,6 +337,7 @@ impl Connection {
         if self.input.len() == self.input.capacity() {
             self.grow_input();
         }
+
         let bytes = self.socket.try_read(&mut self.input)?;
         self.shared.count_received(bytes);
         self.is_eof |= bytes == 0;
@@ -362,6 +380,7 @@ impl Connection {
             if self.is_eof || self.shared.is_stopping() || self.socket.readable().await.is_err() {
                 return;
             }
+
             match self.try_fill() {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Ok(1..) if self.unread().len() <= PIPELINED_BYTES_MAX => {}
@@ -378,11 +397,12 @@ impl Connection {
 
     /// Reserves memory for this many bytes of a WebSocket message.
     pub(super) fn reserve_message(&mut self, bytes: usize) -> Result<(), BodyError> {
-        let (before, after) =
-            (counted_bytes(self.message_bytes), counted_bytes(self.message_bytes + bytes));
+        let before = counted_bytes(self.message_bytes);
+        let after = counted_bytes(self.message_bytes + bytes);
         if after > before && !self.shared.reserve_message(after - before, before) {
             return Err(BodyError::Busy);
         }
+
         self.message_bytes += bytes;
         Ok(())
     }
@@ -390,7 +410,8 @@ impl Connection {
     /// Releases the memory reservations of the current request or WebSocket message.
     pub(super) fn release_body(&mut self) {
         self.socket.hold_memory(None);
-        self.shared.release_message(counted_bytes(std::mem::take(&mut self.message_bytes)));
+        let message_bytes = std::mem::take(&mut self.message_bytes);
+        self.shared.release_message(counted_bytes(message_bytes));
     }
 
     /// Sends all parts. Returns once the kernel has accepted them.
@@ -399,6 +420,7 @@ impl Connection {
         // Once the socket is full, this guard counts the rest against the server's limit on unsent
         // data.
         let mut unsent_guard = None;
+
         while !parts.is_empty() {
             match self.socket.try_write(parts) {
                 Ok(bytes) => {
@@ -407,15 +429,17 @@ impl Connection {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.set_phase(Phase::Write);
-                    let bytes = || parts.iter().map(|part| part.len()).sum();
                     unsent_guard.get_or_insert_with(|| {
-                        self.shared.track_unsent(Some(&self.socket), bytes())
+                        let bytes = parts.iter().map(|part| part.len()).sum();
+                        self.shared.track_unsent(Some(&self.socket), bytes)
                     });
                     self.socket.writable().await.map_err(|_| Closed)?;
                 }
                 Err(_) => return Err(Closed),
             }
         }
+
+        // With TLS, the session may still hold encrypted bytes.
         while let Err(error) = self.socket.try_flush() {
             if error.kind() != io::ErrorKind::WouldBlock {
                 return Err(Closed);
@@ -426,15 +450,20 @@ impl Connection {
             });
             self.socket.writable().await.map_err(|_| Closed)?;
         }
+
         self.set_phase(phase);
         Ok(())
     }
 
     fn check_origin<H: Handler>(&self, head: &RequestHead, handler: &H) -> Result<(), GuardError> {
         let header = |name| head.header(self.head_bytes(), name);
-        let (host, origin, user_agent) = (header("host"), header("origin"), header("user-agent"));
-        let (local_ip, is_tls) = (self.addresses.local, self.socket.is_tls());
-        let request = RequestSource { local_ip, is_tls, host, origin, user_agent };
+        let request = RequestSource {
+            local_ip: self.addresses.local,
+            is_tls: self.socket.is_tls(),
+            host: header("host"),
+            origin: header("origin"),
+            user_agent: header("user-agent"),
+        };
         self.shared.guard.check(&request, &SystemIdentity(handler))
     }
 
@@ -444,6 +473,7 @@ impl Connection {
         response::write_error(&mut out, status, &[("X-Content-Type-Options", "nosniff")], text);
         let sent = self.send(&mut [IoSlice::new(&out)]).await;
         self.shared.pool.put_back(out);
+
         if sent.is_ok() {
             self.linger().await;
         }
@@ -454,18 +484,22 @@ impl Connection {
     pub(super) async fn linger(&self) {
         self.socket.shutdown_write();
         self.set_phase(Phase::Linger);
+
         let mut remaining = LINGER_BYTES_MAX;
         let mut buffer = self.shared.pool.take();
         while remaining > 0 && !self.shared.is_stopping() {
             buffer.clear();
             match self.socket.try_read(&mut buffer) {
                 Ok(bytes @ 1..) => remaining = remaining.saturating_sub(bytes),
-                Err(error)
-                    if error.kind() == io::ErrorKind::WouldBlock
-                        && self.socket.readable().await.is_ok() => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    if self.socket.readable().await.is_err() {
+                        break;
+                    }
+                }
                 _ => break,
             }
         }
+
         self.shared.pool.put_back(buffer);
     }
 }
@@ -520,8 +554,9 @@ mod tests {
         let addresses = ConnectionAddresses { local: localhost, peer: localhost };
         let connection = Connection::new(shared, socket, addresses, false);
         assert_eq!(connection.input.capacity(), 0);
-        let (socket_bytes, future) =
-            (size_of::<ClientSocket>(), run(connection, Rc::new(EmptyHandler)));
+
+        let future = run(connection, Rc::new(EmptyHandler));
+        let socket_bytes = size_of::<ClientSocket>();
         let bytes = socket_bytes + size_of_val(&future);
         assert!(
             bytes <= 1024,

@@ -107,10 +107,12 @@ impl<'a> Exchange<'a> {
     /// Returns true unless a web page from another origin sent this request. `--cors` has no effect
     /// on the result.
     pub fn is_same_origin(&self) -> bool {
-        let is_own = |origin| guard::is_same_origin(origin, self.header("host"), self.is_tls());
-        let site = self.header("sec-fetch-site");
-        self.header("origin").is_none_or(is_own)
-            && site.is_none_or(|site| [&b"same-origin"[..], b"none"].contains(&site))
+        if let Some(origin) = self.header("origin")
+            && !guard::is_same_origin(origin, self.header("host"), self.is_tls())
+        {
+            return false;
+        }
+        matches!(self.header("sec-fetch-site"), None | Some(b"same-origin" | b"none"))
     }
 
     /// The client uses TLS.
@@ -130,6 +132,7 @@ impl<'a> Exchange<'a> {
         if self.body != BodyState::Unread {
             return Ok(Vec::new());
         }
+
         // This state remains if the read fails or is cancelled.
         self.body = BodyState::Failed;
         let body = self.read_body(bytes_max).await?;
@@ -144,16 +147,21 @@ impl<'a> Exchange<'a> {
             Framing::Length(length) => Some(usize::try_from(length).unwrap_or(usize::MAX)),
             Framing::Chunked => None,
         };
-        if length.is_some_and(|length| length > bytes_max) {
-            return Err(BodyError::TooLarge { bytes_max });
+
+        if let Some(length) = length {
+            if length > bytes_max {
+                return Err(BodyError::TooLarge { bytes_max });
+            }
+            if length > BODY_BYTES_EXEMPT {
+                Box::pin(self.connection.reserve_body(length)).await?;
+            }
         }
-        if let Some(length) = length.filter(|&length| length > BODY_BYTES_EXEMPT) {
-            Box::pin(self.connection.reserve_body(length)).await?;
-        }
+
         if self.head.expects_continue && self.connection.unread().is_empty() {
             let sent = self.connection.send(&mut [IoSlice::new(response::CONTINUE)]).await;
             sent.map_err(|Closed| BodyError::Closed)?;
         }
+
         match length {
             Some(length) => self.connection.read_sized(length).await,
             None => self.connection.read_chunked(bytes_max).await,
@@ -194,15 +202,14 @@ impl Exchange<'_> {
     /// Sends a complete response.
     pub async fn reply(&mut self, head: ResponseHead<'_>, body: &[u8]) -> Result<(), Closed> {
         assert!(!self.has_responded(), "{} {} got two responses", self.method(), self.path());
+
         let framing = match head.status {
             204 | 304 => ResponseFraming::Implicit,
             _ => ResponseFraming::Length(body.len()),
         };
-        let body = if framing == ResponseFraming::Implicit || self.method() == "HEAD" {
-            b""
-        } else {
-            body
-        };
+        let has_body = framing != ResponseFraming::Implicit && self.method() != "HEAD";
+        let body = if has_body { body } else { b"" };
+
         let mut out = self.connection.shared.pool.take();
         self.write_head(&mut out, &head, framing);
         self.response = ResponseState::Complete;
@@ -213,9 +220,12 @@ impl Exchange<'_> {
         let Some(late_header) = self.late_header.take() else {
             return response::write_head(out, head, framing, self.connection_header());
         };
+
         let (name, value) = late_header(head.status);
-        let headers = &[head.headers, &[(name, &value)]].concat();
-        self.write_head(out, &ResponseHead { headers, ..*head }, framing);
+        let mut headers = head.headers.to_vec();
+        headers.push((name, &value));
+        let head = ResponseHead { headers: &headers, ..*head };
+        response::write_head(out, &head, framing, self.connection_header());
     }
 
     /// Sends `out`, `body` and `end` in that order, then returns `out` to the buffer pool.
@@ -225,10 +235,10 @@ impl Exchange<'_> {
             out.extend_from_slice(end);
             self.connection.send(&mut [IoSlice::new(&out)]).await
         } else {
-            self.connection
-                .send(&mut [IoSlice::new(&out), IoSlice::new(body), IoSlice::new(end)])
-                .await
+            let mut parts = [IoSlice::new(&out), IoSlice::new(body), IoSlice::new(end)];
+            self.connection.send(&mut parts).await
         };
+
         self.connection.shared.pool.put_back(out);
         sent
     }
@@ -247,6 +257,7 @@ impl Exchange<'_> {
     pub(super) async fn switch_protocol(&mut self, headers: &[(&str, &str)]) -> Result<(), Closed> {
         self.is_last = true;
         self.response = ResponseState::Complete;
+
         let head = ResponseHead { status: 101, content_type: "", headers };
         let mut out = self.connection.shared.pool.take();
         response::write_head(&mut out, &head, ResponseFraming::Implicit, ConnectionHeader::Upgrade);
@@ -266,9 +277,12 @@ impl Exchange<'_> {
     /// Begins a chunked response.
     pub async fn start(&mut self, head: ResponseHead<'_>) -> Result<(), Closed> {
         assert!(!self.has_responded(), "{} {} got two responses", self.method(), self.path());
+
+        // HTTP/1.0 has no chunks, so the end of the connection marks the end of the response.
         let is_chunked = !self.head.is_http_1_0;
         self.is_last |= !is_chunked;
         let framing = if is_chunked { ResponseFraming::Chunked } else { ResponseFraming::Implicit };
+
         let mut out = self.connection.shared.pool.take();
         self.write_head(&mut out, &head, framing);
         self.response = ResponseState::Streaming { is_chunked };
@@ -281,6 +295,7 @@ impl Exchange<'_> {
         if !self.is_chunked() || bytes.is_empty() || self.method() == "HEAD" {
             return self.write(bytes).await;
         }
+
         let mut out = self.connection.shared.pool.take();
         response::write_line(&mut out, format_args!("{:x}\r\n", bytes.len()));
         self.send(out, bytes, b"\r\n").await
@@ -323,12 +338,16 @@ impl Exchange<'_> {
 
     /// Decides whether the connection ends after this exchange, and how to tell the client.
     fn connection_header(&mut self) -> ConnectionHeader {
-        self.is_last |=
-            !self.head.keep_alive || self.connection.shared.is_stopping() || !self.can_reuse();
-        match self.is_last {
-            true => ConnectionHeader::Close,
-            false if self.head.is_http_1_0 => ConnectionHeader::KeepAlive,
-            false => ConnectionHeader::Omit,
+        if !self.head.keep_alive || self.is_stopping() || !self.can_reuse() {
+            self.is_last = true;
+        }
+
+        if self.is_last {
+            ConnectionHeader::Close
+        } else if self.head.is_http_1_0 {
+            ConnectionHeader::KeepAlive
+        } else {
+            ConnectionHeader::Omit
         }
     }
 
@@ -352,22 +371,27 @@ impl Exchange<'_> {
         {
             return false;
         }
+
         // An unfinished response must not look complete, so the connection ends.
         if self.response != ResponseState::Complete {
             return false;
         }
+
         // Discard a body that the handler has not read, to find the start of the next request.
         if self.body == BodyState::Unread && !self.is_last {
             self.is_last = Box::pin(self.body(DISCARDED_BYTES_MAX)).await.is_err();
         }
+
         // Closing with unread input would reset the connection, and the client could lose the
         // response. So if the client may still be sending, `linger` discards its input for a short
         // time first.
-        if self.is_last && (self.body != BodyState::Read || !self.connection.unread().is_empty()) {
+        let may_be_sending = self.body != BodyState::Read || !self.connection.unread().is_empty();
+        if self.is_last && may_be_sending {
             Box::pin(self.connection.linger()).await;
         } else if self.is_last || self.connection.is_eof {
             self.connection.socket.shutdown_write();
         }
+
         !self.is_last && !self.connection.is_eof
     }
 

@@ -65,14 +65,13 @@ fn allows(list: &[String], matches: impl Fn(&str) -> bool) -> bool {
 impl RequestSource<'_> {
     /// Browsers send a `User-Agent` of `Mozilla/..`, and the page's origin where it matters.
     fn is_browser(&self) -> bool {
-        let is_browser_agent = |agent: &[u8]| {
-            BROWSERS.iter().any(|name| agent.starts_with(name))
-                && !NON_BROWSERS
-                    .iter()
-                    .any(|name| agent.windows(name.len()).any(|part| part == *name))
-        };
         self.origin.is_some() || self.user_agent.is_some_and(is_browser_agent)
     }
+}
+
+fn is_browser_agent(agent: &[u8]) -> bool {
+    BROWSERS.iter().any(|name| agent.starts_with(name))
+        && !NON_BROWSERS.iter().any(|name| memchr::memmem::find(agent, name).is_some())
 }
 
 const BROWSERS: [&[u8]; 2] = [b"Mozilla/", b"Opera/"];
@@ -99,9 +98,13 @@ impl OriginGuard {
                 return Err(GuardError::Host(name.to_owned()));
             }
         }
-        let foreign =
-            request.origin.filter(|origin| !is_same_origin(origin, request.host, request.is_tls));
-        foreign.map_or(Ok(()), |origin| self.check_origin(origin))
+
+        if let Some(origin) = request.origin
+            && !is_same_origin(origin, request.host, request.is_tls)
+        {
+            self.check_origin(origin)?;
+        }
+        Ok(())
     }
 
     /// Applies the table in the module header. `is_exempt` covers the cases that need no lookup of
@@ -117,13 +120,15 @@ impl OriginGuard {
         name: &str,
         board: &impl BoardIdentity,
     ) -> bool {
-        let (is_browser, address) = (request.is_browser(), address_of(name));
+        let is_browser = request.is_browser();
+        let address = address_of(name);
         let local_ip = request.local_ip.to_canonical();
         let allows_any_name = !is_browser && !local_ip.is_loopback() && self.hosts.is_empty();
         let is_exempt = match address {
             Some(address) => !is_browser || address.is_loopback() || address == local_ip,
             None => allows_any_name || is_same_name(name, "localhost"),
         };
+
         is_exempt
             || allows(&self.hosts, |entry| is_same_name(name, host_of(entry)))
             || address.is_some_and(|address| board.has_address(address))
@@ -139,20 +144,23 @@ impl OriginGuard {
 
 /// The host `board` of `http://board:2379/`, of `board:2379`, and of `board` itself.
 fn host_of(url: &str) -> &str {
-    // This runs for every request. The searches of `str` are slow in a build that is optimized for
-    // size.
-    let end_at = |byte, text: &str| memchr::memchr(byte, text.as_bytes()).unwrap_or(text.len());
-    let scheme = if end_at(b'/', url) < url.len() { url.split_once("://") } else { None };
-    let rest = scheme.map_or(url, |(_, rest)| rest);
-    let authority = &rest[..end_at(b'/', rest)];
-    let bracket = memchr::memrchr(b']', authority.as_bytes());
-    &authority[..bracket.map_or_else(|| end_at(b':', authority), |at| at + 1)]
+    let rest = url.split_once("://").map_or(url, |(_scheme, rest)| rest);
+    let authority = rest.split_once('/').map_or(rest, |(authority, _path)| authority);
+
+    // An IPv6 address is in brackets, because it contains colons.
+    match authority.rfind(']') {
+        Some(bracket) => &authority[..=bracket],
+        None => authority.split_once(':').map_or(authority, |(host, _port)| host),
+    }
 }
 
 /// Parses an IP address literal. Host names are not resolved.
 fn address_of(name: &str) -> Option<IpAddr> {
     match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-        Some(address) => Some(IpAddr::V6(address.parse::<Ipv6Addr>().ok()?).to_canonical()),
+        Some(ipv6) => {
+            let address: Ipv6Addr = ipv6.parse().ok()?;
+            Some(address.to_canonical())
+        }
         None => name.parse().ok().filter(IpAddr::is_ipv4),
     }
 }
@@ -165,23 +173,22 @@ fn is_same_name(name: &str, other: &str) -> bool {
 
 /// Returns true if `name` is `board`, or its mDNS form with `.local` appended.
 fn matches_own_name(name: &str, board: &str) -> bool {
-    is_same_name(name, board)
-        || (!board.contains('.')
-            && !board.is_empty()
-            && is_same_name(name, &format!("{board}.local")))
+    let is_single_label = !board.is_empty() && !board.contains('.');
+    is_same_name(name, board) || (is_single_label && is_same_name(name, &format!("{board}.local")))
 }
 
 /// Returns true if `origin` is this server itself, with the same scheme, host and port.
 pub(super) fn is_same_origin(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -> bool {
-    let (scheme, port): (&[u8], &[u8]) =
-        if is_tls { (b"https://", b":443") } else { (b"http://", b":80") };
-    let without_default =
-        |host: &[u8]| host.strip_suffix(port).unwrap_or(host).to_ascii_lowercase();
-    let (Some((found, authority)), Some(host)) = (origin.split_at_checked(scheme.len()), host)
-    else {
+    let Some(host) = host else { return false };
+    let scheme: &[u8] = if is_tls { b"https://" } else { b"http://" };
+    let Some((origin_scheme, origin_host)) = origin.split_at_checked(scheme.len()) else {
         return false;
     };
-    found.eq_ignore_ascii_case(scheme) && without_default(authority) == without_default(host)
+
+    let default_port: &[u8] = if is_tls { b":443" } else { b":80" };
+    let host = host.strip_suffix(default_port).unwrap_or(host);
+    let origin_host = origin_host.strip_suffix(default_port).unwrap_or(origin_host);
+    origin_scheme.eq_ignore_ascii_case(scheme) && origin_host.eq_ignore_ascii_case(host)
 }
 
 #[cfg(test)]
@@ -329,6 +336,7 @@ mod tests {
                 assert_eq!(refused(&guard, local_ip, agent, &OTHER_ADDRESSES), [""; 0], "{agent}");
             }
         }
+
         let old = RequestSource {
             local_ip: LOOPBACK,
             is_tls: false,
@@ -386,7 +394,8 @@ mod tests {
     fn pages_may_come_from_the_server_itself_and_from_those_named() {
         let listed = guard(&["board"], &["http://friend:8080", "https://App.example/"]);
         let of_page = |guard: &OriginGuard, host: Option<&str>, origin: &str| {
-            let (host, origin) = (host.map(str::as_bytes), Some(origin.as_bytes()));
+            let host = host.map(str::as_bytes);
+            let origin = Some(origin.as_bytes());
             guard.check(
                 &RequestSource { local_ip: LAN, is_tls: false, host, origin, user_agent: None },
                 &Kitchen,
@@ -415,8 +424,10 @@ mod tests {
         for (host, origin, may) in table {
             assert_eq!(of_page(&listed, Some(host), origin).is_ok(), may, "{origin} at {host}");
         }
+
         let none = of_page(&guard(&[], &[]), None, "http://board");
         assert_eq!(none, Err(GuardError::Origin("http://board".into())));
+
         let any = guard(&[], &["*"]);
         assert_eq!(of_page(&any, Some("localhost"), "null"), Ok(()));
         assert_eq!(

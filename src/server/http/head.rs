@@ -80,6 +80,7 @@ pub fn parse_head(bytes: &[u8], head_bytes_max: usize) -> Result<Option<RequestH
         bytes,
         &mut headers,
     );
+
     match parsed.map_err(convert_error)? {
         Status::Complete(length) => validate_head(&bytes[..length], &request).map(Some),
         Status::Partial if bytes.len() == head_bytes_max => Err(HeadError::TooLarge),
@@ -111,22 +112,27 @@ fn validate_head(
     if !lines_end_with_cr_lf(head) {
         return Err(HeadError::Malformed("a line does not end with CR LF"));
     }
+
     let is_http_1_0 = version == 0;
     let control = ControlHeaders::parse(request.headers, is_http_1_0)?;
     let (path, query) = split_target(method, target, control.host)?;
+
     // The request line ends with the version, after the target.
     let target_end = span(head, query.unwrap_or(path)).end as usize;
     let line_end = head[target_end..].iter().position(|&byte| byte == b'\n');
     let headers_start = target_end + line_end.map_or(0, |end| end + 1);
+
+    let mut name_filter = 0;
+    for header in request.headers.iter() {
+        name_filter |= bloom_bit(header.name.as_bytes());
+    }
+
     Ok(RequestHead {
         method: span(head, method),
         path: span(head, path),
         query: query.map(|query| span(head, query)),
         headers: offset(headers_start)..offset(head.len()),
-        name_filter: request
-            .headers
-            .iter()
-            .fold(0, |bits, header| bits | bloom_bit(header.name.as_bytes())),
+        name_filter,
         framing: control.framing()?,
         is_http_1_0,
         keep_alive: if is_http_1_0 { control.keep_alive && !control.close } else { !control.close },
@@ -171,13 +177,21 @@ fn split_target<'a>(
         None if target.starts_with('/') || (target == "*" && method == "OPTIONS") => target,
         None => return Err(HeadError::Malformed("the request target is not a path")),
     };
-    Ok(local.split_once('?').map_or((local, None), |(path, query)| (path, Some(query))))
+
+    match local.split_once('?') {
+        Some((path, query)) => Ok((path, Some(query))),
+        None => Ok((local, None)),
+    }
 }
 
 fn strip_scheme(target: &str) -> Option<&str> {
-    let (scheme, rest) =
-        Some(target).filter(|target| !target.starts_with('/'))?.split_once("://")?;
-    (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")).then_some(rest)
+    if target.starts_with('/') {
+        return None;
+    }
+
+    let (scheme, rest) = target.split_once("://")?;
+    let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
+    is_http.then_some(rest)
 }
 
 /// The values of the headers that affect framing, connection handling and validation.
@@ -195,7 +209,10 @@ struct ControlHeaders<'a> {
 impl<'a> ControlHeaders<'a> {
     fn parse(headers: &[Header<'a>], is_http_1_0: bool) -> Result<ControlHeaders<'a>, HeadError> {
         let mut control = ControlHeaders::default();
-        headers.iter().try_for_each(|header| control.add(header))?;
+        for header in headers {
+            control.add(header)?;
+        }
+
         if control.host.is_none() && !is_http_1_0 {
             return Err(HeadError::Malformed("there is no Host header"));
         }
@@ -206,9 +223,10 @@ impl<'a> ControlHeaders<'a> {
     }
 
     fn add(&mut self, header: &Header<'a>) -> Result<(), HeadError> {
-        // Comparing lengths first rules out most names.
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
         let reject = |reason| Err(HeadError::Malformed(reason));
+
+        // Comparing lengths first rules out most names.
         match header.name.len() {
             4 if is("host") => {
                 if self.host.replace(header.value).is_some() {
@@ -224,9 +242,11 @@ impl<'a> ControlHeaders<'a> {
                 }
                 self.expects_continue = true;
             }
-            // The guard sets `has_origin` for the first such header, and matches only the second.
-            6 if is("origin") && std::mem::replace(&mut self.has_origin, true) => {
-                return reject("there are two Origin headers");
+            6 if is("origin") => {
+                if self.has_origin {
+                    return reject("there are two Origin headers");
+                }
+                self.has_origin = true;
             }
             10 if is("connection") => {
                 self.close |= has_token(header.value, "close");
@@ -241,10 +261,10 @@ impl<'a> ControlHeaders<'a> {
                 }
             }
             17 if is("transfer-encoding") => {
-                let is_repeated = std::mem::replace(&mut self.chunked, true);
-                if is_repeated || !header.value.eq_ignore_ascii_case(b"chunked") {
+                if self.chunked || !header.value.eq_ignore_ascii_case(b"chunked") {
                     return reject("the Transfer-Encoding is not chunked");
                 }
+                self.chunked = true;
             }
             _ => {}
         }
@@ -270,7 +290,11 @@ fn is_host(value: &[u8]) -> bool {
 
 /// Parses a number that consists only of digits. Returns `None` on overflow.
 fn parse_decimal(digits: &[u8]) -> Option<u64> {
-    str::from_utf8(digits).ok().filter(|_| digits.iter().all(u8::is_ascii_digit))?.parse().ok()
+    // `parse` alone would also accept a plus sign.
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Does a list such as `Connection: keep-alive, Upgrade` contain this token?
@@ -308,7 +332,9 @@ impl RequestHead {
         if self.name_filter & bloom_bit(name.as_bytes()) == 0 {
             return None;
         }
-        let (name, mut rest) = (name.as_bytes(), bytes(head, &self.headers));
+
+        let name = name.as_bytes();
+        let mut rest = bytes(head, &self.headers);
         // Every request looks up several headers, so skip other lines without parsing them.
         while let Some(end) = memchr::memchr(b'\n', rest) {
             let line = &rest[..end];

@@ -18,6 +18,14 @@ const BACKLOG: i32 = 1024;
 /// so throughput is unaffected.
 const UNSENT_BYTES_MAX: libc::c_int = 64 << 10;
 
+/// The server cannot listen on an address. The message is one line that includes the fix.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", system::explain_bind_error(*address, "--listen-client-urls", source))]
+pub struct BindError {
+    pub address: SocketAddr,
+    pub source: io::Error,
+}
+
 /// A listening socket.
 pub struct Listener {
     pub(super) socket: Async<TcpListener>,
@@ -27,32 +35,28 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds an address. `[::]` means all addresses, including IPv4. An error is one line that
-    /// includes the fix.
-    pub fn bind(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
-        Listener::bind_with(address, needs_tls, system::listen)
+    /// Binds an address. `[::]` means all addresses, including IPv4.
+    pub fn bind(address: SocketAddr, needs_tls: bool) -> Result<Listener, BindError> {
+        system::listen(address)
+            .and_then(|socket| Listener::new(socket, needs_tls))
+            .map_err(|source| BindError { address, source })
     }
 
     /// Like `bind`, but also accepts an address that the board does not have yet. It works once the
     /// address appears.
-    pub fn bind_early(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
-        Listener::bind_with(address, needs_tls, system::listen_freebind)
+    pub fn bind_early(address: SocketAddr, needs_tls: bool) -> Result<Listener, BindError> {
+        system::listen_freebind(address)
+            .and_then(|socket| Listener::new(socket, needs_tls))
+            .map_err(|source| BindError { address, source })
     }
 
-    fn bind_with(
-        address: SocketAddr,
-        needs_tls: bool,
-        listen: fn(SocketAddr) -> io::Result<TcpListener>,
-    ) -> Result<Listener, String> {
-        let bound = listen(address).and_then(|socket| {
-            // The standard library's queue is too short for the clients that reconnect after a
-            // restart.
-            rustix::net::listen(&socket, BACKLOG)?;
-            set_socket_options(&socket)?;
-            let address = socket.local_addr()?;
-            Ok(Listener { socket: Async::new(socket)?, address, needs_tls })
-        });
-        bound.map_err(|error| system::explain_bind_error(address, "--listen-client-urls", &error))
+    fn new(socket: TcpListener, needs_tls: bool) -> io::Result<Listener> {
+        // The standard library's queue is too short for the clients that reconnect after a restart.
+        rustix::net::listen(&socket, BACKLOG)?;
+        set_socket_options(&socket)?;
+
+        let address = socket.local_addr()?;
+        Ok(Listener { socket: Async::new(socket)?, address, needs_tls })
     }
 
     /// Duplicates the socket handle. Each incoming connection is accepted by only one of the two
@@ -78,10 +82,12 @@ impl Listener {
 fn set_socket_options(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
     limit_unsent(socket)?;
+
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(60))?;
     sockopt::set_tcp_keepintvl(socket, Duration::from_secs(15))?;
     sockopt::set_tcp_keepcnt(socket, 4)?;
+
     // Keep-alive probes are not sent while data is unacknowledged. Without this, the kernel would
     // retransmit for 15 minutes.
     Ok(sockopt::set_tcp_user_timeout(socket, 120_000)?)
@@ -89,8 +95,11 @@ fn set_socket_options(socket: &TcpListener) -> io::Result<()> {
 
 #[allow(unsafe_code)]
 fn limit_unsent(socket: &TcpListener) -> io::Result<()> {
-    let (value, size) = (UNSENT_BYTES_MAX, size_of::<libc::c_int>() as libc::socklen_t);
-    let (fd, pointer) = (socket.as_raw_fd(), (&raw const value).cast::<libc::c_void>());
+    let fd = socket.as_raw_fd();
+    let value = UNSENT_BYTES_MAX;
+    let pointer = (&raw const value).cast::<libc::c_void>();
+    let size = size_of_val(&value) as libc::socklen_t;
+
     // SAFETY: the socket is open, and the kernel reads `size` bytes of `value`.
     let result =
         unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, pointer, size) };
@@ -109,15 +118,16 @@ mod tests {
         let _client = TcpStream::connect(listener.address()).expect("it listens");
         let (socket, _) =
             futures_lite::future::block_on(listener.socket.accept()).expect("a connection");
-        assert!(
-            sockopt::tcp_nodelay(&socket).expect("open")
-                && sockopt::socket_keepalive(&socket).expect("open")
-        );
+
+        assert!(sockopt::tcp_nodelay(&socket).expect("open"));
+        assert!(sockopt::socket_keepalive(&socket).expect("open"));
         assert_eq!(sockopt::tcp_keepidle(&socket).expect("open"), Duration::from_secs(60));
         assert_eq!(sockopt::tcp_user_timeout(&socket).expect("open"), 120_000);
+
         // The client does not read, so only its receive buffer and the limited send buffer accept
         // data.
-        let (piece, mut bytes) = ([0; 64 << 10], 0);
+        let piece = [0; 64 << 10];
+        let mut bytes = 0;
         while let Ok(sent) = rustix::net::send(&socket, &piece, rustix::net::SendFlags::NOSIGNAL) {
             bytes += sent;
         }

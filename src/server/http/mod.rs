@@ -42,16 +42,16 @@ pub use exchange::Exchange;
 pub use guard::{BoardIdentity, OriginGuard, RequestSource};
 pub use head::{Framing, HeadError, RequestHead, parse_head};
 #[cfg(feature = "grpc")]
-pub use http2::{MessageProgress, Stream};
+pub use http2::{LimitError, MessageProgress, Stream};
 pub use limits::{Limits, Options, Traffic};
-pub use listener::Listener;
+pub use listener::{BindError, Listener};
 pub use requester::Requester;
 pub use server::{HttpServer, serve};
 pub use shared::Backpressure;
 pub use solder_base::input::chunked::{BadChunk, ChunkedDecoder};
 pub use solder_base::input::percent::{decode_path, decode_query};
 pub use tls::CertificateSlot;
-pub use websocket::WebSocket;
+pub use websocket::{PartPosition, WebSocket};
 
 /// The client has disconnected, or the connection is unusable. Handlers cannot recover, and
 /// propagate it with `?`.

@@ -19,9 +19,8 @@ impl BufferPool {
     /// dropped.
     pub(super) fn put_back(&self, mut buffer: Vec<u8>) {
         let mut buffers = self.buffers.borrow_mut();
-        if (BUFFER_BYTES..=2 * BUFFER_BYTES).contains(&buffer.capacity())
-            && buffers.len() < BUFFERS_MAX
-        {
+        let has_usual_size = (BUFFER_BYTES..=2 * BUFFER_BYTES).contains(&buffer.capacity());
+        if has_usual_size && buffers.len() < BUFFERS_MAX {
             buffer.clear();
             buffers.push(buffer);
         }

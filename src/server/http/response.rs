@@ -44,6 +44,7 @@ pub(super) fn write_head(
         200 => out.extend_from_slice(b"HTTP/1.1 200 OK\r\n"),
         status => write_line(out, format_args!("HTTP/1.1 {status} {}\r\n", reason(status))),
     }
+
     out.extend_from_slice(CORS_HEADERS);
     if !head.content_type.is_empty() {
         write_header(out, "Content-Type", head.content_type);
@@ -51,6 +52,7 @@ pub(super) fn write_head(
     for (name, value) in head.headers {
         write_header(out, name, value);
     }
+
     match framing {
         ResponseFraming::Length(bytes) => {
             write_line(out, format_args!("Content-Length: {bytes}\r\n"))
@@ -58,6 +60,8 @@ pub(super) fn write_head(
         ResponseFraming::Chunked => out.extend_from_slice(b"Transfer-Encoding: chunked\r\n"),
         ResponseFraming::Implicit => {}
     }
+
+    // An empty line ends the head.
     out.extend_from_slice(match connection {
         ConnectionHeader::Omit => b"\r\n",
         ConnectionHeader::Close => b"Connection: close\r\n\r\n",
@@ -83,6 +87,7 @@ pub(super) fn write_line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
 fn write_header(out: &mut Vec<u8>, name: &str, value: &str) {
     out.extend_from_slice(name.as_bytes());
     out.extend_from_slice(b": ");
+
     let start = out.len();
     out.extend_from_slice(value.as_bytes());
     for byte in &mut out[start..] {
@@ -90,6 +95,7 @@ fn write_header(out: &mut Vec<u8>, name: &str, value: &str) {
             *byte = b' ';
         }
     }
+
     out.extend_from_slice(b"\r\n");
 }
 

@@ -66,9 +66,12 @@ impl<H: Handler> HttpServer<H> {
     pub async fn run(&self, stop: impl Future<Output = ()>) {
         let shared = &self.shared;
         or(stop, sweep(shared)).await;
+
+        // Close the listeners, and let the requests in flight finish.
         drop(self.accepting.take());
         shared.stop();
         within(shared.limits.stop_timeout, or(all_closed(shared), sweep(shared))).await;
+
         for socket in shared.sockets.borrow().values() {
             socket.abort();
         }
@@ -84,7 +87,9 @@ pub async fn serve<H: Handler>(
     stop: impl Future<Output = ()>,
 ) {
     let server = HttpServer::new(options, handler, executor);
-    listeners.into_iter().for_each(|listener| server.open(listener));
+    for listener in listeners {
+        server.open(listener);
+    }
     server.run(stop).await;
 }
 
@@ -105,8 +110,15 @@ async fn accept<H: Handler>(
         for _ in 0..ACCEPT_BATCH {
             match listener.socket.accept().await {
                 Ok((socket, from)) => {
-                    let from = (from.ip().to_canonical(), listener.needs_tls);
-                    spawn_connection(socket, from, &shared, &handler, &executor);
+                    let peer = from.ip().to_canonical();
+                    spawn_connection(
+                        socket,
+                        peer,
+                        listener.needs_tls,
+                        &shared,
+                        &handler,
+                        &executor,
+                    );
                 }
                 Err(error) => handle_accept_error(&listener, &error, &mut log_limit).await,
             }
@@ -119,23 +131,26 @@ async fn accept<H: Handler>(
 /// After any other error this pauses: a shortage of system resources lasts a while, so an immediate
 /// retry would only waste CPU time.
 async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: &mut RateLimit) {
-    if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
-        if let Some(suppressed) = log_limit.try_acquire(Instant::now()) {
-            let address = listener.address();
-            log::warn!(
-                "cannot accept connections on {address}: {error}. Retrying in \
-                {ACCEPT_RETRY_DELAY:?}{suppressed}"
-            );
-        }
-        Timer::after(ACCEPT_RETRY_DELAY).await;
+    if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
+        return;
     }
+
+    if let Some(suppressed) = log_limit.try_acquire(Instant::now()) {
+        let address = listener.address();
+        log::warn!(
+            "cannot accept connections on {address}: {error}. Retrying in \
+             {ACCEPT_RETRY_DELAY:?}{suppressed}"
+        );
+    }
+    Timer::after(ACCEPT_RETRY_DELAY).await;
 }
 
 /// Spawns the task that serves an accepted connection, or rejects the client if there are too many
 /// connections.
 fn spawn_connection<H: Handler>(
     socket: Async<TcpStream>,
-    (peer, needs_tls): (IpAddr, bool),
+    peer: IpAddr,
+    needs_tls: bool,
     shared: &Rc<ServerState>,
     handler: &Rc<H>,
     executor: &Rc<LocalExecutor<'static>>,
@@ -147,19 +162,22 @@ fn spawn_connection<H: Handler>(
         );
         return reject_busy(&socket);
     }
+
     // This fails if the client has already disconnected.
-    let Ok(to) = socket.get_ref().local_addr() else { return };
-    let addresses = ConnectionAddresses { local: to.ip().to_canonical(), peer };
+    let Ok(local) = socket.get_ref().local_addr() else { return };
+    let addresses = ConnectionAddresses { local: local.ip().to_canonical(), peer };
     let connection =
         Connection::new(shared.clone(), ClientSocket::new(socket), addresses, needs_tls);
+
     let serving = connection::run(connection, handler.clone());
     #[cfg(feature = "grpc")]
     let serving = {
-        let (handler, streams) = (handler.clone(), executor.clone());
+        let handler = handler.clone();
+        let executor = executor.clone();
         async move {
             if let Some(connection) = serving.await {
                 // Boxed, so that HTTP/1.1 connections do not reserve memory for the HTTP/2 future.
-                Box::pin(http2::run(connection, handler, streams)).await;
+                Box::pin(http2::run(connection, handler, executor)).await;
             }
         }
     };
@@ -170,6 +188,8 @@ fn spawn_connection<H: Handler>(
 fn reject_busy(socket: &Async<TcpStream>) {
     let mut out = Vec::new();
     response::write_error(&mut out, 503, &[], "too many connections");
-    let _ = (&mut socket.get_ref()).write(&out);
-    let _ = socket.get_ref().shutdown(std::net::Shutdown::Write);
+
+    let mut stream = socket.get_ref();
+    let _ = stream.write(&out);
+    let _ = stream.shutdown(std::net::Shutdown::Write);
 }

@@ -33,6 +33,7 @@ use super::limits::{
 };
 use super::pool::BufferPool;
 use super::socket::{ClientSocket, Phase};
+use super::sweeper::{SweepSchedule, sweep_interval_ms};
 use super::tls::HandshakeWorker;
 
 pub(super) struct ServerState {
@@ -59,9 +60,7 @@ pub(super) struct ServerState {
     warnings: RefCell<BTreeMap<&'static str, RateLimit>>,
     /// A channel that is closed when the server stops, which wakes every task that waits on it.
     running: (Sender<()>, Receiver<()>),
-    /// The sweeper's current sleep time. `u64::MAX` means that it sleeps until it is woken.
-    pub sweep_after_ms: Cell<u64>,
-    pub sweep_now: Signal,
+    pub sweeper: SweepSchedule,
     pub all_closed: Signal,
 }
 
@@ -83,8 +82,7 @@ impl ServerState {
             capacity_waiters: RefCell::default(),
             warnings: RefCell::default(),
             running: unbounded(),
-            sweep_after_ms: Cell::new(u64::MAX),
-            sweep_now: Signal::new(),
+            sweeper: SweepSchedule::new(),
             all_closed: Signal::new(),
         }
     }
@@ -130,10 +128,11 @@ impl ServerState {
         if bytes <= BODY_BYTES_EXEMPT {
             return Ok(None);
         }
-        within(BODY_MEMORY_TIMEOUT, self.bodies.acquire(2 * bytes))
-            .await
-            .map(Some)
-            .ok_or(BodyError::Busy)
+
+        match within(BODY_MEMORY_TIMEOUT, self.bodies.acquire(2 * bytes)).await {
+            Some(share) => Ok(Some(share)),
+            None => Err(BodyError::Busy),
+        }
     }
 
     /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns
@@ -166,11 +165,15 @@ impl ServerState {
         if bytes <= UNSENT_BYTES_EXEMPT || socket.is_some_and(|socket| socket.has_share()) {
             return None;
         }
+
         self.unsent_bytes.set(self.unsent_bytes.get() + bytes);
-        socket.inspect(|socket| socket.has_unsent.set(true));
-        if self.shortage_interval_ms() < self.sweep_after_ms.get() {
-            self.sweep_now.notify();
+        if let Some(socket) = socket {
+            socket.has_unsent.set(true);
         }
+        if let Some(interval_ms) = self.shortage_interval_ms() {
+            self.sweeper.run_within(interval_ms);
+        }
+
         Some(UnsentGuard { shared: self.clone(), socket: socket.cloned(), bytes })
     }
 
@@ -188,18 +191,22 @@ impl ServerState {
     }
 
     /// How often the sweeper looks for stalled readers: never, unless memory is short.
-    pub(super) fn shortage_interval_ms(&self) -> u64 {
-        let interval_ms =
-            sweep_interval_ms(Phase::Write, &self.limits) / u64::from(self.shortage_factor());
-        if self.has_capacity() { u64::MAX } else { interval_ms.max(1) }
+    pub(super) fn shortage_interval_ms(&self) -> Option<u64> {
+        if self.has_capacity() {
+            return None;
+        }
+
+        let usual_ms = sweep_interval_ms(self.limits.body_timeout);
+        let interval_ms = usual_ms / u64::from(self.shortage_factor());
+        Some(interval_ms.max(1))
     }
 
     /// Sets the socket's phase, and wakes the sweeper if its next pass would be too late for that
     /// phase's timeout.
     pub(super) fn set_phase(&self, socket: &ClientSocket, phase: Phase) {
         socket.set_phase(phase);
-        if sweep_interval_ms(phase, &self.limits) < self.sweep_after_ms.get() {
-            self.sweep_now.notify();
+        if let Some(timeout) = phase.timeout(&self.limits) {
+            self.sweeper.run_within(sweep_interval_ms(timeout));
         }
     }
 
@@ -237,10 +244,10 @@ impl ServerState {
     /// progress finish.
     pub(super) fn stop(&self) {
         self.running.0.close();
-        for socket in
-            self.sockets.borrow().values().filter(|socket| socket.phase().is_interruptible())
-        {
-            socket.shutdown_read();
+        for socket in self.sockets.borrow().values() {
+            if socket.phase().is_interruptible() {
+                socket.shutdown_read();
+            }
         }
     }
 }
@@ -255,10 +262,15 @@ pub(super) struct UnsentGuard {
 impl Drop for UnsentGuard {
     fn drop(&mut self) {
         let UnsentGuard { shared, socket, bytes } = self;
-        socket.iter().for_each(|socket| socket.has_unsent.set(false));
+        if let Some(socket) = socket {
+            socket.has_unsent.set(false);
+        }
+
         shared.unsent_bytes.set(shared.unsent_bytes.get() - *bytes);
         if shared.has_capacity() {
-            shared.capacity_waiters.take().into_iter().for_each(Waker::wake);
+            for waiter in shared.capacity_waiters.take() {
+                waiter.wake();
+            }
         }
     }
 }
@@ -292,11 +304,4 @@ impl Backpressure {
             self.wait().await;
         }
     }
-}
-
-/// The sweep interval that a connection in this phase needs. It is a quarter of the timeout, so a
-/// connection is closed after at most 1.5 times its timeout.
-pub(super) fn sweep_interval_ms(phase: Phase, limits: &Limits) -> u64 {
-    let timeout = phase.timeout(limits).map(|timeout| timeout.as_millis() / 4);
-    timeout.map_or(u64::MAX, |step| u64::try_from(step).unwrap_or(u64::MAX - 1).max(1))
 }

@@ -17,7 +17,7 @@ use rustix::net::{self, SendFlags, Shutdown};
 use solder_base::budget::BudgetPermit;
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
-use super::tls::{HandshakeWorker, TlsSession};
+use super::tls::{HandshakeWorker, RECORD_BYTES, TlsSession};
 
 /// What a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,11 +124,16 @@ impl ClientSocket {
             self.last_sample.set(None);
             return false;
         }
+
         let now = ProgressSample { bytes: self.total_bytes.get(), at_ms: now_ms };
         let before = self.last_sample.get().unwrap_or(now);
-        let has_elapsed = u128::from(now_ms - before.at_ms) >= limits.body_timeout.as_millis();
-        self.last_sample.set(Some(if has_elapsed { now } else { before }));
-        has_elapsed && now.bytes - before.bytes < CONTENDED_PROGRESS_BYTES_MIN
+        if u128::from(now_ms - before.at_ms) < limits.body_timeout.as_millis() {
+            self.last_sample.set(Some(before));
+            return false;
+        }
+
+        self.last_sample.set(Some(now));
+        now.bytes - before.bytes < CONTENDED_PROGRESS_BYTES_MIN
     }
 
     pub(super) fn phase(&self) -> Phase {
@@ -149,6 +154,7 @@ impl ClientSocket {
         if !matches!(self.phase(), Phase::Body | Phase::Write) {
             return;
         }
+
         self.phase_bytes.set(self.phase_bytes.get() + bytes);
         if self.phase_bytes.get() >= PROGRESS_BYTES_MIN {
             self.phase_bytes.set(0);
@@ -196,13 +202,16 @@ impl ClientSocket {
         if self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext) {
             return Poll::Ready(Ok(()));
         }
+
         // `Async::poll_readable` ignores an event from a reactor round that was already running,
         // and then waits again. In an idle member a round is always running, so that can repeat for
         // a long time. This future ignores only one.
         let mut wait =
             self.pending_read.take().unwrap_or_else(|| self.stream.clone().readable_owned());
         let polled = Pin::new(&mut wait).poll(cx);
-        self.pending_read.set(polled.is_pending().then_some(wait));
+        if polled.is_pending() {
+            self.pending_read.set(Some(wait));
+        }
         polled
     }
 
@@ -219,15 +228,18 @@ impl ClientSocket {
             "the buffer of {} bytes is full",
             buffer.capacity()
         );
+
         if self.is_tls() {
             let start = buffer.len();
             // A read returns about one TLS record, so it would be wasteful to clear all of a large
             // buffer.
-            buffer.resize(buffer.capacity().min(start + (16 << 10)), 0);
-            let read = self.try_read_slice(&mut buffer[start..]);
-            buffer.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
-            return read;
+            buffer.resize(buffer.capacity().min(start + RECORD_BYTES), 0);
+            let result = self.try_read_slice(&mut buffer[start..]);
+            let bytes = *result.as_ref().unwrap_or(&0);
+            buffer.truncate(start + bytes);
+            return result;
         }
+
         let bytes = retry_on_intr(|| read(&self.stream, spare_capacity(buffer)))?;
         self.record_progress(bytes);
         Ok(bytes)
@@ -255,16 +267,17 @@ impl ClientSocket {
                 }
             })?,
         };
+
         self.record_progress(bytes);
         Ok(bytes)
     }
 
     /// Sends encrypted bytes that the socket did not take yet.
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        self.tls
-            .borrow_mut()
-            .as_mut()
-            .map_or(Ok(()), |session| session.flush(self.stream.get_ref()))
+        match &mut *self.tls.borrow_mut() {
+            Some(session) => session.flush(self.stream.get_ref()),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn is_tls(&self) -> bool {

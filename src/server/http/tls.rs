@@ -25,8 +25,11 @@ use solder_base::system;
 /// The first byte of a TLS handshake. No HTTP method begins with it.
 pub(super) const HANDSHAKE_BYTE: u8 = 0x16;
 
-/// The encrypted bytes that a session buffers when the socket is full: one TLS record.
-pub(super) const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// The most plaintext in one TLS record.
+pub(super) const RECORD_BYTES: usize = 16 << 10;
+
+/// The encrypted bytes that a session buffers when the socket is full.
+pub(super) const SEND_BUFFER_BYTES: usize = RECORD_BYTES;
 
 /// The capacity of the handshake thread's queue. A handshake is queued only after its client has
 /// sent a message. When the queue is full, further handshakes wait in their connections' tasks.
@@ -58,6 +61,7 @@ impl HandshakeWorker {
         if let Some(jobs) = self.jobs.get() {
             return Ok(jobs);
         }
+
         let (jobs, queue) = bounded(QUEUE_CAPACITY);
         let builder = thread::Builder::new().name("handshakes".into()).stack_size(STACK_BYTES);
         builder.spawn(move || run_worker(&queue))?;
@@ -90,19 +94,33 @@ fn run_worker(queue: &Receiver<HandshakeJob>) {
 
 /// Explains a failed handshake that an administrator can fix.
 pub(super) fn describe_failure(error: &io::Error) -> Option<String> {
-    Some(match error.get_ref()?.downcast_ref()? {
-        // rustls exposes this cause only through `Debug`.
-        Error::InvalidCertificate(cause) if format!("{cause:?}").contains("UnsupportedCertVersion") => {
-            "its certificate is X.509 v1. Issue it again with an extension, such as extendedKeyUsage=clientAuth".into()
+    let description = match error.get_ref()?.downcast_ref()? {
+        Error::InvalidCertificate(cause) => describe_certificate_error(cause),
+        Error::NoCertificatesPresented => {
+            "it sent no certificate, which --client-cert-auth requires".into()
         }
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+        Error::PeerIncompatible(cause) => {
+            format!("no common TLS version or cipher ({cause:?}). See --tls-min-version")
+        }
+        _ => return None,
+    };
+    Some(description)
+}
+
+fn describe_certificate_error(error: &CertificateError) -> String {
+    // rustls exposes this cause only through `Debug`.
+    if format!("{error:?}").contains("UnsupportedCertVersion") {
+        return "its certificate is X.509 v1. Issue it again with an extension, such as \
+                extendedKeyUsage=clientAuth"
+            .into();
+    }
+
+    match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "its certificate was not signed by a CA in --trusted-ca-file".into()
         }
-        Error::InvalidCertificate(cause) => format!("its certificate is invalid: {cause}"),
-        Error::NoCertificatesPresented => "it sent no certificate, which --client-cert-auth requires".into(),
-        Error::PeerIncompatible(cause) => format!("no common TLS version or cipher ({cause:?}). See --tls-min-version"),
-        _ => return None,
-    })
+        _ => format!("its certificate is invalid: {error}"),
+    }
 }
 
 /// A session after its handshake.
@@ -118,10 +136,12 @@ impl TlsSession {
         let config = worker.config().ok_or_else(|| io::Error::other("TLS is off"))?;
         let mut session = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
         session.set_buffer_limit(Some(SEND_BUFFER_BYTES));
+
         loop {
             while session.wants_write() {
                 socket.write_with(|mut socket| session.write_tls(&mut socket)).await?;
             }
+
             if !session.is_handshaking() {
                 // The client's last handshake message gets no reply, and the client's kernel may
                 // hold back the request until that message is acknowledged. Avoid the delayed ACK.
@@ -132,11 +152,14 @@ impl TlsSession {
                 }
                 return Ok(TlsSession(session));
             }
-            if socket.read_with(|mut socket| session.read_tls(&mut socket)).await? == 0 {
+
+            let received = socket.read_with(|mut socket| session.read_tls(&mut socket)).await?;
+            if received == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            let result;
-            (session, result) = worker.step(session).await?;
+
+            let (advanced, result) = worker.step(session).await?;
+            session = advanced;
             if let Err(error) = result {
                 // The alert tells the client why, if the socket accepts it.
                 let _ = session.write_tls(&mut socket.get_ref());
@@ -147,7 +170,8 @@ impl TlsSession {
 
     /// The client's own certificate, DER.
     pub(super) fn client_certificate(&self) -> Option<Vec<u8>> {
-        Some(self.0.peer_certificates()?.first()?.to_vec())
+        let chain = self.0.peer_certificates()?;
+        chain.first().map(|certificate| certificate.to_vec())
     }
 
     /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the
@@ -166,6 +190,7 @@ impl TlsSession {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
+
             if self.0.read_tls(&mut socket)? == 0 {
                 return Ok(0);
             }

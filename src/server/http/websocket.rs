@@ -34,6 +34,40 @@ pub struct WebSocket<'a> {
     stream: Box<WebSocketStream<WebSocketIo<'a>>>,
 }
 
+/// The position of a part in a message that is sent in several parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartPosition {
+    pub is_first: bool,
+    pub is_last: bool,
+}
+
+impl PartPosition {
+    /// The part is the whole message.
+    pub const WHOLE: PartPosition = PartPosition { is_first: true, is_last: true };
+}
+
+/// Why a handshake is rejected. The message is the body of the response.
+#[derive(Debug, thiserror::Error)]
+enum HandshakeError {
+    #[error("a WebSocket needs the header Connection: Upgrade")]
+    NoUpgrade,
+    #[error("only WebSocket version 13 is supported")]
+    Version,
+    #[error("a WebSocket handshake must use HTTP/1.1 and have no body")]
+    Framing,
+    #[error("the Sec-WebSocket-Key is not 16 bytes in base64")]
+    Key,
+}
+
+impl HandshakeError {
+    fn status(&self) -> u16 {
+        match self {
+            HandshakeError::Version => 426,
+            HandshakeError::NoUpgrade | HandshakeError::Framing | HandshakeError::Key => 400,
+        }
+    }
+}
+
 impl Exchange<'_> {
     /// Returns true if the client requests a WebSocket upgrade, even if the handshake is invalid.
     pub fn wants_websocket(&self) -> bool {
@@ -44,27 +78,19 @@ impl Exchange<'_> {
     /// handshake is invalid.
     pub async fn websocket(&mut self, message_bytes_max: usize) -> Result<WebSocket<'_>, Closed> {
         match self.accept_key() {
-            Ok(key) => {
-                let (upgrade, accept) = (("Upgrade", "websocket"), ("Sec-WebSocket-Accept", &*key));
-                let headers = [upgrade, accept, ("Sec-WebSocket-Protocol", BEARER)];
-                // A browser closes the connection unless the server selects one of the subprotocols
-                // it offered.
-                let offers_bearer = self.requester().websocket_token().is_some();
-                self.switch_protocol(if offers_bearer { &headers } else { &headers[..2] }).await?;
-            }
-            Err((status, text)) => {
-                let headers = &[("Sec-WebSocket-Version", "13")];
-                let head =
-                    ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
-                self.reply_last(head, text).await?;
+            Ok(key) => self.accept_handshake(&key).await?,
+            Err(error) => {
+                self.reject_handshake(error).await?;
                 return Err(Closed);
             }
         }
+
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER_BYTES)
             .write_buffer_size(0)
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
+
         let buffered = self.connection.take_input();
         let io =
             WebSocketIo { connection: self.connection, idle_phase: Phase::Waiting, received: 0 };
@@ -73,23 +99,42 @@ impl Exchange<'_> {
         Ok(WebSocket { stream: Box::new(stream) })
     }
 
-    /// Validates the handshake and returns `Sec-WebSocket-Accept`. An error holds the status and
-    /// body to respond with.
-    fn accept_key(&self) -> Result<String, (u16, &'static [u8])> {
+    async fn accept_handshake(&mut self, accept_key: &str) -> Result<(), Closed> {
+        let mut headers = vec![("Upgrade", "websocket"), ("Sec-WebSocket-Accept", accept_key)];
+        // A browser closes the connection unless the server selects one of the subprotocols it
+        // offered.
+        if self.requester().websocket_token().is_some() {
+            headers.push(("Sec-WebSocket-Protocol", BEARER));
+        }
+        self.switch_protocol(&headers).await
+    }
+
+    async fn reject_handshake(&mut self, error: HandshakeError) -> Result<(), Closed> {
+        let head = ResponseHead {
+            status: error.status(),
+            content_type: "text/plain; charset=utf-8",
+            headers: &[("Sec-WebSocket-Version", "13")],
+        };
+        self.reply_last(head, format!("{error}\n").as_bytes()).await
+    }
+
+    /// Validates the handshake and returns `Sec-WebSocket-Accept`.
+    fn accept_key(&self) -> Result<String, HandshakeError> {
         if !self.header("connection").is_some_and(|list| has_token(list, "upgrade")) {
-            return Err((400, b"a WebSocket needs the header Connection: Upgrade\n"));
+            return Err(HandshakeError::NoUpgrade);
         }
         if self.header("sec-websocket-version") != Some(b"13") {
-            return Err((426, b"only WebSocket version 13 is supported\n"));
+            return Err(HandshakeError::Version);
         }
         if self.head.framing != Framing::Length(0) || self.head.is_http_1_0 {
-            return Err((400, b"a WebSocket handshake must use HTTP/1.1 and have no body\n"));
+            return Err(HandshakeError::Framing);
         }
+
         match self.header("sec-websocket-key") {
             Some(key) if key.len() == KEY_BYTES && key.ends_with(b"==") => {
                 Ok(derive_accept_key(key))
             }
-            _ => Err((400, b"the Sec-WebSocket-Key is not 16 bytes in base64\n")),
+            _ => Err(HandshakeError::Key),
         }
     }
 }
@@ -102,9 +147,15 @@ impl<'a> Requester<'a> {
     /// Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`. Browser scripts cannot set
     /// other headers.
     pub fn websocket_token(&self) -> Option<&'a [u8]> {
-        let list = self.header("sec-websocket-protocol").filter(|_| self.wants_websocket())?;
-        let (scheme, token) = list.split_at_checked(list.iter().position(|&byte| byte == b',')?)?;
-        (scheme.trim_ascii() == BEARER.as_bytes()).then(|| token[1..].trim_ascii())
+        let list = self.header("sec-websocket-protocol")?;
+        if !self.wants_websocket() {
+            return None;
+        }
+
+        let comma = list.iter().position(|&byte| byte == b',')?;
+        let scheme = list[..comma].trim_ascii();
+        let token = list[comma + 1..].trim_ascii();
+        (scheme == BEARER.as_bytes()).then_some(token)
     }
 }
 
@@ -112,31 +163,31 @@ impl WebSocket<'_> {
     /// The next text or binary message; `None`: the client has closed the socket, or the server
     /// stops. Cancel-safe.
     pub async fn receive(&mut self) -> Result<Option<Vec<u8>>, Closed> {
-        poll_fn(|cx| {
-            loop {
-                match pin!(&mut *self.stream).poll_next(cx) {
-                    Poll::Ready(Some(Ok(message))) => {
-                        self.stream.get_mut().begin_message();
-                        if message.is_text() || message.is_binary() {
-                            return Poll::Ready(Ok(Some(message.into_data().into())));
-                        }
-                    }
-                    Poll::Ready(Some(Err(Error::ConnectionClosed)) | None) => {
-                        return Poll::Ready(Ok(None));
-                    }
-                    Poll::Ready(Some(Err(_))) => return Poll::Ready(Err(Closed)),
-                    Poll::Pending if self.stream.get_ref().is_stopping() => {
-                        return Poll::Ready(Ok(None));
-                    }
-                    Poll::Pending => return Poll::Pending,
-                }
+        poll_fn(|cx| self.poll_receive(cx)).await
+    }
+
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Vec<u8>>, Closed>> {
+        loop {
+            let polled = pin!(&mut *self.stream).poll_next(cx);
+            if polled.is_pending() && self.is_stopping() {
+                return Poll::Ready(Ok(None));
             }
-        })
-        .await
+
+            let message = match ready!(polled) {
+                Some(Ok(message)) => message,
+                Some(Err(Error::ConnectionClosed)) | None => return Poll::Ready(Ok(None)),
+                Some(Err(_)) => return Poll::Ready(Err(Closed)),
+            };
+
+            self.stream.get_mut().begin_message();
+            if message.is_text() || message.is_binary() {
+                return Poll::Ready(Ok(Some(message.into_data().into())));
+            }
+        }
     }
 
     pub async fn send(&mut self, text: &str) -> Result<(), Closed> {
-        self.send_fragment(text.into(), true, true).await
+        self.send_fragment(text.into(), PartPosition::WHOLE).await
     }
 
     /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before
@@ -144,13 +195,14 @@ impl WebSocket<'_> {
     pub async fn send_fragment(
         &mut self,
         text: Vec<u8>,
-        first: bool,
-        last: bool,
+        position: PartPosition,
     ) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
         let _unsent = connection.shared.track_unsent(Some(&connection.socket), text.len());
-        let kind = OpCode::Data(if first { Data::Text } else { Data::Continue });
-        self.stream.send(Message::Frame(Frame::message(text, kind, last))).await.map_err(|_| Closed)
+
+        let kind = if position.is_first { Data::Text } else { Data::Continue };
+        let frame = Frame::message(text, OpCode::Data(kind), position.is_last);
+        self.stream.send(Message::Frame(frame)).await.map_err(|_| Closed)
     }
 
     /// See [`Exchange::hold_memory`].
@@ -173,10 +225,12 @@ impl WebSocket<'_> {
         let code = if self.is_stopping() { CloseCode::Away } else { CloseCode::Normal };
         let frame = CloseFrame { code, reason: Default::default() };
         let sent = self.stream.close(Some(frame)).await;
+
         // From now on, the client has only the linger timeout to respond.
         let io = self.stream.get_mut();
         io.idle_phase = Phase::Linger;
         io.connection.set_phase(Phase::Linger);
+
         // If the client has closed first, there is nothing to wait for.
         if sent.is_ok() {
             while let Ok(Some(_)) = self.receive().await {}
@@ -226,6 +280,7 @@ impl AsyncRead for WebSocketIo<'_> {
             if self.is_stopping() {
                 return Poll::Pending;
             }
+
             match self.connection.socket.try_read_slice(buf) {
                 Ok(bytes) => {
                     self.received += bytes;
@@ -252,7 +307,10 @@ impl AsyncWrite for WebSocketIo<'_> {
         let Connection { socket, shared, .. } = &*self.connection;
         let written =
             ready!(shared.poll_output(socket, cx, || socket.try_write(&[IoSlice::new(bytes)])));
-        shared.count_sent(*written.as_ref().unwrap_or(&0));
+
+        if let Ok(bytes) = written {
+            shared.count_sent(bytes);
+        }
         self.connection.set_phase(self.phase());
         Poll::Ready(written)
     }

@@ -1,5 +1,6 @@
 //! The page at `/`, without a browser: which requests get it, and what protects it.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 
 use flate2::read::GzDecoder;
@@ -82,6 +83,30 @@ fn browsers_get_the_page_and_others_the_same_as_before() {
         assert_eq!(server.send("GET", file, &[&tag], b"").status, 304);
     }
     assert_eq!(server.send("GET", "/page/nothing", &[], b"").status, 404);
+}
+
+#[test]
+fn serves_every_module_that_a_script_imports() {
+    let server = Server::start();
+    let mut pending = vec!["main.js".to_owned()];
+    let mut loaded = BTreeSet::new();
+
+    while let Some(name) = pending.pop() {
+        if !loaded.insert(name.clone()) {
+            continue;
+        }
+
+        let response = server.send("GET", &format!("/page/{name}"), &[], b"");
+        assert_eq!(response.status, 200, "{name}");
+        assert_eq!(response.header("content-type"), Some("text/javascript; charset=utf-8"));
+
+        let mut script = String::new();
+        GzDecoder::new(&*response.body).read_to_string(&mut script).expect("compressed text");
+        let imports = script.split('"').filter_map(|literal| literal.strip_prefix("./"));
+        pending.extend(imports.map(str::to_owned));
+    }
+
+    assert!(loaded.contains("plot.js"), "an indirect import is missing from {loaded:?}");
 }
 
 #[test]

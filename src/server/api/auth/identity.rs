@@ -15,8 +15,8 @@
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
 use solder_client::rpc::AuthUserChangePasswordRequest;
+use solder_node::access::{CONSOLE, Login};
 use solder_node::auth::{is_basic, parse_basic, parse_bearer};
-use solder_node::member::{CONSOLE, Login};
 
 use super::cookie::user_token;
 use super::permission::{Caller, UserSession, authorization, credential, send_unauthorized};
@@ -172,7 +172,7 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
 /// Converts the error for a missing credential to status 401, which makes browsers prompt for a
 /// password.
 fn as_401(error: &ApiError) -> ApiError {
-    if error.message == AuthError::UserNameEmpty.to_string() {
+    if error.cause == Some(AuthError::UserNameEmpty.into()) {
         ApiError::from(AuthError::InvalidToken).with_explanation(error.explanation.clone())
     } else {
         error.clone()

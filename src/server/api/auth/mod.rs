@@ -15,4 +15,4 @@ mod requirements;
 pub(crate) use self::cookie::{ACCESS_COOKIE, USER_COOKIE};
 pub(crate) use self::passwords::PasswordChecker;
 pub(crate) use self::permission::{Caller, authorization, describe_range, send_unauthorized};
-pub(crate) use self::requirements::{Needs, UserRule};
+pub(crate) use self::requirements::{LeaseAccess, Needs, UserRule};

@@ -19,9 +19,10 @@ use smol::channel::{Receiver, Sender, TrySendError, bounded};
 use solder_base::system;
 use solder_base::tls::Clock;
 use solder_base::types::{AuthError, PasswordHash};
+use solder_node::access::Login;
 use solder_node::auth::{self, Jwt, JwtCache, LoginLimiter, PasswordCache, password};
+use solder_node::board::random_secret;
 use solder_node::clock;
-use solder_node::member::{Login, random_secret};
 
 use crate::api::Api;
 use crate::api::codec::{ApiError, ApiResult, Code};
@@ -74,9 +75,7 @@ impl PasswordChecker {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult<T> {
         let stopped = || {
-            ApiError::unknown(
-                "the thread that checks passwords has stopped. Restart this board".into(),
-            )
+            ApiError::unknown("the thread that checks passwords has stopped. Restart this board")
         };
         let (done, result) = bounded(1);
         let job = move || {

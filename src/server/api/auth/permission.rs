@@ -29,11 +29,11 @@ use std::time::Instant;
 
 use solder_base::types::{AuthError, AuthState, Error, KeyRange, LeaseId, ROOT, RangeEnd};
 use solder_client::rpc::AuthenticateRequest;
+use solder_node::access::Login;
 use solder_node::auth::{Credential, Need, Rights, is_basic};
-use solder_node::member::Login;
 
 use super::cookie::access_cookie;
-use super::requirements::{Needs, UserRule};
+use super::requirements::{LeaseAccess, Needs, UserRule};
 use crate::api::codec::text::{NO_SNIFF, text_head};
 use crate::api::codec::{ApiError, ApiResult, Code, send_error, send_error_with};
 use crate::api::routes::Route;
@@ -72,6 +72,18 @@ pub(crate) struct UserSession {
     pub(super) reads: RefCell<Vec<KeyRange>>,
 }
 
+/// Why a user's roles do not cover a request.
+#[derive(Debug, thiserror::Error)]
+enum RoleError<'a> {
+    #[error("this request needs the root role, which user {user} does not have")]
+    NotRoot { user: &'a str },
+    #[error("the roles of user {user} do not permit {}", describe_need(need))]
+    Unmet { user: &'a str, need: &'a Need },
+    /// This does not reveal the names of the lease's keys.
+    #[error("the roles of user {user} do not permit access to all keys of the lease")]
+    LeaseKeys { user: &'a str },
+}
+
 impl UserSession {
     /// Returns whether the login is still valid and the user may still read all ranges that this
     /// request reads.
@@ -82,50 +94,49 @@ impl UserSession {
             && self.reads.borrow().iter().all(|range| users.permits(user, range, writes))
     }
 
-    /// Returns why the user's roles do not cover `needs`, or `None` if they do. It ignores
-    /// `needs.leases`. The first `direct_count` needs come from the request itself, and the rest
-    /// from the keys of its leases.
+    /// Checks that the user's roles cover `needs`. It ignores `needs.leases`. The first
+    /// `direct_count` needs come from the request itself, and the rest from the keys of its leases.
     ///
     /// The root role covers everything. For other users, `needs.user_rule` decides, and only
     /// `SameAsTokens` checks the list of needs. The caller has already verified the login and
     /// replaced `EveryLease` with a list of reads.
-    fn denial_reason(
-        &self,
+    fn check_roles<'a>(
+        &'a self,
         users: &AuthState,
-        needs: &Needs,
+        needs: &'a Needs,
         direct_count: usize,
-    ) -> Option<String> {
+    ) -> Result<(), RoleError<'a>> {
         let user = &self.login.user;
         let has_role =
             |role: &str| users.users.get(user).is_some_and(|found| found.roles.contains(role));
-        let is_denied = match &needs.user_rule {
-            _ if has_role(ROOT) => false,
-            UserRule::NoLogin | UserRule::Login | UserRule::EveryLease => false,
-            UserRule::RootRole => true,
-            UserRule::User(name) => user != name,
-            UserRule::Role(role) => !has_role(role),
-            UserRule::SameAsTokens => {
-                // Find the first unmet need. If there is none, `?` returns `None`: the request is
-                // allowed.
-                let index = needs.needs.iter().position(|need| !permits(users, user, need))?;
-                let what = match &needs.needs[index] {
-                    // Do not reveal the names of the lease's keys.
-                    Need::Read(_) | Need::Write(_) | Need::Delete(_) if index >= direct_count => {
-                        "access to all keys of the lease".to_owned()
-                    }
-                    Need::Read(range) => format!("reading {}", describe_range(range)),
-                    Need::Write(range) | Need::Delete(range) => {
-                        format!("writing {}", describe_range(range))
-                    }
-                    Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => {
-                        "this".to_owned()
-                    }
-                };
-                return Some(format!("the roles of user {user} do not permit {what}"));
+        if has_role(ROOT) {
+            return Ok(());
+        }
+
+        match &needs.user_rule {
+            UserRule::NoLogin | UserRule::Login | UserRule::EveryLease => Ok(()),
+            UserRule::User(name) if user == name => Ok(()),
+            UserRule::Role(role) if has_role(role) => Ok(()),
+            UserRule::RootRole | UserRule::User(_) | UserRule::Role(_) => {
+                Err(RoleError::NotRoot { user })
             }
-        };
-        is_denied
-            .then(|| format!("this request needs the root role, which user {user} does not have"))
+            UserRule::SameAsTokens => {
+                let first_unmet = needs.needs.iter().position(|need| !permits(users, user, need));
+                match first_unmet {
+                    None => Ok(()),
+                    Some(index) if index >= direct_count => Err(RoleError::LeaseKeys { user }),
+                    Some(index) => Err(RoleError::Unmet { user, need: &needs.needs[index] }),
+                }
+            }
+        }
+    }
+}
+
+fn describe_need(need: &Need) -> String {
+    match need {
+        Need::Read(range) => format!("reading {}", describe_range(range)),
+        Need::Write(range) | Need::Delete(range) => format!("writing {}", describe_range(range)),
+        Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => "this".to_owned(),
     }
 }
 
@@ -229,7 +240,7 @@ impl Api {
     pub(crate) async fn authorize_with(
         &self,
         caller: &Caller,
-        needs: &dyn Fn() -> Needs,
+        needs: impl FnOnce() -> Needs,
     ) -> ApiResult {
         match caller {
             Caller::Trusted => Ok(()),
@@ -326,18 +337,21 @@ impl Api {
         .await
     }
 
-    /// Returns one need for each key that is attached to the leases: `Write` if the lease's flag is
-    /// set, otherwise `Read`. A request that can end or extend a lease counts as writing its keys.
-    async fn lease_needs(&self, leases: &[(LeaseId, bool)]) -> ApiResult<Vec<Need>> {
+    /// Returns one need for each key that is attached to the leases.
+    async fn lease_needs(&self, leases: &[(LeaseId, LeaseAccess)]) -> ApiResult<Vec<Need>> {
         let mut needs = Vec::new();
-        for (lease, writes) in leases {
+        for (lease, access) in leases {
             // The check for a read may use this board's local data. The check for a write needs the
             // current keys.
-            let serializable = !writes;
+            let serializable = *access == LeaseAccess::Read;
             // Boxed, because this future is part of every watch's future, although a watch never
             // gets here.
             let keys = Box::pin(self.member.leases().keys(*lease, serializable)).await?;
-            let need = if *writes { Need::Write } else { Need::Read };
+
+            let need = match access {
+                LeaseAccess::Read => Need::Read,
+                LeaseAccess::Write => Need::Write,
+            };
             needs.extend(keys.into_iter().map(|key| need(KeyRange::single(key))));
         }
         Ok(needs)
@@ -365,8 +379,7 @@ impl Api {
                 // Listing leases needs read permission for the keys of every lease, and nothing
                 // else. The new `needs` has the default rule, `SameAsTokens`.
                 let ids = self.member.leases().list().await?;
-                let writes = false;
-                let leases: Vec<_> = ids.into_iter().map(|id| (id, writes)).collect();
+                let leases: Vec<_> = ids.into_iter().map(|id| (id, LeaseAccess::Read)).collect();
                 needs = Needs { needs: self.lease_needs(&leases).await?, ..Needs::default() };
                 direct_count = 0;
             }
@@ -376,8 +389,8 @@ impl Api {
         if !users.is_login_valid(&user.login.user, user.login.auth_revision) {
             return Err(AuthError::InvalidToken.into());
         }
-        if let Some(reason) = user.denial_reason(&users, &needs, direct_count) {
-            return Err(ApiError::from(AuthError::Denied).because(reason));
+        if let Err(error) = user.check_roles(&users, &needs, direct_count) {
+            return Err(ApiError::from(AuthError::Denied).because(error.to_string()));
         }
         if !is_root {
             key_rules::check_reserved(self, &format!("user {}", user.login.user), &needs.needs)

@@ -12,9 +12,8 @@ use crate::api::key_rules;
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
     pub(crate) needs: Vec<Need>,
-    /// Leases whose keys the request reads (false) or writes (true). Ending a lease counts as
-    /// writing its keys.
-    pub(crate) leases: Vec<(LeaseId, bool)>,
+    /// Leases whose keys the request reads or writes.
+    pub(crate) leases: Vec<(LeaseId, LeaseAccess)>,
     pub(crate) user_rule: UserRule,
     /// The request stores data. Limited access tokens may not do that once 90% of the store's quota
     /// is used.
@@ -24,6 +23,14 @@ pub(crate) struct Needs {
     /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the
     /// code `Unknown`.
     pub(crate) is_unmapped: bool,
+}
+
+/// What a request does to the keys that are attached to a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseAccess {
+    Read,
+    /// The request can affect when the keys are deleted, for example by ending the lease.
+    Write,
 }
 
 /// The requirement for etcd users, where it differs from the requirement for access tokens.
@@ -71,12 +78,11 @@ impl Needs {
         self
     }
 
-    /// Adds a lease whose keys the request reads. Set `writes` if the request can affect when those
-    /// keys are deleted.
-    pub(crate) fn with_lease(mut self, id: i64, writes: bool) -> Needs {
+    /// Adds a lease whose keys the request uses.
+    pub(crate) fn with_lease(mut self, id: i64, access: LeaseAccess) -> Needs {
         // In a request, ID 0 means "no lease".
         if id != 0 {
-            self.leases.push((LeaseId(id), writes));
+            self.leases.push((LeaseId(id), access));
         }
         self
     }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
+use solder_node::access::AccessTokenInfo;
 use solder_node::auth::Rights;
-use solder_node::member::AccessTokenInfo;
 
 use super::{Api, ApiError, Caller, Code, HandlerResult, UnaryHandler};
 use crate::api::key_rules;

@@ -2,7 +2,8 @@
 
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
-use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, InviteError, MemberInfo};
+use solder_node::certificates::RenewalError;
+use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo};
 
 use super::{Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, UnaryHandler, invite};
 
@@ -132,7 +133,7 @@ impl UnaryHandler for rpc::MemberRenewKeyOfRequest {
 
 fn renewed(
     api: &Api,
-    key: Result<Bytes, InviteError>,
+    key: Result<Bytes, RenewalError>,
 ) -> HandlerResult<rpc::MemberRenewKeyResponse> {
     Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key.map_err(ApiError::from)?) })
 }
@@ -175,11 +176,10 @@ impl UnaryHandler for rpc::ClusterSetRequest {
 }
 
 fn settings(api: &Api, settings: &ClusterSettings) -> rpc::ClusterSettingsResponse {
-    let (heartbeat_interval, election_timeout) = (settings.heartbeat_ms, settings.election_ms);
     rpc::ClusterSettingsResponse {
         header: header(api),
-        heartbeat_interval,
-        election_timeout,
+        heartbeat_interval: settings.timeouts.heartbeat_ms,
+        election_timeout: settings.timeouts.election_ms,
         voters: settings.voters_max,
         replace_after: settings.replace_after_s,
         max_learners: settings.learners_max,

@@ -10,27 +10,34 @@ use super::Code;
 
 #[derive(Default)]
 pub(crate) struct CallCounters {
-    /// The gRPC type of each method, and the number of calls that have started.
-    pub(crate) started: RefCell<BTreeMap<Method, (&'static str, u64)>>,
-    pub(crate) handled: RefCell<BTreeMap<MethodResult, (&'static str, u64)>>,
+    /// The number of calls that have started.
+    pub(crate) started: RefCell<BTreeMap<MethodLabels, u64>>,
+    /// The number of calls that have ended, by result.
+    pub(crate) handled: RefCell<BTreeMap<(MethodLabels, Code), u64>>,
     /// Learners that were promoted by a call to this member.
     pub(crate) promoted: Cell<u64>,
     /// Failed promotions, by etcd's error text.
     pub(crate) promotion_failures: RefCell<BTreeMap<String, u64>>,
 }
 
-/// Service and method.
-type Method = (&'static str, &'static str);
-
-/// Service, method, and result.
-type MethodResult = (&'static str, &'static str, Code);
+/// The metric labels of a gRPC method. They display in the Prometheus text format.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")]
+pub(crate) struct MethodLabels {
+    service: &'static str,
+    method: &'static str,
+    kind: &'static str,
+}
 
 impl CallCounters {
     pub(crate) fn start(&self, target: Target) -> CallGuard<'_> {
-        let mut started = self.started.borrow_mut();
-        started.entry((target.service, target.method)).or_insert((type_label(target.kind), 0)).1 +=
-            1;
-        CallGuard { counters: self, target, code: Code::Canceled }
+        let labels = MethodLabels {
+            service: target.service,
+            method: target.method,
+            kind: type_label(target.kind),
+        };
+        *self.started.borrow_mut().entry(labels).or_default() += 1;
+        CallGuard { counters: self, labels, code: Code::Canceled }
     }
 
     pub(super) fn promoted(&self, failure: Option<&Error>) {
@@ -47,7 +54,7 @@ impl CallCounters {
 /// of open calls.
 pub(crate) struct CallGuard<'a> {
     counters: &'a CallCounters,
-    target: Target,
+    labels: MethodLabels,
     code: Code,
 }
 
@@ -59,9 +66,8 @@ impl CallGuard<'_> {
 
 impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        let Target { service, method, kind, .. } = self.target;
         let mut handled = self.counters.handled.borrow_mut();
-        handled.entry((service, method, self.code)).or_insert((type_label(kind), 0)).1 += 1;
+        *handled.entry((self.labels, self.code)).or_default() += 1;
     }
 }
 

@@ -16,8 +16,8 @@ use solder_node::recipes;
 
 use super::queue::{self, QueueEntry};
 use super::{
-    Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder,
-    StreamHandler, StreamingCall, UnaryHandler, convert, size, watch,
+    Api, ApiError, ApiResult, Caller, HandlerResult, LeaseAccess, Need, Needs, RawUnaryHandler,
+    Responder, StreamHandler, StreamingCall, UnaryHandler, convert, size, watch,
 };
 use crate::http::Backpressure;
 
@@ -79,7 +79,7 @@ fn leader_key_needs(leader: Option<&LeaderKey>) -> Needs {
 impl UnaryHandler for rpc::ProclaimRequest {
     fn needs(&self) -> Needs {
         let lease = self.leader.as_ref().map_or(0, |leader| leader.lease);
-        leader_key_needs(self.leader.as_ref()).using_quota().with_lease(lease, true)
+        leader_key_needs(self.leader.as_ref()).using_quota().with_lease(lease, LeaseAccess::Write)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ProclaimResponse> {
@@ -201,7 +201,7 @@ impl Observer<'_> {
         caller: &Caller,
         request: rpc::LeaderRequest,
     ) -> ApiResult<Observer<'a>> {
-        api.authorize_with(caller, &|| UnaryHandler::needs(&request)).await?;
+        api.authorize_with(caller, || UnaryHandler::needs(&request)).await?;
         api.member.wait_replayed().await;
         let (name, stream) = (request.name, api.member.watch_stream());
         let state = LeaderState::Unknown { is_local: false };

@@ -2,7 +2,7 @@
 
 use solder_base::types::limits;
 use solder_client::rpc;
-use solder_node::member::{InvitationInfo, InvitationOptions, JoinRole};
+use solder_node::join::{InvitationInfo, InvitationOptions, JoinRole};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
 

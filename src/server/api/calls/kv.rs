@@ -11,8 +11,8 @@ use solder_core::store;
 
 use super::response::{ResponseBody, respond};
 use super::{
-    Api, ApiError, Caller, HandlerError, HandlerResult, Need, Needs, RawUnaryHandler, Responder,
-    UnaryHandler, UserRule, convert,
+    Api, ApiError, Caller, HandlerError, HandlerResult, LeaseAccess, Need, Needs, RawUnaryHandler,
+    Responder, UnaryHandler, UserRule, convert,
 };
 use crate::api::key_rules;
 
@@ -41,7 +41,7 @@ impl RawUnaryHandler for rpc::RangeRequest {
 
 impl RawUnaryHandler for rpc::PutRequest {
     fn needs(&self) -> Needs {
-        let needs = Needs::for_put(&self.key).with_lease(self.lease, true);
+        let needs = Needs::for_put(&self.key).with_lease(self.lease, LeaseAccess::Write);
         let needs = needs.merge(key_rules::value_needs(&self.key, &self.value));
         if self.prev_kv { needs.and(Need::Read(KeyRange::single(self.key.clone()))) } else { needs }
     }

@@ -1,8 +1,7 @@
 //! RPC handlers for etcd's lease service: grant, revoke, keep-alive, time to live and list.
 //!
-//! `Need::Mutate` is the permission to change something other than a key. `with_lease(id, true)`
-//! also requires write permission for the lease's keys, because the call affects when they are
-//! deleted. With `false`, it requires read permission.
+//! `Need::Mutate` is the permission to change something other than a key. A call that affects when
+//! a lease's keys are deleted also needs write permission for those keys.
 
 use futures_lite::future;
 use solder_base::signal::returning;
@@ -10,8 +9,8 @@ use solder_base::types::{Error, KeyRange, LeaseId, limits};
 use solder_client::rpc;
 
 use super::{
-    Api, ApiError, ApiResult, Caller, Closed, HandlerResult, Need, Needs, StreamHandler,
-    StreamingCall, UnaryHandler, UserRule,
+    Api, ApiError, ApiResult, Caller, Closed, HandlerResult, LeaseAccess, Need, Needs,
+    StreamHandler, StreamingCall, UnaryHandler, UserRule,
 };
 
 impl UnaryHandler for rpc::LeaseGrantRequest {
@@ -36,7 +35,7 @@ impl UnaryHandler for rpc::LeaseGrantRequest {
 
 impl UnaryHandler for rpc::LeaseRevokeRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Mutate).with_lease(self.id, true)
+        Needs::of(Need::Mutate).with_lease(self.id, LeaseAccess::Write)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseRevokeResponse> {
@@ -48,7 +47,7 @@ impl UnaryHandler for rpc::LeaseRevokeRequest {
 impl UnaryHandler for rpc::LeaseTimeToLiveRequest {
     fn needs(&self) -> Needs {
         let needs = Needs::of(Need::Authenticated);
-        if self.keys { needs.with_lease(self.id, false) } else { needs }
+        if self.keys { needs.with_lease(self.id, LeaseAccess::Read) } else { needs }
     }
 
     /// The remaining time of an unknown lease is -1.
@@ -80,7 +79,7 @@ impl UnaryHandler for rpc::LeaseLeasesRequest {
 
 impl StreamHandler for rpc::LeaseKeepAliveRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Mutate).with_lease(self.id, true).for_users(UserRule::Login)
+        Needs::of(Need::Mutate).with_lease(self.id, LeaseAccess::Write).for_users(UserRule::Login)
     }
 
     /// One response for each request, in order; ends after the last request.
@@ -122,7 +121,7 @@ async fn renew(
     caller: &Caller,
     request: rpc::LeaseKeepAliveRequest,
 ) -> ApiResult<rpc::LeaseKeepAliveResponse> {
-    api.authorize_with(caller, &|| request.needs()).await.map_err(ApiError::without_explanation)?;
+    api.authorize_with(caller, || request.needs()).await.map_err(ApiError::without_explanation)?;
     // A TTL of 0 tells the client that the lease does not exist.
     let ttl = api.member.leases().keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })

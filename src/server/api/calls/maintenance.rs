@@ -222,7 +222,7 @@ impl StreamHandler for rpc::FullSnapshotRequest {
     /// Streams the whole store in chunks. The last chunk is the SHA-256 of all the others.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         let request: Self = call.single_request().await?;
-        api.authorize_with(caller, &|| request.needs()).await?;
+        api.authorize_with(caller, || request.needs()).await?;
         let content = if request.authority.is_empty() {
             SnapshotScope::ClientVisible
         } else {

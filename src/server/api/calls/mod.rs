@@ -40,7 +40,7 @@ pub(crate) use self::queue::WaiterLimit;
 pub(crate) use self::size::check as check_size;
 pub(crate) use self::watch::{next_message, next_while_connected};
 use crate::api::Api;
-use crate::api::auth::{Caller, Needs, UserRule};
+use crate::api::auth::{Caller, LeaseAccess, Needs, UserRule};
 use crate::api::codec::{
     ApiError, ApiResult, Code, HandlerError, HandlerResult, Responder, StreamingCall,
 };
@@ -101,6 +101,8 @@ pub(crate) struct Endpoint {
     handler: HandlerFn,
     /// Returns the permissions that an empty request needs.
     needs: fn() -> Needs,
+    request_schema: fn() -> Schema,
+    response_schema: fn() -> Schema,
     /// A learner also serves this call, although its data may be stale.
     serves_on_learners: bool,
     /// Permissions are checked once at the start, not for as long as the call runs. Writes are
@@ -117,8 +119,9 @@ enum HandlerFn {
     Stream(StreamFn),
 }
 
-/// Returns an empty request.
-type UnaryFn = fn() -> Box<dyn serve::UnaryRequest>;
+/// Serves a unary call, given the body of its request.
+type UnaryFn =
+    for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
 type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
 
 /// Boxed, so that each call allocates only as much as its future needs and small calls use little
@@ -126,21 +129,30 @@ type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -
 type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
 const fn unary<C: RawUnaryHandler + 'static>() -> Endpoint {
-    endpoint(C::TARGET, HandlerFn::Unary(|| Box::<C>::default()), || C::default().needs())
+    let serve: UnaryFn = |api, caller, body, responder| {
+        Box::pin(serve::handle_unary::<C>(api, caller, body, responder))
+    };
+    endpoint::<C, C::Response>(C::TARGET, HandlerFn::Unary(serve), || C::default().needs())
 }
 
 const fn stream<C: StreamHandler>() -> Endpoint {
     let serve: StreamFn = |api, caller, call| Box::pin(C::serve(api, caller, call));
-    endpoint(C::TARGET, HandlerFn::Stream(serve), || C::default().needs())
+    endpoint::<C, C::Response>(C::TARGET, HandlerFn::Stream(serve), || C::default().needs())
 }
 
-const fn endpoint(target: Target, handler: HandlerFn, needs: fn() -> Needs) -> Endpoint {
+const fn endpoint<Request: Value, Response: Value>(
+    target: Target,
+    handler: HandlerFn,
+    needs: fn() -> Needs,
+) -> Endpoint {
     let is_authorized_once = matches!(handler, HandlerFn::Unary(_));
     Endpoint {
         target,
         alias: None,
         handler,
         needs,
+        request_schema: Request::api_schema,
+        response_schema: Response::api_schema,
         serves_on_learners: false,
         is_authorized_once,
         is_queued: false,
@@ -179,18 +191,7 @@ impl Endpoint {
     }
 }
 
-/// Declares `CALLS`, and `SCHEMAS` with the request and response schemas of the same rows. The
-/// schemas are not part of `Endpoint`, so that the linker can omit them from the binary.
-macro_rules! call_table {
-    ($($kind:ident::<$Request:ty>() $(.$option:ident($($argument:expr)?))*,)*) => {
-        static CALLS: &[Endpoint] = &[$($kind::<$Request>()$(.$option($($argument)?))*,)*];
-        static SCHEMAS: &[[fn() -> Schema; 2]] = &[$([<$Request>::api_schema, call_table!(@$kind $Request)],)*];
-    };
-    (@unary $Request:ty) => { <$Request as Call>::Response::api_schema };
-    (@stream $Request:ty) => { <$Request as StreamCall>::Response::api_schema };
-}
-
-call_table! {
+static CALLS: &[Endpoint] = &[
     // A linearizable read waits until this member has applied all acknowledged writes.
     unary::<rpc::RangeRequest>().on_learners().long_running(),
     unary::<rpc::PutRequest>(),
@@ -256,7 +257,7 @@ call_table! {
     unary::<rpc::AuthRoleRevokePermissionRequest>(),
     unary::<rpc::HealthCheckRequest>().on_learners(),
     stream::<rpc::HealthCheckRequest>().on_learners(),
-}
+];
 
 pub(crate) fn find(path: &str) -> Option<&'static Endpoint> {
     CALLS.iter().find(|endpoint| endpoint.target.path == path || endpoint.alias == Some(path))
@@ -281,11 +282,11 @@ pub struct CallInfo {
 }
 
 pub fn calls() -> impl Iterator<Item = CallInfo> {
-    CALLS.iter().zip(SCHEMAS).map(|(endpoint, [request, response])| CallInfo {
+    CALLS.iter().map(|endpoint| CallInfo {
         target: endpoint.target,
         old_path: endpoint.alias,
         needs: (endpoint.needs)().to_string(),
-        request: request(),
-        response: response(),
+        request: (endpoint.request_schema)(),
+        response: (endpoint.response_schema)(),
     })
 }

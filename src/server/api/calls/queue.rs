@@ -7,7 +7,9 @@ use solder_base::signal::finished;
 use solder_base::types::{Bytes, LeaseId, Revision};
 use solder_node::recipes::{self, AcquireError, Contender};
 
-use super::{Api, ApiError, ApiResult, HandlerError, HandlerResult, Need, Needs, Responder};
+use super::{
+    Api, ApiError, ApiResult, HandlerError, HandlerResult, LeaseAccess, Need, Needs, Responder,
+};
 use crate::api::codec::Interruption;
 
 /// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does
@@ -32,10 +34,9 @@ impl Default for WaiterLimit {
 /// written.
 pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
     let keys = recipes::queue_range(name);
-    let writes = true;
     Needs::of(Need::Read(keys.clone()))
         .and(Need::Write(keys))
-        .with_lease(lease, writes)
+        .with_lease(lease, LeaseAccess::Write)
         .using_quota()
 }
 

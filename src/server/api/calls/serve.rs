@@ -8,41 +8,38 @@ use solder_client::rpc::service;
 use super::counters::CallGuard;
 use super::{
     Api, ApiError, ApiResult, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn,
-    HandlerFuture, HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall,
-    UnaryFn,
+    HandlerResult, RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
 };
 #[cfg(feature = "grpc")]
 use crate::api::codec::GrpcCall;
-use crate::api::codec::{Deadline, Decode, send_error};
+use crate::api::codec::{Deadline, send_error};
 use crate::http::{BodyError, Exchange};
 
-/// A unary request of any type, so that the steps before its handler are compiled once.
-pub(super) trait UnaryRequest: Decode {
-    fn needs(&self) -> Needs;
+/// Decodes and authorizes a unary request, and runs its handler.
+pub(super) async fn handle_unary<C: RawUnaryHandler>(
+    api: &Api,
+    caller: &Caller,
+    body: Vec<u8>,
+    responder: &mut Responder<'_, '_>,
+) -> HandlerResult {
+    let request: C = responder.decode_request(&body)?;
+    // Free the body now, because the call may wait for a long time.
+    drop(body);
 
-    fn serve<'a>(
-        self: Box<Self>,
-        call: &PendingCall<'a>,
-        to: &'a mut Responder<'_, '_>,
-    ) -> HandlerFuture<'a>;
-}
+    let result = match api.authorize_with(caller, || request.needs()).await {
+        Ok(()) => request.serve(api, caller, responder).await,
+        Err(error) => Err(error.into()),
+    };
 
-impl<C: RawUnaryHandler + 'static> UnaryRequest for C {
-    fn needs(&self) -> Needs {
-        RawUnaryHandler::needs(self)
-    }
-
-    fn serve<'a>(
-        self: Box<C>,
-        call: &PendingCall<'a>,
-        to: &'a mut Responder<'_, '_>,
-    ) -> HandlerFuture<'a> {
-        Box::pin(RawUnaryHandler::serve(*self, call.api, call.caller, to))
-    }
+    // In etcd, the lock and election services have different error codes than the others.
+    result.map_err(|error| match C::TARGET.service {
+        service::LOCK | service::ELECTION => error.map(ApiError::for_lock_service),
+        _ => error,
+    })
 }
 
 /// A request whose headers have been read.
-pub(super) struct PendingCall<'a> {
+struct PendingCall<'a> {
     api: &'a Api,
     endpoint: &'static Endpoint,
     caller: &'a Caller,
@@ -62,10 +59,12 @@ impl Api {
         if !is_socket && exchange.method() != "POST" {
             return send_error(exchange, &ApiError::method_not_allowed()).await;
         }
+
         let deadline = match Deadline::from_headers(&exchange.requester()) {
             Ok(deadline) => deadline,
             Err(error) => return send_error(exchange, &error).await,
         };
+
         let guard = self.counters.start(endpoint.target);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
         // Boxed, so that an idle connection does not reserve memory for these futures.
@@ -88,14 +87,16 @@ impl Api {
             Ok(deadline) => deadline,
             Err(error) => return grpc.finish(Err(&error)),
         };
+
         let guard = self.counters.start(endpoint.target);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
         if let Err(error) = request.check_leader() {
             return request.reject_grpc(&error, grpc);
         }
+
         // Boxed, so that a long-lived watch does not reserve memory for the unary future.
         match endpoint.handler {
-            HandlerFn::Unary(empty) => Box::pin(request.serve_grpc(empty, grpc)).await,
+            HandlerFn::Unary(serve) => Box::pin(request.serve_grpc(serve, grpc)).await,
             HandlerFn::Stream(serve) => {
                 grpc.stream.drop_headers();
                 Box::pin(request.run_stream(serve, StreamingCall::grpc(grpc))).await
@@ -132,9 +133,10 @@ impl PendingCall<'_> {
             Ok(()) => self.api.read_body(exchange).await?,
             Err(error) => Err(error),
         };
+
         match (self.endpoint.handler, body) {
-            (HandlerFn::Unary(empty), Ok(body)) => {
-                self.run_unary(empty, body, Responder::http(exchange)).await
+            (HandlerFn::Unary(serve), Ok(body)) => {
+                self.run_unary(serve, body, Responder::http(exchange)).await
             }
             (HandlerFn::Stream(serve), Ok(body)) => {
                 // Release the body's memory share: the requests are decoded soon, but the stream
@@ -161,10 +163,11 @@ impl PendingCall<'_> {
             self.guard.finish(error.code);
             return StreamingCall::socket(socket, Vec::new()).fail(&error).await;
         }
+
         let Some(body) = socket.receive().await? else { return socket.close().await };
         match self.endpoint.handler {
-            HandlerFn::Unary(empty) => {
-                self.run_unary(empty, body, Responder::socket(&mut socket)).await
+            HandlerFn::Unary(serve) => {
+                self.run_unary(serve, body, Responder::socket(&mut socket)).await
             }
             HandlerFn::Stream(serve) => {
                 self.run_stream(serve, StreamingCall::socket(socket, body)).await
@@ -173,12 +176,12 @@ impl PendingCall<'_> {
     }
 
     #[cfg(feature = "grpc")]
-    async fn serve_grpc(self, empty: UnaryFn, grpc: &mut GrpcCall<'_>) -> Result<(), Closed> {
+    async fn serve_grpc(self, serve: UnaryFn, grpc: &mut GrpcCall<'_>) -> Result<(), Closed> {
         match grpc.receive().await {
             Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&ApiError::stopped(), grpc),
             // Treat a missing message as an empty request.
             Ok(body) => {
-                self.run_unary(empty, body.unwrap_or_default(), Responder::grpc(grpc)).await
+                self.run_unary(serve, body.unwrap_or_default(), Responder::grpc(grpc)).await
             }
             Err(HandlerError::Api(error)) => self.reject_grpc(&error, grpc),
             Err(HandlerError::Closed) => Err(Closed),
@@ -208,31 +211,9 @@ impl PendingCall<'_> {
         if is_rejected { Err(Error::IsLearner) } else { Ok(()) }
     }
 
-    /// Decodes and authorizes a unary request, and runs its handler.
-    async fn handle(
-        &self,
-        empty: UnaryFn,
-        body: Vec<u8>,
-        responder: &mut Responder<'_, '_>,
-    ) -> HandlerResult {
-        let mut request = empty();
-        responder.decode_request(&mut *request, &body)?;
-        // Free the body now, because the call may wait for a long time.
-        drop(body);
-        let served = async {
-            self.api.authorize_with(self.caller, &|| request.needs()).await?;
-            request.serve(self, responder).await
-        };
-        // In etcd, the lock and election services have different error codes than the others.
-        served.await.map_err(|error| match self.endpoint.target.service {
-            service::LOCK | service::ELECTION => error.map(ApiError::for_lock_service),
-            _ => error,
-        })
-    }
-
     async fn run_unary(
         self,
-        empty: UnaryFn,
+        serve: UnaryFn,
         body: Vec<u8>,
         mut responder: Responder<'_, '_>,
     ) -> Result<(), Closed> {
@@ -240,7 +221,7 @@ impl PendingCall<'_> {
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),
             Ok(()) => {
-                let serving = self.handle(empty, body, &mut responder);
+                let serving = serve(self.api, self.caller, body, &mut responder);
                 // A queued call (a lock or a campaign) handles its own timeout, because it has to
                 // leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
@@ -252,6 +233,7 @@ impl PendingCall<'_> {
                 }
             }
         };
+
         self.guard.finish(match &result {
             Ok(()) => Code::Ok,
             Err(HandlerError::Api(error)) => error.code,
@@ -271,6 +253,7 @@ impl PendingCall<'_> {
             Err(error) => Err(error.into()),
             Ok(()) => serve(self.api, self.caller, &mut call).await,
         };
+
         let result = match result {
             Ok(()) => Ok(()),
             Err(HandlerError::Api(error)) => call.fail(&error).await,

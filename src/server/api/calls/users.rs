@@ -5,8 +5,8 @@
 
 use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission};
 use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
+use solder_node::access::Login;
 use solder_node::auth::Credential;
-use solder_node::member::Login;
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
 
@@ -16,7 +16,7 @@ async fn apply_change<C: Call>(
     caller: &Caller,
     change: AuthChange,
 ) -> HandlerResult<AuthChangeResponse> {
-    api.member.auth().change_users(change).await.map_err(ApiError::from_write)?;
+    api.member.change_users(change).await.map_err(ApiError::from_write)?;
     log::info!("users and roles: {} by {caller} at {}", C::TARGET.method, api.client_ip);
     Ok(AuthChangeResponse { header: Some(api.header()) })
 }
@@ -30,7 +30,7 @@ impl UnaryHandler for rpc::AuthEnableRequest {
         if is_changed {
             invite::revoke_all(api, "authentication is enabled").await?;
         }
-        api.member.auth().change_users(AuthChange::Enable).await.map_err(ApiError::from_write)?;
+        api.member.change_users(AuthChange::Enable).await.map_err(ApiError::from_write)?;
         if is_changed {
             log::warn!(
                 "authentication is enabled. Every client now needs a credential, including commands and \

@@ -2,11 +2,14 @@
 //! other file contains numeric status codes.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::time::Duration;
 
 use solder_base::types::{AuthError, Error, append_reason, limits};
 use solder_client::rpc::{self, ParseError};
-use solder_node::member::InviteError;
+use solder_node::access::AccessError;
+use solder_node::certificates::RenewalError;
+use solder_node::join::InviteError;
 
 use crate::http::{BodyError, Closed};
 
@@ -70,7 +73,8 @@ impl Code {
 }
 
 /// An API error: the reason why a request was rejected or failed.
-/// It is boxed, because a large error type adds code for copying it to every `?`.
+///
+/// It is boxed, because every future that holds a result would otherwise grow by its size.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref, derive_more::DerefMut)]
 #[deref(forward)]
 #[deref_mut(forward)]
@@ -88,54 +92,6 @@ pub(crate) struct Details {
     pub(crate) retry_after_s: Option<u64>,
     /// The member error that this was converted from, if any.
     pub(crate) cause: Option<Error>,
-}
-
-/// Declares a constructor for each error that always has the same message.
-macro_rules! fixed_errors {
-    ($($name:ident: $Code:ident => $message:literal,)*) => {
-        impl ApiError {
-            $(pub(crate) fn $name() -> ApiError { ApiError::new(Code::$Code, $message) })*
-        }
-    };
-}
-
-fixed_errors! {
-    method_not_allowed: Unimplemented => "Method Not Allowed",
-    not_found: NotFound => "Not Found",
-    unimplemented: Unimplemented => "not implemented by this version of solder",
-    wrong_ca: PermissionDenied =>
-        "nothing was saved, because the key in that data directory does not belong to a member of the \
-         cluster being saved. Give a member's data directory with --with-authority=DIR",
-    no_ca_key: FailedPrecondition =>
-        "this member has no CA key, so it cannot save the cluster's invitations. Choose a voter with \
-         --endpoints",
-    bad_member_urls: InvalidArgument => "etcdserver: given member URLs are invalid",
-    no_settings: InvalidArgument =>
-        "no setting to change. Give heartbeatInterval, electionTimeout (in milliseconds), voters, \
-         replaceAfter (in seconds), maxLearners or size",
-    downgrade_none: FailedPrecondition => "etcdserver: no inflight downgrade job",
-    malformed_body: InvalidArgument => "the chunked request body is malformed",
-    busy: Unavailable => "too many requests have large bodies: try again later",
-    bad_escape: InvalidArgument => "the path contains a % that is not followed by two hex digits",
-    bad_revision: InvalidArgument => "rev must be a revision number",
-    bad_etag: InvalidArgument =>
-        "If-Match accepts only `*` or entity tags such as \"7\", and If-None-Match only `*`. Do not send \
-         both headers",
-    session_expired: Unknown => "mutex: session is expired",
-    not_leader: Unknown => "election: not leader",
-    no_leader: Unknown => "election: no leader",
-    missing_leader: Unknown => "\"leader\" field must be provided",
-    too_many_waiters: Unavailable =>
-        "too many lock and election calls are waiting on this board. Try another board",
-    stopped: Unavailable => "etcdserver: server stopped",
-    bad_cluster_size: InvalidArgument => "size must be a whole number from 1 to 9",
-    remote_token_denied: PermissionDenied =>
-        "only local clients can create discovery tokens. Use a loopback address, or start the board with \
-         --discovery-public",
-    cross_site_token: PermissionDenied => "web pages from other sites cannot create discovery tokens",
-    too_many_logins: ResourceExhausted =>
-        "etcdserver: too many requests: this board checks one password at a time: try again later",
-    tokens_busy: Unavailable => "too many discovery tokens are being created. Try again later",
 }
 
 impl ApiError {
@@ -221,8 +177,8 @@ impl ApiError {
     }
 
     /// A local failure with a Solder-specific message.
-    pub(crate) fn unknown(message: String) -> ApiError {
-        ApiError::new(Code::Unknown, message)
+    pub(crate) fn unknown(message: impl Display) -> ApiError {
+        ApiError::new(Code::Unknown, message.to_string())
     }
 
     /// Converts the error of a write. Unlike a read, a write that timed out may still take effect,
@@ -383,8 +339,26 @@ impl From<AuthError> for ApiError {
 impl From<InviteError> for ApiError {
     fn from(error: InviteError) -> ApiError {
         match error {
-            InviteError::Refused(reason) => ApiError::new(Code::FailedPrecondition, reason),
             InviteError::Failed(error) => ApiError::from_write(error),
+            rejection => ApiError::new(Code::FailedPrecondition, rejection.to_string()),
+        }
+    }
+}
+
+impl From<AccessError> for ApiError {
+    fn from(error: AccessError) -> ApiError {
+        match error {
+            AccessError::Failed(error) => ApiError::from_write(error),
+            rejection => ApiError::new(Code::FailedPrecondition, rejection.to_string()),
+        }
+    }
+}
+
+impl From<RenewalError> for ApiError {
+    fn from(error: RenewalError) -> ApiError {
+        match error {
+            RenewalError::Failed(error) => ApiError::from_write(error),
+            rejection => ApiError::new(Code::FailedPrecondition, rejection.to_string()),
         }
     }
 }

@@ -63,7 +63,7 @@ impl<'s> GrpcCall<'s> {
     pub(crate) fn check_limits(&self, is_long: bool) -> ApiResult {
         self.stream
             .check_limits(is_long)
-            .map_err(|reason| ApiError::new(Code::ResourceExhausted, reason))
+            .map_err(|error| ApiError::new(Code::ResourceExhausted, error.to_string()))
     }
 
     /// Receives the next message. Returns `None` if the client sends no more. Cancel-safe.

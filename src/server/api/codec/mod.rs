@@ -3,6 +3,7 @@
 
 mod deadline;
 mod errors;
+mod fixed_errors;
 #[cfg(feature = "grpc")]
 mod grpc;
 pub(crate) mod prometheus;
@@ -15,5 +16,5 @@ pub(crate) use self::deadline::Deadline;
 pub(crate) use self::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 #[cfg(feature = "grpc")]
 pub(crate) use self::grpc::GrpcCall;
-pub(crate) use self::responder::{Decode, Interruption, Responder, send_error, send_error_with};
-pub(crate) use self::streaming::{PartPosition, StreamingCall, UNBUFFERED};
+pub(crate) use self::responder::{Interruption, Responder, send_error, send_error_with};
+pub(crate) use self::streaming::{StreamingCall, UNBUFFERED};

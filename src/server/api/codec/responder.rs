@@ -14,7 +14,7 @@ use super::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, stat
 #[cfg(feature = "grpc")]
 use super::grpc::GrpcCall;
 use crate::api::LARGE_VALUE_BYTES;
-use crate::http::{Closed, Exchange, ResponseHead, WebSocket};
+use crate::http::{Closed, Exchange, PartPosition, ResponseHead, WebSocket};
 
 /// The number of bytes to buffer before sending. The store's slices have the same size.
 const SLICE_BYTES: usize = 64 << 10;
@@ -88,13 +88,13 @@ impl<'w, 'x> Responder<'w, 'x> {
     }
 
     /// Decodes the request as JSON or protobuf, depending on the transport.
-    pub(crate) fn decode_request(&self, request: &mut dyn Decode, body: &[u8]) -> ApiResult {
+    pub(crate) fn decode_request<M: Message + Value>(&self, body: &[u8]) -> ApiResult<M> {
         match &self.transport {
             UnaryTransport::Http(_) | UnaryTransport::Socket(_) => {
-                decode_bounded(|| request.json(body))
+                decode_bounded(|| rpc::decode(body))
             }
             #[cfg(feature = "grpc")]
-            UnaryTransport::Grpc(_) => decode_bounded(|| request.protobuf(body)),
+            UnaryTransport::Grpc(_) => decode_bounded(|| rpc::proto::decode(body)),
         }
     }
 
@@ -138,10 +138,9 @@ impl<'w, 'x> Responder<'w, 'x> {
         let exchange = match &mut self.transport {
             UnaryTransport::Http(exchange) => exchange,
             UnaryTransport::Socket(socket) => {
-                let (is_first, is_last) = (!was_started, false);
-                return Ok(socket
-                    .send_fragment(std::mem::take(&mut self.out), is_first, is_last)
-                    .await?);
+                let position = PartPosition { is_first: !was_started, is_last: false };
+                socket.send_fragment(std::mem::take(&mut self.out), position).await?;
+                return Ok(());
             }
             #[cfg(feature = "grpc")]
             UnaryTransport::Grpc(_) => {
@@ -191,7 +190,8 @@ impl<'w, 'x> Responder<'w, 'x> {
             UnaryTransport::Socket(socket) => {
                 match result {
                     Ok(()) if self.is_started => {
-                        socket.send_fragment(self.out, false, true).await?
+                        let position = PartPosition { is_first: false, is_last: true };
+                        socket.send_fragment(self.out, position).await?;
                     }
                     Ok(()) => socket.send(as_text(&self.out)).await?,
                     Err(HandlerError::Api(error)) if !self.is_started => {
@@ -236,25 +236,6 @@ pub(super) fn decode_bounded<M, E: Into<ApiError>>(
     decode: impl FnOnce() -> Result<M, E>,
 ) -> ApiResult<M> {
     rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
-}
-
-/// Fills an empty request of any type.
-pub(crate) trait Decode {
-    fn json(&mut self, body: &[u8]) -> Result<(), rpc::ParseError>;
-
-    #[cfg(feature = "grpc")]
-    fn protobuf(&mut self, body: &[u8]) -> Result<(), rpc::proto::Malformed>;
-}
-
-impl<M: Message + Value> Decode for M {
-    fn json(&mut self, body: &[u8]) -> Result<(), rpc::ParseError> {
-        rpc::decode_into(self, body)
-    }
-
-    #[cfg(feature = "grpc")]
-    fn protobuf(&mut self, body: &[u8]) -> Result<(), rpc::proto::Malformed> {
-        rpc::proto::decode_into(self, body)
-    }
 }
 
 /// Sends the JSON error response of a unary call.

@@ -11,7 +11,7 @@ use super::errors::{ApiError, ApiResult, HandlerError, HandlerResult};
 #[cfg(feature = "grpc")]
 use super::grpc::GrpcCall;
 use super::responder::{JSON_HEAD, decode_bounded, send_error_with};
-use crate::http::{Backpressure, Closed, Exchange, ResponseHead, WebSocket};
+use crate::http::{Backpressure, Closed, Exchange, PartPosition, ResponseHead, WebSocket};
 
 /// The request and response streams of one streaming call, on any transport.
 pub(crate) struct StreamingCall<'w, 'x> {
@@ -32,18 +32,6 @@ const STREAM_HEAD: ResponseHead<'static> = ResponseHead {
     headers: &[("Grpc-Metadata-Content-Type", "application/grpc"), UNBUFFERED],
     ..JSON_HEAD
 };
-
-/// The position of a part within its message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PartPosition {
-    pub(crate) is_first: bool,
-    pub(crate) is_last: bool,
-}
-
-impl PartPosition {
-    /// The part is the whole message.
-    pub(crate) const WHOLE: PartPosition = PartPosition { is_first: true, is_last: true };
-}
 
 /// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk,
 /// as clients of etcd's gateway expect.
@@ -165,9 +153,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
                 }
                 exchange.chunk(&bytes).await
             }
-            StreamTransport::Socket(socket) => {
-                socket.send_fragment(bytes, position.is_first, position.is_last).await
-            }
+            StreamTransport::Socket(socket) => socket.send_fragment(bytes, position).await,
             #[cfg(feature = "grpc")]
             StreamTransport::Grpc(..) => unreachable!("{NOT_JSON}"),
         }
@@ -311,7 +297,9 @@ impl PartWriter<'_, '_, '_> {
                 exchange.write(&out).await?;
                 if is_end { exchange.end_chunk().await } else { Ok(()) }
             }
-            StreamTransport::Socket(socket) => socket.send_fragment(out, is_first, is_last).await,
+            StreamTransport::Socket(socket) => {
+                socket.send_fragment(out, PartPosition { is_first, is_last }).await
+            }
             #[cfg(feature = "grpc")]
             StreamTransport::Grpc(..) => unreachable!("{NOT_JSON}"),
         }

@@ -1,6 +1,5 @@
 //! Plain-text and JSON requests and responses for the endpoints outside etcd's RPCs.
 
-use std::borrow::Cow;
 use std::fmt::Display;
 
 use serde_json::Value;
@@ -19,8 +18,8 @@ pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
 const BODY_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX + 4096;
 
 /// Returns an `InvalidArgument` error.
-pub(crate) fn bad_request(reason: impl Into<Cow<'static, str>>) -> ApiError {
-    ApiError::new(Code::InvalidArgument, reason)
+pub(crate) fn bad_request(reason: impl Display) -> ApiError {
+    ApiError::new(Code::InvalidArgument, reason.to_string())
 }
 
 /// Reads the request body, which must be one JSON object.

@@ -48,7 +48,7 @@ pub(crate) async fn handle_history(
         let name: String = name.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/page/past?device={name}&hours={hours}&here=true");
         let history = peers::get_from_board(&api.member, &device.board, &path).await;
-        history.map_err(|reason| ApiError::new(Code::Unavailable, reason))?
+        history.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))?
     };
     send_json(exchange, history).await
 }

@@ -10,7 +10,7 @@
 //!   metrics   the device metrics of /metrics
 //! ```
 //!
-//! This file holds what those endpoints share: parsing and sending commands, and `ReadScope`, which
+//! This file holds what those endpoints share: sending commands, and `ReadScope`, which
 //! selects the devices that a client may see. A client commands an output through its key `set`,
 //! and a simulated button through its key `press`. A wire makes an input switch an output.
 
@@ -21,10 +21,7 @@ mod rest;
 #[cfg(feature = "page")]
 mod web_ui;
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
-use solder_base::input;
 use solder_base::types::{Bytes, KeyRange};
 use solder_control::device::{
     Action, BoardOverview, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
@@ -40,7 +37,7 @@ pub(super) use self::metrics::write_metrics;
 pub(super) use self::reserve::propose;
 pub(super) use self::rest::handle;
 #[cfg(feature = "page")]
-pub(super) use self::web_ui::{DeviceFeed, handle_page_post};
+pub(super) use self::web_ui::{DeviceFeed, handle_web_ui_post};
 use super::Api;
 use super::auth::Caller;
 use super::codec::text::bad_request;
@@ -50,10 +47,6 @@ use crate::http::Exchange;
 
 /// The maximum number of notes about dangling references.
 const NOTES_MAX: usize = 20;
-
-/// How long `press` holds a button by default.
-const PRESS_DEFAULT: Duration = Duration::from_millis(200);
-const PRESS_MAX: Duration = Duration::from_secs(60);
 
 impl Api {
     /// Lets clients see and command devices.
@@ -84,21 +77,20 @@ async fn send_command(
     sender: &CommandSender,
     when: IfOffline,
 ) -> HandlerResult<CommandReply> {
-    let part = if matches!(command, Command::Press(_)) { KeyPart::Press } else { KeyPart::Set };
-    api.require(caller, Need::Write(KeyRange::single(device.key(&part)))).await?;
+    let key = device.key(&command.key_part());
+    api.require(caller, Need::Write(KeyRange::single(key))).await?;
+
     let result = view(api)?.command(device, command, sender, when).await;
     result.map_err(|error| to_api_error(device, error).into())
 }
 
 fn to_api_error(device: &DeviceName, error: CommandError) -> ApiError {
-    let (code, reason) = match error {
-        CommandError::Rejected(reason) => (Code::FailedPrecondition, reason),
-        CommandError::Offline(reason) | CommandError::Unknown(reason) => {
-            (Code::DeadlineExceeded, reason)
-        }
+    let code = match error {
+        CommandError::Rejected(_) => Code::FailedPrecondition,
+        CommandError::Offline(_) | CommandError::Unknown(_) => Code::DeadlineExceeded,
         CommandError::Cluster(error) => return error.into(),
     };
-    ApiError::new(code, format!("{device}: {reason}"))
+    ApiError::new(code, format!("{device}: {error}"))
 }
 
 /// Describes the client of a request to the device layer. `anonymous` is the name for a client
@@ -112,23 +104,6 @@ fn view(api: &Api) -> ApiResult<&View> {
     api.devices
         .as_ref()
         .ok_or_else(|| ApiError::new(Code::Unimplemented, "this server has no devices"))
-}
-
-/// Parses a device command. The error is a message with an example.
-fn parse_command(text: &str) -> Result<Command, String> {
-    let bare = input::unquote(text).to_ascii_lowercase();
-    Ok(match bare.split_once(' ').unwrap_or((&bare, "")) {
-        ("toggle", "") => Command::Toggle,
-        ("input", "" | "none" | "pull-up" | "pull-down") => Command::Input(bare),
-        ("press", "") => Command::Press(PRESS_DEFAULT),
-        ("press", time) => {
-            Command::Press(input::parse_duration(time, input::SECOND)?.min(PRESS_MAX))
-        }
-        (_, "") => {
-            Command::Action(Action::parse(text).map_err(|error| error + ", or toggle or pulse")?)
-        }
-        _ => Command::Action(Action::parse(text)?),
-    })
 }
 
 /// Executes a put as a command if `key` is the `set` key of one of this board's outputs, and this
@@ -171,6 +146,7 @@ pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
 fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
     let state = registry.state(name);
     let broken = state.as_ref().and_then(|state| registry.broken_automation(state));
+    let broken = broken.map(|automation| automation.to_string());
     json!({ "board": name.board, "name": name.name, "device": state, "broken": broken })
 }
 
@@ -273,30 +249,4 @@ fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
     ));
     notes.truncate(NOTES_MAX);
     notes
-}
-
-#[cfg(test)]
-mod tests {
-    use solder_control::device::Level;
-
-    use super::*;
-
-    #[test]
-    fn commands() {
-        let ms = Duration::from_millis;
-        for (text, expected) in [
-            ("ON\n", Command::Action(Action::Level(Level::ON))),
-            ("Pulse", Command::Action(Action::Pulse)),
-            (" Toggle ", Command::Toggle),
-            ("input Pull-Up", Command::Input("input pull-up".into())),
-            ("press", Command::Press(PRESS_DEFAULT)),
-            ("press 1.5s", Command::Press(ms(1500))),
-            ("press 1h", Command::Press(PRESS_MAX)),
-        ] {
-            assert_eq!(parse_command(text), Ok(expected), "{text}");
-        }
-        for text in ["", "blink", "input sideways", "press hard"] {
-            assert!(parse_command(text).is_err(), "{text}");
-        }
-    }
 }

@@ -21,7 +21,7 @@ use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request,
-    client, overview, parse_command, send_command, withdraw,
+    client, overview, send_command, withdraw,
 };
 use crate::api::codec::text::{self, send_json};
 use crate::api::codec::{query, send_error};
@@ -87,7 +87,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         None => match exchange.body(COMMAND_BYTES_MAX).await {
             Ok(body) => String::from_utf8_lossy(&body).into_owned(),
             Err(BodyError::Closed) => return Err(HandlerError::Closed),
-            Err(error) => return Err(bad_request(error.to_string()).into()),
+            Err(error) => return Err(bad_request(error).into()),
         },
     };
     let text = query
@@ -105,7 +105,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let device = resolve_name(name, &overview)?;
     let client_name = query.first("as").filter(|_| matches!(caller, Caller::Trusted));
     let sender = client(api, caller, exchange, client_name.unwrap_or("a client"));
-    let command = parse_command(&text).map_err(bad_request)?;
+    let command = Command::parse(&text).map_err(bad_request)?;
     let done = send_command(api, caller, &device, &command, &sender, when).await?;
     let is_momentary =
         overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
@@ -114,7 +114,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let is_pulse =
         is_momentary && !matches!(command, Command::Action(action) if !action.level().is_on());
     let response = json!({
-        "device": device.to_string(), "state": done.state, "shared": done.is_replicated, "quorum": api.member.health().is_current(),
+        "device": device.to_string(), "state": done.state.to_string(), "shared": done.is_replicated, "quorum": api.member.health().is_current(),
         "pulsed": is_pulse, "notes": overview.notes,
     });
     send_json(exchange, response).await
@@ -136,5 +136,5 @@ async fn cancel(
 fn resolve_name(name: &str, overview: &Overview) -> ApiResult<DeviceName> {
     let name = crate::http::decode_path(name).map_err(|_| ApiError::bad_escape())?;
     resolve_device(&String::from_utf8_lossy(&name), overview)
-        .map_err(|error| ApiError::new(Code::NotFound, error))
+        .map_err(|error| ApiError::new(Code::NotFound, error.to_string()))
 }

@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use solder_control::device::{
     Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart, ListedLine,
 };
-use solder_edge::devices::{IfOffline, Subscription};
+use solder_edge::devices::{Command, IfOffline, Subscription};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope,
-    bad_request, client, device_json, overview, parse_command, send_command, view, withdraw,
+    bad_request, client, device_json, overview, send_command, view, withdraw,
 };
 use crate::api::codec::text::{self, read_json, send_json};
 
@@ -17,7 +17,7 @@ use crate::api::codec::text::{self, read_json, send_json};
 const DEVICES_MAX: usize = 200;
 
 /// Handles a POST request. `path` is what follows `/page`.
-pub(crate) async fn handle_page_post(
+pub(crate) async fn handle_web_ui_post(
     api: &Api,
     caller: &Caller,
     path: &str,
@@ -43,7 +43,7 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
         "cancel" => withdraw(api, caller, &device).await,
         value => {
             let sender = client(api, caller, exchange, "the web UI");
-            let command = parse_command(value).map_err(bad_request)?;
+            let command = Command::parse(value).map_err(bad_request)?;
             send_command(api, caller, &device, &command, &sender, when).await.map(drop)
         }
     };

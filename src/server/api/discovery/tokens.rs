@@ -8,7 +8,7 @@ use solder_base::types::{
     Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits,
 };
 use solder_control::device::txn::put;
-use solder_node::member;
+use solder_node::board;
 
 use super::{Api, ApiError, ApiResult, Closed, Exchange, FORM_BYTES_MAX, Token, query, status};
 use crate::api::codec::text::{self, text_head};
@@ -56,7 +56,7 @@ async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<S
         let charged = api.token_limiter.try_acquire(exchange.peer(), Instant::now());
         charged.map_err(ApiError::token_rate_limited)?;
     }
-    let token = Token::new(member::random_secret());
+    let token = Token::new(board::random_secret());
     let lease = api.grant_lease(limits::DISCOVERY_TTL_S).await?;
     if let Err(error) = store_token(api, &token, size, lease).await {
         // If it cannot be revoked now, it expires.

@@ -134,7 +134,7 @@ async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
         && !api.member.health().is_current()
         && let Some(reason) = api.member.health().explain_stale()
     {
-        return Err(ApiError::unknown(reason.to_string()));
+        return Err(ApiError::unknown(reason));
     }
     let serializable = check == ProbeCheck::SerializableRead;
     match check {
@@ -142,12 +142,12 @@ async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
             Ok(probe_read(api, serializable).await?)
         }
         ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status()) => {
-            Err(ApiError::unknown("alarm activated: CORRUPT".to_owned()))
+            Err(ApiError::unknown("alarm activated: CORRUPT"))
         }
         // If the cluster chooses its voters automatically, a learner serves every request and
         // passes this check.
         ProbeCheck::NonLearner if api.member.rejects_clients() => {
-            Err(ApiError::unknown("not supported for learner".to_owned()))
+            Err(ApiError::unknown("not supported for learner"))
         }
         ProbeCheck::DataCorruption | ProbeCheck::NonLearner => Ok(()),
     }

@@ -187,14 +187,13 @@ impl MetricsWriter {
     }
 
     fn calls(&mut self, counters: &CallCounters) {
-        let call = |(service, method): (&str, &str), kind: &str| {
-            format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
-        };
-        let (started, handled) = (counters.started.borrow(), counters.handled.borrow());
-        let started = started.iter().map(|(&method, &(kind, count))| (call(method, kind), count));
-        let handled = handled.iter().map(|(&(service, method, code), &(kind, count))| {
-            (format!("grpc_code=\"{code}\",{}", call((service, method), kind)), count)
-        });
+        let started = counters.started.borrow();
+        let started = started.iter().map(|(labels, &count)| (labels.to_string(), count));
+        let handled = counters.handled.borrow();
+        let handled = handled
+            .iter()
+            .map(|((labels, code), &count)| (format!("grpc_code=\"{code}\",{labels}"), count));
+
         metrics! { self,
             counters "grpc_server_started_total" = started, "Total number of RPCs started on the server.";
             counters "grpc_server_handled_total" = handled, "Total number of RPCs completed on the server, regardless of success or failure.";

@@ -4,7 +4,6 @@ pub(super) mod health;
 pub(super) mod metrics;
 mod monitor;
 mod process;
-pub(super) mod units;
 mod waiting;
 mod wear;
 

@@ -25,12 +25,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::input::{Rounding, format_duration};
+use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_client::rpc::conditions::CARD_WEAR;
 use solder_client::rpc::{self};
 
 use crate::api::Api;
-use crate::api::monitoring::units;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
@@ -176,11 +175,16 @@ impl Wear {
         // Avoid showing seconds, so that the web UI does not get an update every second.
         let time = format_duration(self.period.as_secs(), Rounding::Down);
         match self.bytes_per_day() {
-            Some(bytes) => format!("{} a day (mean of {time})", units::format_size(bytes)),
-            None if self.period < Duration::from_secs(60) => {
-                format!("{} since Solder started", units::format_size(self.bytes))
+            Some(bytes) => {
+                format!("{} a day (mean of {time})", format_size(bytes, SizeStyle::Plain))
             }
-            None => format!("{} since Solder started {time} ago", units::format_size(self.bytes)),
+            None if self.period < Duration::from_secs(60) => {
+                format!("{} since Solder started", format_size(self.bytes, SizeStyle::Plain))
+            }
+            None => format!(
+                "{} since Solder started {time} ago",
+                format_size(self.bytes, SizeStyle::Plain)
+            ),
         }
     }
 

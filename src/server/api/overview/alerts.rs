@@ -23,7 +23,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE, ALERT_FAILED};
 use solder_control::device::txn;
 use solder_edge::programs::alert::{self, Alert};
-use solder_edge::programs::{Program, ProgramRunner};
+use solder_edge::programs::{Program, ProgramError, ProgramRunner};
 use solder_node::member::Cluster;
 
 use super::summary::conditions_of;
@@ -49,13 +49,26 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs
 const SENT_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 300;
 
-/// Returns the identity of a condition. All conditions that block writes share one identity,
-/// because a lost quorum has several codes that may alternate.
-fn identity(condition: &Condition) -> (String, String) {
+/// Conditions with the same identity are the same alert.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum AlertIdentity {
+    /// All conditions that block writes, because a lost quorum has several codes that may
+    /// alternate.
+    WritesBlocked,
+    Condition {
+        code: String,
+        subject: String,
+    },
+}
+
+fn identity(condition: &Condition) -> AlertIdentity {
     if condition.blocks_writes() {
-        Default::default()
+        AlertIdentity::WritesBlocked
     } else {
-        (condition.code.clone(), condition.subject.clone())
+        AlertIdentity::Condition {
+            code: condition.code.clone(),
+            subject: condition.subject.clone(),
+        }
     }
 }
 
@@ -68,7 +81,7 @@ fn is_reported_by_all(condition: &Condition) -> bool {
 /// Tracks since when each condition has been present but not sent, or sent but no longer present.
 /// The map's key is the condition's `identity` and whether the condition is resolved.
 #[derive(Default)]
-struct AlertTracker(BTreeMap<((String, String), bool), Duration>);
+struct AlertTracker(BTreeMap<(AlertIdentity, bool), Duration>);
 
 impl AlertTracker {
     /// Returns the alerts that are due, each with whether it is resolved. An alert is due once its
@@ -93,8 +106,8 @@ impl AlertTracker {
             new.map(|item| (item, false)).chain(resolved.map(|item| (item, true)))
         {
             let key = (identity(condition), is_resolved);
-            let since =
-                *self.0.entry(key.clone()).or_insert(before.get(&key).copied().unwrap_or(now));
+            let since = before.get(&key).copied().unwrap_or(now);
+            self.0.insert(key, since);
             if now >= since + scaled_timeout(if is_resolved { RESOLVE_AFTER } else { FIRE_AFTER }) {
                 due.push((condition.clone(), is_resolved));
             }
@@ -202,7 +215,7 @@ impl AlertSender {
         true
     }
 
-    async fn send(&self, condition: Condition, is_resolved: bool) -> Result<String, String> {
+    async fn send(&self, condition: Condition, is_resolved: bool) -> Result<(), ProgramError> {
         let Condition { code, severity, subject, details, fix, .. } = condition;
         let alert = Alert {
             is_resolved,
@@ -213,8 +226,7 @@ impl AlertSender {
             fix,
             board: self.cluster.name(),
         };
-        let json = serde_json::to_string(&alert).expect("texts");
-        self.runner.clone().run(alert::NAME.to_owned(), self.program.clone(), Some(json)).await
+        self.runner.send_alert(&self.program, &alert).await
     }
 
     /// Stays or becomes the sender if it can, and exchanges the list of sent alerts with the

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
 use serde_json::{Value, json};
+use solder_base::input::{SizeStyle, format_size};
 use solder_base::logging;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, NodeId};
@@ -26,7 +27,7 @@ use solder_node::member::{MemberInfo, MemberRole, Status};
 
 use super::Api;
 use super::summary::conditions_of;
-use crate::api::monitoring::{Wear, units};
+use crate::api::monitoring::Wear;
 use crate::api::peers::PollError;
 
 /// The timeout for fetching roles from the leader, which may have just failed. After it, the local
@@ -82,7 +83,7 @@ fn compat_notes(conditions: &[Condition]) -> Vec<String> {
 }
 
 fn describe_disk(api: &Api, status: &Status) -> String {
-    let size = units::format_size;
+    let size = |bytes| format_size(bytes, SizeStyle::Plain);
     let data =
         format!("{} of the {} quota used", size(status.db_in_use_bytes), size(status.quota_bytes));
     match api.member.health().disk_usage() {
@@ -204,12 +205,12 @@ fn board_status(
             (Value::Null, None)
         }
         Ok(known) => (known, None),
-        Err(unknown) if unknown.is_timeout => {
+        Err(PollError::Timeout(error)) => {
             let fix = "check whether its process is stopped or its disk is stuck";
-            own.push(conditions::BOARD_UNRESPONSIVE.with(unknown.reason, fix));
+            own.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
             (Value::Null, None)
         }
-        Err(unknown) => (Value::Null, Some(unknown.reason)),
+        Err(error) => (Value::Null, Some(error.to_string())),
     };
     // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while
     // there is no leader. In those cases, take them from the polled status.

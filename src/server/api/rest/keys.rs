@@ -391,9 +391,11 @@ fn matches_etag(tags: &[u8], tag: &str) -> bool {
 
 /// A number without a unit is in seconds.
 fn parse_ttl(text: &str) -> ApiResult<i64> {
-    let invalid = |error| bad_request(format!("ttl: {error}"));
-    match input::parse_duration(text, input::SECOND).map(input::ceil_seconds).map_err(invalid)? {
-        0 => Err(invalid("a TTL must be longer than zero, such as 10s, 5min or 1 day".into())),
+    let ttl = input::parse_duration(text, input::SECOND)
+        .map_err(|error| bad_request(format!("ttl: {error}")))?;
+
+    match input::ceil_seconds(ttl) {
+        0 => Err(bad_request("ttl: a TTL must be longer than zero, such as 10s, 5min or 1 day")),
         seconds if seconds > limits::LEASE_TTL_MAX_S => Err(Error::LeaseTtlTooLarge.into()),
         seconds => Ok(seconds),
     }

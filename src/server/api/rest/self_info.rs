@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
 use solder_node::auth::Need;
-use solder_node::member::{WatchId, addresses, changes_after, into_events};
+use solder_node::board::addresses;
+use solder_node::member::{WatchId, changes_after, into_events};
 
 use crate::api::Api;
 use crate::api::auth::Caller;

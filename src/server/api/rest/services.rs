@@ -21,6 +21,15 @@ use crate::http::{Closed, Exchange, decode_query};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
+/// What a request does to a service of this board.
+#[derive(Clone, Copy)]
+enum Operation {
+    Register,
+    Remove,
+    Pass,
+    Fail,
+}
+
 /// Handles a request. `path` is what follows `/services`.
 pub(crate) async fn handle(
     api: &Api,
@@ -33,9 +42,13 @@ pub(crate) async fn handle(
         _ if api.member.rejects_clients() => Err(Error::IsLearner.into()),
         ("GET" | "HEAD", []) => list(api, caller, None, exchange).await,
         ("GET" | "HEAD", [name]) => list(api, caller, Some(name), exchange).await,
-        ("PUT" | "POST" | "DELETE", [name]) => change(api, caller, name, "", exchange).await,
-        ("PUT" | "POST", [name, health @ ("pass" | "fail")]) => {
-            change(api, caller, name, health, exchange).await
+        ("PUT" | "POST", [name]) => change(api, caller, name, Operation::Register, exchange).await,
+        ("DELETE", [name]) => change(api, caller, name, Operation::Remove, exchange).await,
+        ("PUT" | "POST", [name, "pass"]) => {
+            change(api, caller, name, Operation::Pass, exchange).await
+        }
+        ("PUT" | "POST", [name, "fail"]) => {
+            change(api, caller, name, Operation::Fail, exchange).await
         }
         (_, [] | [_] | [_, "pass" | "fail"]) => {
             return text::method_not_allowed(exchange, ALLOW).await;
@@ -72,58 +85,76 @@ async fn list(
     Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
 }
 
-/// Reports the health of a service if `health` is `pass` or `fail`. If `health` is empty, a DELETE
-/// removes the service, and a PUT or POST registers it.
 async fn change(
     api: &Api,
     caller: &Caller,
     name: &str,
-    health: &str,
+    operation: Operation,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     let name = validate_name(name).map_err(bad_request)?;
     let board = api.member.name();
     api.require(caller, Need::Write(KeyRange::single(key(&name, &board)))).await?;
+
     let body = exchange.body(api.options.request_bytes_max).await?;
     let text = String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text"))?;
     let query = exchange.query();
-    let (request, done) = match health {
-        "" if exchange.method() == "DELETE" => {
+    let (request, done) = match operation {
+        Operation::Remove => {
             let is_temporary = query::parse_strict(query, &["temporary"])?.flag("temporary")?;
             let remove =
                 if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove };
             (remove, "is no longer registered")
         }
-        "" => (
-            ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?),
-            "is registered",
-        ),
-        health => {
+        Operation::Register => {
+            let description = parse_description(query, &text).map_err(bad_request)?;
+            (ServiceRequest::Add(description), "is registered")
+        }
+        Operation::Pass => {
             query::parse_strict(query, &[])?;
-            if health == "pass" {
-                (ServiceRequest::Heartbeat, "is healthy")
-            } else {
-                (ServiceRequest::Fail(text.trim().to_owned()), "is unhealthy")
-            }
+            (ServiceRequest::Heartbeat, "is healthy")
+        }
+        Operation::Fail => {
+            query::parse_strict(query, &[])?;
+            (ServiceRequest::Fail(text.trim().to_owned()), "is unhealthy")
         }
     };
+
     let services = api
         .services
         .as_ref()
         .ok_or_else(|| bad_request("services are not available on this board"))?;
     let (status, text) = match services.send(&name, request).await {
         Ok(()) => (status::OK, format!("{name} {done} on {board}\n")),
-        Err(ServiceError::NotFound(what)) => (status::NOT_FOUND, format!("{what}\n")),
-        Err(ServiceError::Invalid(what)) => return Err(bad_request(what).into()),
+        Err(error @ ServiceError::NotFound { .. }) => (status::NOT_FOUND, format!("{error}\n")),
+        Err(error) => return Err(bad_request(error).into()),
     };
     Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
+}
+
+/// Why the query and the body of a request do not describe a service.
+#[derive(Debug, thiserror::Error)]
+enum DescriptionError {
+    #[error("{key} is given twice")]
+    Repeated { key: String },
+    #[error("the description has an invalid %-escape")]
+    BadEscape,
+    #[error("{text:?} is not a service description. Example: port=8080&check=/health")]
+    UnknownFormat { text: String },
+    #[error("the body is not a JSON object: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("invalid value for {key}: {value}")]
+    InvalidValue { key: String, value: serde_json::Value },
 }
 
 /// The parameters that may be repeated, as in `curl -d tags=a -d tags=b`.
 const LIST_PARAMETERS: [&str; 2] = ["tags", "meta"];
 
 /// Merges the query and the body of a request, which may both describe the service.
-fn parse_description(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_description(
+    query: Option<&str>,
+    body: &str,
+) -> Result<BTreeMap<String, String>, DescriptionError> {
     let mut all: BTreeMap<String, String> = BTreeMap::new();
     for (key, value) in
         parse_form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?)
@@ -131,29 +162,29 @@ fn parse_description(query: Option<&str>, body: &str) -> Result<BTreeMap<String,
         match all.get_mut(&key) {
             None => drop(all.insert(key, value)),
             Some(items) if LIST_PARAMETERS.contains(&&*key) => *items += &format!(",{value}"),
-            Some(_) => return Err(format!("{key} is given twice")),
+            Some(_) => return Err(DescriptionError::Repeated { key }),
         }
     }
     Ok(all)
 }
 
 /// `port=8080&check=/health`
-fn parse_form(text: &str) -> Result<Vec<(String, String)>, String> {
-    let pairs =
-        decode_query(text).map_err(|_| "the description has an invalid %-escape".to_owned())?;
+fn parse_form(text: &str) -> Result<Vec<(String, String)>, DescriptionError> {
+    let pairs = decode_query(text).map_err(|_| DescriptionError::BadEscape)?;
     Ok(pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect())
 }
 
 /// `port=8080&check=/health`, or `{"port": 8080, "tags": ["v2"]}`.
-fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
+fn parse_body(text: &str) -> Result<Vec<(String, String)>, DescriptionError> {
     use serde_json::Value;
     if !text.starts_with('{') {
         return if text.is_empty() || text.contains('=') {
             parse_form(text)
         } else {
-            Err(format!("{text:?} is not a service description. Example: port=8080&check=/health"))
+            Err(DescriptionError::UnknownFormat { text: text.to_owned() })
         };
     }
+
     let plain = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
@@ -172,11 +203,14 @@ fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
             }
             value => plain(value),
         };
-        let text = text.ok_or_else(|| format!("invalid value for {key}: {value}"))?;
+        let text = text.ok_or_else(|| DescriptionError::InvalidValue {
+            key: key.clone(),
+            value: value.clone(),
+        })?;
         Ok((key.to_ascii_lowercase(), text))
     };
-    let object: serde_json::Map<String, Value> = serde_json::from_str(text)
-        .map_err(|error| format!("the body is not a JSON object: {error}"))?;
+
+    let object: serde_json::Map<String, Value> = serde_json::from_str(text)?;
     object.iter().map(pair).collect()
 }
 
@@ -192,7 +226,7 @@ mod tests {
                 .map(|(key, value)| format!("{key}={value}"))
                 .collect::<Vec<_>>()
                 .join(" "),
-            Err(error) => error,
+            Err(error) => error.to_string(),
         };
         assert_eq!(parse("port=8080&check=%2Fhealth\n"), "check=/health port=8080");
         assert_eq!(parse(""), "");

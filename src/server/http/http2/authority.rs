@@ -24,9 +24,18 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
+/// The length of the fields that the `PRIORITY` flag adds to a HEADERS frame.
+const PRIORITY_BYTES: usize = 5;
+
 /// The index of `:authority` in HPACK's static table, and the first index of the dynamic table.
 const STATIC_INDEX: usize = 1;
 const DYNAMIC_INDEX: usize = 62;
+
+/// The end of the dynamic table's indexes. See `AuthorityRewriter::entries`.
+const DYNAMIC_INDEX_END: usize = DYNAMIC_INDEX + u128::BITS as usize;
+
+/// The length of the shortest Huffman code.
+const CODE_BITS_MIN: usize = 5;
 
 /// The printable symbols of HPACK's canonical Huffman code, by code length from 5 bits on (RFC
 /// 7541, appendix B).
@@ -72,16 +81,19 @@ impl AuthorityRewriter {
         let mut at = 0;
         loop {
             let skipped = self.skip.min(input.len() - at);
-            (at, self.skip) = (at + skipped, self.skip - skipped);
-            let Some((kind, _, payload)) = parse_frame(input, at) else { return at };
-            self.skip = match kind {
+            at += skipped;
+            self.skip -= skipped;
+
+            let Some(frame) = parse_frame(input, at) else { return at };
+            let frame_bytes = frame.payload.end - at;
+            self.skip = match frame.kind {
                 HEADERS => match self.repair_frames(&mut input[at..]) {
                     Some(bytes) => bytes,
                     // h2 rejects such a large block anyway.
-                    None if input.len() - at > 2 * HEAD_BYTES_MAX as usize => payload.end - at,
+                    None if input.len() - at > 2 * HEAD_BYTES_MAX as usize => frame_bytes,
                     None => return at,
                 },
-                _ => payload.end - at,
+                _ => frame_bytes,
             };
         }
     }
@@ -89,35 +101,43 @@ impl AuthorityRewriter {
     /// Repairs the header block at the start of `input`, and returns the length of its frames.
     /// `None`: it is incomplete.
     ///
-    /// A block is a HEADERS frame and its CONTINUATION frames. `fragments` are their payloads,
-    /// without the padding and the five priority bytes. Several fragments are joined, repaired, and
-    /// copied back.
+    /// A block is split into fragments: one in a HEADERS frame, and one in each of its CONTINUATION
+    /// frames.
     fn repair_frames(&mut self, input: &mut [u8]) -> Option<usize> {
-        let (_, mut flags, first) = parse_frame(input, 0)?;
-        let padding = input.get(first.clone())?.first().filter(|_| flags & PADDED != 0);
-        let start = first.start
-            + usize::from(padding.is_some())
-            + if flags & PRIORITY != 0 { 5 } else { 0 };
-        let (mut end, text_end) =
-            (first.end, first.end.saturating_sub(padding.map_or(0, |bytes| usize::from(*bytes))));
-        let mut fragments = Vec::from_iter((start <= text_end).then_some(start..text_end));
-        while flags & END_HEADERS == 0 {
-            let (kind, next_flags, payload) = parse_frame(input, end)?;
-            if kind != CONTINUATION {
-                return Some(end);
+        let mut frame = parse_frame(input, 0)?;
+        if frame.payload.end > input.len() {
+            return None;
+        }
+
+        let mut fragments = Vec::from_iter(first_fragment(input, &frame));
+        while frame.flags & END_HEADERS == 0 {
+            let next = parse_frame(input, frame.payload.end)?;
+            if next.kind != CONTINUATION {
+                return Some(frame.payload.end);
             }
-            (flags, end) = (next_flags, payload.end);
-            fragments.push(payload);
+            fragments.push(next.payload.clone());
+            frame = next;
         }
-        let input = input.get_mut(..end)?;
-        if let [only] = &fragments[..] {
+
+        let frames = input.get_mut(..frame.payload.end)?;
+        self.repair_fragments(frames, &fragments);
+        Some(frames.len())
+    }
+
+    /// Repairs the block that consists of these ranges of `input`.
+    fn repair_fragments(&mut self, input: &mut [u8], fragments: &[Range<usize>]) {
+        if let [only] = fragments {
             self.repair_block(&mut input[only.clone()]);
-        } else {
-            let mut block = Vec::from_iter(fragments.iter().cloned().flatten().map(|at| input[at]));
-            self.repair_block(&mut block);
-            fragments.into_iter().flatten().zip(block).for_each(|(at, byte)| input[at] = byte);
+            return;
         }
-        Some(end)
+
+        // A field can span fragments, so repair a joined copy and write it back.
+        let offsets = fragments.iter().cloned().flatten();
+        let mut block: Vec<u8> = offsets.clone().map(|at| input[at]).collect();
+        self.repair_block(&mut block);
+        for (at, byte) in offsets.zip(block) {
+            input[at] = byte;
+        }
     }
 
     /// Walks the fields of an HPACK block, and repairs each literal `:authority` value. Stops with
@@ -125,27 +145,30 @@ impl AuthorityRewriter {
     fn repair_block(&mut self, block: &mut [u8]) -> Option<()> {
         let mut at = 0;
         while let Some(&first) = block.get(at) {
-            // The first bits give the field's type, and with it the width of its index. 7: an
-            // indexed field, and 5: a table size update, neither of which has a value. 6: a literal
-            // that is added to the dynamic table. 4: a literal that is not.
-            let prefix_bits = [7, 6, 5].get(first.leading_zeros() as usize).copied().unwrap_or(4);
-            // Index 0 means that the name follows as a string. The dynamic table's 128 entries end
-            // before index 190.
-            let is_authority = match read_integer(block, &mut at, prefix_bits)? {
-                _ if prefix_bits == 7 || prefix_bits == 5 => continue,
+            let kind = FieldKind::from_first_byte(first);
+            let index = read_integer(block, &mut at, kind.prefix_bits())?;
+            if matches!(kind, FieldKind::Indexed | FieldKind::TableSizeUpdate) {
+                continue;
+            }
+
+            let is_authority = match index {
+                // The name follows as a string.
                 0 => {
                     let (name, is_huffman) = read_string(block, &mut at)?;
                     decode_string(&block[name], is_huffman)
                         .is_some_and(|name| name == b":authority")
                 }
-                index @ DYNAMIC_INDEX..190 => self.entries >> (index - DYNAMIC_INDEX) & 1 == 1,
-                index => index == STATIC_INDEX,
+                DYNAMIC_INDEX..DYNAMIC_INDEX_END => {
+                    (self.entries >> (index - DYNAMIC_INDEX)) & 1 == 1
+                }
+                _ => index == STATIC_INDEX,
             };
+
             let (value, is_huffman) = read_string(block, &mut at)?;
             if is_authority {
                 repair_value(&mut block[value], is_huffman);
             }
-            if prefix_bits == 6 {
+            if kind == FieldKind::LiteralWithIndexing {
                 self.entries = self.entries << 1 | u128::from(is_authority);
             }
         }
@@ -153,12 +176,65 @@ impl AuthorityRewriter {
     }
 }
 
-/// The type, the flags and the payload's range of the frame at this offset. The payload may not
-/// have arrived.
-fn parse_frame(input: &[u8], at: usize) -> Option<(u8, u8, Range<usize>)> {
-    let [a, b, c, kind, flags, ..] = *input.get(at..)?.first_chunk::<FRAME_HEAD_BYTES>()?;
+/// The representation of an HPACK field (RFC 7541, section 6). Only literals contain a value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FieldKind {
+    Indexed,
+    /// A literal that is added to the dynamic table.
+    LiteralWithIndexing,
+    TableSizeUpdate,
+    LiteralWithoutIndexing,
+}
+
+impl FieldKind {
+    fn from_first_byte(byte: u8) -> FieldKind {
+        match byte.leading_zeros() {
+            0 => FieldKind::Indexed,
+            1 => FieldKind::LiteralWithIndexing,
+            2 => FieldKind::TableSizeUpdate,
+            _ => FieldKind::LiteralWithoutIndexing,
+        }
+    }
+
+    /// The number of bits of the first byte that belong to the field's index or size.
+    fn prefix_bits(self) -> u32 {
+        match self {
+            FieldKind::Indexed => 7,
+            FieldKind::LiteralWithIndexing => 6,
+            FieldKind::TableSizeUpdate => 5,
+            FieldKind::LiteralWithoutIndexing => 4,
+        }
+    }
+}
+
+struct FrameHead {
+    kind: u8,
+    flags: u8,
+    /// The payload's range in the input. The payload may not have arrived yet.
+    payload: Range<usize>,
+}
+
+/// Parses the head of the frame at this offset. Returns `None` if the head is incomplete.
+fn parse_frame(input: &[u8], at: usize) -> Option<FrameHead> {
     let start = at + FRAME_HEAD_BYTES;
-    Some((kind, flags, start..start + u32::from_be_bytes([0, a, b, c]) as usize))
+    let head = input.get(at..start)?;
+    let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+    Some(FrameHead { kind: head[3], flags: head[4], payload: start..start + length })
+}
+
+/// Returns the payload of a complete HEADERS frame without its padding and priority, or `None` if
+/// the payload is too short to contain them.
+fn first_fragment(input: &[u8], frame: &FrameHead) -> Option<Range<usize>> {
+    let Range { mut start, mut end } = frame.payload;
+    if frame.flags & PADDED != 0 {
+        let padding_bytes = *input[start..end].first()?;
+        start += 1;
+        end = end.saturating_sub(usize::from(padding_bytes));
+    }
+    if frame.flags & PRIORITY != 0 {
+        start += PRIORITY_BYTES;
+    }
+    (start <= end).then_some(start..end)
 }
 
 /// Reads an HPACK integer that starts in the low `prefix_bits` of a byte (RFC 7541, section 5.1),
@@ -170,9 +246,11 @@ fn read_integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize>
     if value < mask {
         return Some(value);
     }
+
     for shift in [0, 7, 14, 21] {
         let byte = *block.get(*at)?;
-        (*at, value) = (*at + 1, value + (usize::from(byte & 0x7f) << shift));
+        *at += 1;
+        value += usize::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Some(value);
         }
@@ -182,9 +260,12 @@ fn read_integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize>
 
 /// Returns the string's range, and whether it is Huffman-coded.
 fn read_string(block: &[u8], at: &mut usize) -> Option<(Range<usize>, bool)> {
-    let (is_huffman, length) = (*block.get(*at)? >= 0x80, read_integer(block, at, 7)?);
-    *at += length;
-    (*at <= block.len()).then_some((*at - length..*at, is_huffman))
+    let is_huffman = *block.get(*at)? >= 0x80;
+    let length = read_integer(block, at, 7)?;
+
+    let range = *at..*at + length;
+    *at = range.end;
+    (range.end <= block.len()).then_some((range, is_huffman))
 }
 
 /// `None`: the text has symbols that are not printable ASCII.
@@ -192,15 +273,25 @@ fn decode_string(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
     if !is_huffman {
         return Some(bytes.to_vec());
     }
+
+    let bits = bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| (byte >> shift) & 1));
+    let mut text = Vec::new();
     // `code` counts from the first code of the current length.
-    let (mut text, mut code, mut length) = (Vec::new(), 0, 0_usize);
-    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| byte >> shift & 1)) {
-        (code, length) = (code << 1 | usize::from(bit), length + 1);
-        let symbols = if length < 5 { &[][..] } else { SYMBOLS.get(length - 5)? };
+    let mut code = 0;
+    let mut length = 0;
+    for bit in bits {
+        code = (code << 1) | usize::from(bit);
+        length += 1;
+        if length < CODE_BITS_MIN {
+            continue;
+        }
+
+        let symbols = SYMBOLS.get(length - CODE_BITS_MIN)?;
         match symbols.get(code) {
             Some(symbol) => {
                 text.push(*symbol);
-                (code, length) = (0, 0);
+                code = 0;
+                length = 0;
             }
             None => code -= symbols.len(),
         }
@@ -216,19 +307,22 @@ fn repair_value(value: &mut [u8], is_huffman: bool) {
         return;
     }
     if !is_huffman {
-        return value.fill(b'x');
+        value.fill(b'x');
+        return;
     }
+
     // For each symbol, take the longest filler that leaves 5 bits, the shortest code, for every
     // remaining symbol.
     let mut bits = Vec::new();
     for symbols_left in (0..text.len()).rev() {
-        let available = 8 * value.len() - bits.len() - 5 * symbols_left;
+        let available = 8 * value.len() - bits.len() - CODE_BITS_MIN * symbols_left;
         let Some((length, code)) = FILLERS.into_iter().find(|(length, _)| *length <= available)
         else {
             return;
         };
         bits.extend((0..length).rev().map(|shift| (code >> shift & 1) as u8));
     }
+
     // The padding is made of ones, and must be shorter than a byte.
     if bits.len().div_ceil(8) == value.len() {
         bits.resize(8 * value.len(), 1);
@@ -270,8 +364,9 @@ mod tests {
 
     /// Feeds the frames in pieces of this size.
     fn scanned(frames: &[u8], piece_bytes: usize) -> Vec<u8> {
-        let (mut repair, mut pending, mut output) =
-            (AuthorityRewriter::new(), Vec::new(), Vec::new());
+        let mut repair = AuthorityRewriter::new();
+        let mut pending = Vec::new();
+        let mut output = Vec::new();
         for piece in [&[0; PREFACE_BYTES], frames].concat().chunks(piece_bytes) {
             pending.extend_from_slice(piece);
             let done = repair.scan(&mut pending);
@@ -308,7 +403,8 @@ mod tests {
     #[test]
     fn every_form_of_the_name_is_found_wherever_frames_and_reads_end() {
         let block = |bad: &[u8]| {
-            let (bad, other) = (literal(bad, false), literal(GO, false));
+            let bad = literal(bad, false);
+            let other = literal(GO, false);
             [
                 // A table size update, an indexed field, and the static name with indexing.
                 &[0x3f, 0xe1, 0x1f, 0x83, 0x41][..],
@@ -347,7 +443,9 @@ mod tests {
             ]
             .concat()
         };
-        let (given, expected) = (block(GO), block(&[b'x'; GO.len()]));
+        let given = block(GO);
+        let expected = block(&[b'x'; GO.len()]);
+
         for cut in 0..=given.len() {
             for piece_bytes in [1, 7, 1000] {
                 assert_eq!(

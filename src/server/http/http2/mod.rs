@@ -34,7 +34,7 @@ use solder_base::budget::{Budget, BudgetPermit};
 use solder_base::signal::within;
 
 use self::stream::ConnectionProgress;
-pub use self::stream::{MessageProgress, Stream};
+pub use self::stream::{LimitError, MessageProgress, Stream};
 use self::transport::Http2Transport;
 use super::connection::Connection;
 use super::shared::ServerState;
@@ -60,6 +60,9 @@ const NARROW_WINDOW: u32 = 8 << 10;
 
 /// Windows become narrow once the waiting requests of all connections hold this much.
 const NARROW_THRESHOLD_BYTES: usize = 1 << 20;
+
+/// The most held data by which a connection's window grows. A window must stay below 2 GiB.
+const HELD_BYTES_MAX: usize = 1 << 30;
 
 /// The bytes that h2 may buffer for one connection, and the payload of one frame.
 const QUEUED_BYTES_MAX: usize = 128 << 10;
@@ -112,13 +115,31 @@ struct Http2Session {
 }
 
 impl Http2Session {
+    fn new(connection: &Connection) -> Http2Session {
+        Http2Session {
+            shared: connection.shared.clone(),
+            socket: connection.socket.clone(),
+            from: connection.addresses.peer,
+            slot: connection.shared.http2.connections.try_acquire(1),
+            held: Cell::new(0),
+            waker: Cell::new(None),
+            read_quota: Cell::new(READ_QUOTA_BYTES),
+            queue: Budget::new(QUEUED_BYTES_MAX),
+            queued: RefCell::default(),
+            sending: ConnectionProgress::new(),
+            receiving: ConnectionProgress::new(),
+        }
+    }
+
     /// Records that a waiting request now holds `now` bytes instead of `before`, and wakes the
     /// connection's task to adjust the windows.
     fn update_held(&self, before: usize, now: usize) {
         for held in [&self.held, &self.shared.http2.held] {
             held.set(held.get() + now - before);
         }
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 
     /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data
@@ -133,16 +154,21 @@ impl Http2Session {
         h2: &mut h2::server::Connection<Http2Transport, Bytes>,
         is_narrow: &mut bool,
     ) {
-        let (held, budgets) = (self.held.get(), &self.shared.http2);
+        let held = self.held.get();
+        let budgets = &self.shared.http2;
+
         let wants_narrow = held > 0 && (*is_narrow || budgets.held.get() > NARROW_THRESHOLD_BYTES);
         let window = if wants_narrow { NARROW_WINDOW } else { STREAM_WINDOW };
         // This fails until the client has acknowledged the previous settings.
         if wants_narrow != *is_narrow && h2.set_initial_window_size(window).is_ok() {
             *is_narrow = wants_narrow;
         }
+
         // Only a client that ignores the narrow window reaches this limit.
-        let is_excessive = budgets.held.get() / 2 > budgets.streams.capacity() || held > 1 << 30;
-        if (*is_narrow || !wants_narrow) && !is_excessive {
+        let is_excessive =
+            budgets.held.get() / 2 > budgets.streams.capacity() || held > HELD_BYTES_MAX;
+        let is_narrowing_pending = wants_narrow && !*is_narrow;
+        if !is_narrowing_pending && !is_excessive {
             h2.set_target_window_size(CONNECTION_WINDOW + held as u32);
         }
     }
@@ -180,28 +206,21 @@ pub(super) async fn run<H: Handler>(
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
 ) {
-    let (shared, from) = (connection.shared.clone(), connection.addresses.peer);
-    let session = Rc::new(Http2Session {
-        shared: shared.clone(),
-        socket: connection.socket.clone(),
-        from,
-        slot: shared.http2.connections.try_acquire(1),
-        held: Cell::new(0),
-        waker: Cell::new(None),
-        read_quota: Cell::new(READ_QUOTA_BYTES),
-        queue: Budget::new(QUEUED_BYTES_MAX),
-        queued: RefCell::default(),
-        sending: ConnectionProgress::new(),
-        receiving: ConnectionProgress::new(),
-    });
+    let session = Rc::new(Http2Session::new(&connection));
+    let Http2Session { shared, from, .. } = &*session;
+
     let transport = Http2Transport::new(session.clone(), connection.take_input());
     let spawn = |stream| executor.spawn(serve_stream(stream, handler.clone())).detach();
     let serving = accept_streams(&session, transport, spawn);
     let result = match session.slot {
         Some(_) => serving.await,
-        None => within(2 * shared.limits.head_timeout, Box::pin(serving)).await.unwrap_or(Ok(())),
+        None => {
+            let timeout = 2 * shared.limits.head_timeout;
+            within(timeout, Box::pin(serving)).await.unwrap_or(Ok(()))
+        }
     };
     session.queued.take();
+
     match result {
         Err(error) if error.is_go_away() => {
             shared.warn(
@@ -223,18 +242,24 @@ async fn accept_streams(
     transport: Http2Transport,
     spawn: impl Fn(Stream),
 ) -> Result<(), h2::Error> {
-    let (shared, is_admitted) = (&session.shared, session.slot.is_some());
+    let shared = &session.shared;
+    let is_admitted = session.slot.is_some();
+
     // Boxed, so that the handshake's memory is not held for the life of the connection.
     let mut h2 = Box::pin(builder().handshake(transport)).await?;
     shared.set_phase(&session.socket, Phase::Streams);
+
     let mut closing = pin!(or(shared.stopped(), async {
         if is_admitted {
             pending().await
         } else {
-            _ = Timer::after(shared.limits.head_timeout).await
+            Timer::after(shared.limits.head_timeout).await;
         }
     }));
-    let (mut is_narrow, mut is_closing, mut must_close) = (false, false, false);
+
+    let mut is_narrow = false;
+    let mut is_closing = false;
+    let mut must_close = false;
     poll_fn(|context| {
         session.waker.set(Some(context.waker().clone()));
         loop {
@@ -245,6 +270,7 @@ async fn accept_streams(
                 is_closing = true;
                 h2.graceful_shutdown();
             }
+
             session.adjust_windows(&mut h2, &mut is_narrow);
             match h2.poll_accept(context)? {
                 Poll::Ready(Some((request, mut response))) => {
@@ -260,6 +286,7 @@ async fn accept_streams(
                 Poll::Pending => break,
             }
         }
+
         session.read_quota.set(READ_QUOTA_BYTES);
         // Unless the socket is full, h2 has written all queued chunks, so release their shares of
         // `queue`.

@@ -32,10 +32,16 @@ const FRAME_OVERHEAD_BYTES: usize = 320;
 /// A request has a few hundred bytes of headers, which `STREAM_BYTES` includes.
 const USUAL_HEAD_BYTES: usize = 1 << 10;
 
-const TOO_MANY_CONNECTIONS: &str =
-    "too many gRPC connections: the limit is a quarter of the server's --max-connections";
-const TOO_MANY_STREAMS: &str =
-    "too many open gRPC calls: close some watches, or raise the server's --max-connections";
+/// Why the server is too busy for a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LimitError {
+    #[error("too many gRPC connections: the limit is a quarter of the server's --max-connections")]
+    TooManyConnections,
+    #[error(
+        "too many open gRPC calls: close some watches, or raise the server's --max-connections"
+    )]
+    TooManyStreams,
+}
 
 /// The handler's interface to one HTTP/2 request. It accounts for the memory that the request and
 /// response hold.
@@ -62,28 +68,41 @@ impl Stream {
         session: Rc<Http2Session>,
     ) -> Stream {
         let (head, input) = request.into_parts();
+
         // 64 bytes is an estimate for a header's name and its entry in the map.
         let head_bytes: usize = head.headers.values().map(|value| 64 + value.len()).sum();
         let cost = STREAM_BYTES + head_bytes.saturating_sub(USUAL_HEAD_BYTES);
         let slot = session.shared.http2.streams.try_acquire(cost);
-        let (held, share) = Default::default();
-        Stream { head, input, held, response, output: None, session, slot, share }
+
+        Stream {
+            head,
+            input,
+            held: Vec::new(),
+            response,
+            output: None,
+            session,
+            slot,
+            share: RefCell::new(None),
+        }
     }
 
     /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only
     /// three quarters of the stream slots, which leaves the rest for short calls.
-    pub fn check_limits(&self, is_long: bool) -> Result<(), &'static str> {
-        let Http2Session { shared, from, slot, .. } = &*self.session;
+    pub fn check_limits(&self, is_long: bool) -> Result<(), LimitError> {
+        let Http2Session { shared, from, .. } = &*self.session;
         let streams = &shared.http2.streams;
-        let reason = match (slot, &self.slot) {
-            (None, _) => TOO_MANY_CONNECTIONS,
-            (_, Some(_)) if !is_long || streams.used() <= streams.capacity() / 4 * 3 => {
-                return Ok(());
-            }
-            _ => TOO_MANY_STREAMS,
+        let is_nearly_full = streams.used() > streams.capacity() / 4 * 3;
+
+        let (topic, error) = if self.session.slot.is_none() {
+            ("grpc connections", LimitError::TooManyConnections)
+        } else if self.slot.is_none() || (is_long && is_nearly_full) {
+            ("grpc streams", LimitError::TooManyStreams)
+        } else {
+            return Ok(());
         };
-        shared.warn(reason, format_args!("refused a gRPC client at {from}: {reason}"));
-        Err(reason)
+
+        shared.warn(topic, format_args!("refused a gRPC client at {from}: {error}"));
+        Err(error)
     }
 
     pub fn requester(&self) -> Requester<'_> {
@@ -125,6 +144,7 @@ impl Stream {
     pub(crate) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.hold_memory(None);
         let Stream { input, held, session, .. } = self;
+
         // Keep receiving during the wait, and record the bytes as held, so that they do not use up
         // the window that all streams of the connection share. This future completes only if the
         // stream fails.
@@ -140,6 +160,7 @@ impl Stream {
                 }
             }
         });
+
         let share = or(session.shared.reserve_body(bytes), collect).await?;
         self.hold_memory(share.map(Rc::new));
         Ok(())
@@ -154,14 +175,17 @@ impl Stream {
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Closed> {
         let bytes = if self.held.is_empty() {
             let stopped = returning(self.session.shared.stopped(), None);
-            let Some(bytes) = or(poll_fn(|cx| self.input.poll_data(cx)), stopped).await else {
-                return Ok(None);
-            };
-            bytes.map_err(|_| Closed)?
+            let data = poll_fn(|cx| self.input.poll_data(cx));
+            match or(data, stopped).await {
+                Some(Ok(bytes)) => bytes,
+                Some(Err(_)) => return Err(Closed),
+                None => return Ok(None),
+            }
         } else {
             self.session.update_held(self.held.len(), 0);
             std::mem::take(&mut self.held).into()
         };
+
         self.input.flow_control().release_capacity(bytes.len()).map_err(|_| Closed)?;
         Ok(Some(bytes))
     }
@@ -172,9 +196,12 @@ impl Stream {
         &mut self,
         progress: &mut MessageProgress,
     ) -> Result<Option<Bytes>, Closed> {
-        let (session, share) = (self.session.clone(), self.share.borrow().clone());
+        let session = self.session.clone();
+        let share = self.share.borrow().clone();
+
         // The client could not send while this message waited for memory.
         let since = *progress.since.get_or_insert_with(|| session.receiving.record(Instant::now()));
+
         let is_contended = || share.as_deref().is_some_and(BudgetPermit::has_waiters);
         let bytes =
             or(self.receive(), session.receiving.stalled(&session, since, is_contended)).await?;
@@ -224,17 +251,22 @@ impl Stream {
     ///
     /// h2 gets copies of small chunks, so a large message is freed as soon as this returns.
     pub async fn send(&mut self, mut bytes: Cow<'_, [u8]>) -> Result<(), Closed> {
-        let (session, share, length) = (&*self.session, self.share.borrow().clone(), bytes.len());
+        let session = &*self.session;
+        let share = self.share.borrow().clone();
+        let length = bytes.len();
         let output = self.output.as_mut().expect("the response has begun");
         let unsent_bytes = if share.is_some() { length.min(FRAME_BYTES) } else { length };
         let unsent = session.shared.track_unsent(None, unsent_bytes);
+
         // Others are waiting for this message's share, or its data counts as unsent while the
         // server has too much.
         let is_contended = || {
             share.as_deref().is_some_and(BudgetPermit::has_waiters)
-                || unsent.is_some() && !session.shared.has_capacity()
+                || (unsent.is_some() && !session.shared.has_capacity())
         };
-        let (mut sent, mut progress) = (0, MessageProgress::default());
+
+        let mut sent = 0;
+        let mut progress = MessageProgress::default();
         while sent < length {
             // Each round waits for the client's flow-control window, then for space in the
             // connection's queue, and sends at most one frame.
@@ -242,27 +274,30 @@ impl Stream {
             let since = *progress.since.get_or_insert_with(Instant::now);
             output.reserve_capacity(wanted);
             if output.capacity() == 0 {
-                let capacity = async {
-                    poll_fn(|cx| output.poll_capacity(cx)).await.and_then(Result::ok).ok_or(Closed)
-                };
                 // Boxed, because most responses do not wait.
-                or(capacity, Box::pin(session.sending.stalled(session, since, is_contended)))
-                    .await?;
+                let stalled = Box::pin(session.sending.stalled(session, since, is_contended));
+                or(wait_for_window(output), stalled).await?;
             }
-            let queued =
-                session.queue.acquire(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
+
+            let queued_bytes = output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES;
+            let queued = session.queue.acquire(queued_bytes).await;
+
             // The client may have reduced the window during the wait.
-            let chunk = match output.capacity().min(queued.bytes() - FRAME_OVERHEAD_BYTES) {
-                0 => continue,
-                all if all == length => std::mem::take(&mut bytes).into_owned(),
-                some => bytes[sent..][..some].to_vec(),
+            let chunk_bytes = output.capacity().min(queued.bytes() - FRAME_OVERHEAD_BYTES);
+            if chunk_bytes == 0 {
+                continue;
+            }
+            let chunk = if chunk_bytes == length {
+                std::mem::take(&mut bytes).into_owned()
+            } else {
+                bytes[sent..sent + chunk_bytes].to_vec()
             };
+
             sent += chunk.len();
             // Finishing a message counts as progress, however small its last chunk is.
-            progress.record(
-                &session.sending,
-                if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() },
-            );
+            let progress_bytes = if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() };
+            progress.record(&session.sending, progress_bytes);
+
             output.send_data(chunk.into(), false).map_err(|_| Closed)?;
             session.queued.borrow_mut().push(queued);
         }
@@ -290,6 +325,14 @@ impl Drop for Stream {
     }
 }
 
+/// Waits until the client's flow-control window lets the stream send more data.
+async fn wait_for_window(output: &mut SendStream<Bytes>) -> Result<(), Closed> {
+    match poll_fn(|cx| output.poll_capacity(cx)).await {
+        Some(Ok(_)) => Ok(()),
+        Some(Err(_)) | None => Err(Closed),
+    }
+}
+
 fn header_map(headers: &[(&'static str, &str)]) -> HeaderMap {
     let mut header_map = HeaderMap::with_capacity(headers.len());
     for (name, value) in headers {
@@ -313,8 +356,11 @@ pub struct MessageProgress {
 impl MessageProgress {
     fn record(&mut self, connection: &ConnectionProgress, bytes: usize) {
         self.bytes += bytes;
-        if let Some(since) = self.since.filter(|_| self.bytes >= PROGRESS_BYTES_MIN) {
-            *self = MessageProgress { since: Some(connection.record(since)), bytes: 0 };
+        if self.bytes >= PROGRESS_BYTES_MIN
+            && let Some(since) = self.since
+        {
+            self.since = Some(connection.record(since));
+            self.bytes = 0;
         }
     }
 }
@@ -353,10 +399,12 @@ impl ConnectionProgress {
         let timeout: Duration = session.shared.limits.body_timeout;
         loop {
             Timer::after(since.elapsed().clamp(timeout / 40, timeout / 10)).await;
+
             let is_overtaken = since.elapsed() >= timeout && self.served_since.get() > since;
-            if is_contended() && (is_overtaken || self.last_progress.get().elapsed() >= timeout) {
-                let (from, reason) =
-                    (session.from, "it has stalled, and other clients need its memory");
+            let is_connection_stalled = self.last_progress.get().elapsed() >= timeout;
+            if is_contended() && (is_overtaken || is_connection_stalled) {
+                let from = session.from;
+                let reason = "it has stalled, and other clients need its memory";
                 session
                     .shared
                     .warn("stalled", format_args!("aborted a gRPC call from {from}: {reason}"));

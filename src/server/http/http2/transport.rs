@@ -30,24 +30,29 @@ impl Http2Transport {
     /// `input` was read before the protocol was known.
     pub(super) fn new(session: Rc<Http2Session>, mut input: Vec<u8>) -> Http2Transport {
         let mut rewriter = AuthorityRewriter::new();
-        Self { session, ready: 0..rewriter.scan(&mut input), input, rewriter, is_drained: false }
+        let ready = 0..rewriter.scan(&mut input);
+        Self { session, input, ready, rewriter, is_drained: false }
     }
 
     /// Returns the number of new bytes.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, read_quota, .. } = &*self.session;
-        self.input.drain(..std::mem::take(&mut self.ready).end);
+        self.input.drain(..self.ready.end);
+        self.ready = 0..0;
+
         loop {
             if read_quota.get() == 0 {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             if self.is_drained {
                 if self.input.is_empty() {
                     self.input.shrink_to(READ_BYTES);
                 }
                 ready!(socket.poll_readable(cx))?;
             }
+
             self.input.reserve_exact(if self.is_drained { READ_BYTES } else { FRAME_BYTES });
             match socket.try_read(&mut self.input) {
                 Ok(bytes) => {
@@ -70,7 +75,13 @@ impl AsyncRead for Http2Transport {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while self.ready.is_empty() && ready!(self.poll_fill(cx))? > 0 {}
+        while self.ready.is_empty() {
+            let received = ready!(self.poll_fill(cx))?;
+            if received == 0 {
+                break;
+            }
+        }
+
         let bytes = self.ready.len().min(buf.remaining());
         buf.put_slice(&self.input[self.ready.start..][..bytes]);
         self.ready.start += bytes;
@@ -94,7 +105,9 @@ impl AsyncWrite for Http2Transport {
     ) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, .. } = &*self.session;
         shared.poll_output(socket, cx, || {
-            socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes))
+            let bytes = socket.try_write(parts)?;
+            shared.count_sent(bytes);
+            Ok(bytes)
         })
     }
 

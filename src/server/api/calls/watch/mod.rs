@@ -37,6 +37,19 @@ const STREAM_WATCHES_MAX: usize = 4096;
 /// The watch ID in responses that refer to no watch, or to a watch that was never created.
 const NO_WATCH: i64 = -1;
 
+/// Why a watch cannot be created. The message is the response's `cancel_reason`.
+#[derive(Debug, thiserror::Error)]
+enum CreateWatchError {
+    #[error("mvcc: watcher range is empty")]
+    EmptyRange,
+    #[error("etcdserver: too many watches on one stream (limit {STREAM_WATCHES_MAX})")]
+    TooManyWatches,
+    #[error("mvcc: duplicate watch ID provided on the WatchStream")]
+    DuplicateId,
+    #[error(transparent)]
+    Store(#[from] Error),
+}
+
 struct WatchSession {
     stream: WatchStream,
     /// The active watches, by ID. The request is kept so that `sender` can measure a message in the
@@ -173,7 +186,7 @@ impl WatchSession {
         while let Some(request) = call.next_request::<WatchRequest>() {
             match request {
                 Ok(request) => {
-                    if let Err(error) = api.authorize_with(caller, &|| request.needs()).await {
+                    if let Err(error) = api.authorize_with(caller, || request.needs()).await {
                         let rejected = rejection(api, rejection_reason(caller, &error));
                         // The real revision would show an unauthenticated client when something
                         // changes. Report the revision of an empty store instead.
@@ -203,7 +216,7 @@ impl WatchSession {
                 Ok(watch_id) => {
                     WatchResponse { header, watch_id, created: true, ..Default::default() }
                 }
-                Err(cancel_reason) => rejection(api, cancel_reason),
+                Err(error) => rejection(api, error.to_string()),
             }),
             WatchRequest::Cancel(cancel) => {
                 let watch_id = cancel.watch_id;
@@ -218,24 +231,23 @@ impl WatchSession {
         }
     }
 
-    /// Returns the watch's id, or the reason for refusing it.
-    fn create(&mut self, create: WatchCreateRequest) -> Result<i64, String> {
+    /// Creates a watch and returns its ID.
+    fn create(&mut self, create: WatchCreateRequest) -> Result<i64, CreateWatchError> {
         let range = watch_range(create.key, create.range_end);
         if range.is_empty() {
-            return Err("mvcc: watcher range is empty".to_owned());
+            return Err(CreateWatchError::EmptyRange);
         }
         let lengths = [range.key.len(), range.range_end.len()];
         if let Some(bytes) = lengths.into_iter().find(|&len| len > limits::KEY_BYTES_MAX) {
-            return Err(Error::KeyTooLong { bytes }.to_string());
+            return Err(Error::KeyTooLong { bytes }.into());
         }
         if self.watches.len() >= STREAM_WATCHES_MAX {
-            return Err(format!(
-                "etcdserver: too many watches on one stream (limit {STREAM_WATCHES_MAX})"
-            ));
+            return Err(CreateWatchError::TooManyWatches);
         }
         if create.start_revision < 0 {
-            return Err(Error::Compacted(Revision(0)).to_string());
+            return Err(Error::Compacted(Revision(0)).into());
         }
+
         let id = self.pick_id(create.watch_id)?;
         let request = member::WatchRequest {
             range,
@@ -245,22 +257,22 @@ impl WatchSession {
             no_delete: create.filters.contains(&FilterType::NoDelete),
             progress_notify: create.progress_notify.then_some(self.progress_interval),
         };
-        self.stream.create(WatchId(id), request.clone()).map_err(|error| error.to_string())?;
+        self.stream.create(WatchId(id), request.clone())?;
+
         let flags = WatchFlags { prev_kv: create.prev_kv, fragment: create.fragment };
         self.watches.insert(id, (flags, Box::new(request)));
         Ok(id)
     }
 
     /// Returns the ID that the client requested, or the next unused ID if `requested` is 0.
-    fn pick_id(&mut self, requested: i64) -> Result<i64, String> {
+    fn pick_id(&mut self, requested: i64) -> Result<i64, CreateWatchError> {
         if requested != 0 {
-            let duplicate = || "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
-            return if self.watches.contains_key(&requested) {
-                Err(duplicate())
-            } else {
-                Ok(requested)
-            };
+            if self.watches.contains_key(&requested) {
+                return Err(CreateWatchError::DuplicateId);
+            }
+            return Ok(requested);
         }
+
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
         }

@@ -27,8 +27,8 @@ use super::grpc::{begin_message, event_bytes, events_bytes, send_events};
 use crate::api::LARGE_VALUE_BYTES;
 use crate::api::calls::convert;
 use crate::api::calls::response::Field;
-use crate::api::codec::{PartPosition, StreamingCall};
-use crate::http::Closed;
+use crate::api::codec::StreamingCall;
+use crate::http::{Closed, PartPosition};
 
 /// The size above which `fragment` splits a message: etcd's request limit and 512 KiB.
 const FRAGMENT_BYTES: usize = (1536 + 512) << 10;

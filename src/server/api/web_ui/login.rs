@@ -5,8 +5,8 @@
 //! so the server renews it while it is in use.
 
 use serde_json::{Value, json};
+use solder_node::access::{AccessError, Login};
 use solder_node::auth::Credential;
-use solder_node::member::{InviteError, Login};
 
 use super::{
     Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files,
@@ -36,17 +36,17 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
         bad_request("the login code is invalid. Run `solder access new phone` on a board, then scan the QR code or paste the URL")
     })?;
     // The browser may be failing over from another board's web UI, see `failover`.
-    if let Some(token) = api.page.failover.redeem(&code) {
+    if let Some(token) = api.web_ui.failover.redeem(&code) {
         return set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": code.token_name() }))
             .await;
     }
     let opened = match api.member.auth().redeem_browser_code(&code).await {
         Ok(opened) => opened,
-        Err(InviteError::Refused(reason)) => {
+        Err(AccessError::Failed(error)) => return Err(ApiError::from_write(error).into()),
+        Err(rejection) => {
             api.log_wrong_credential(&exchange.requester());
-            return Err(ApiError::new(Code::Unauthenticated, reason).into());
+            return Err(ApiError::new(Code::Unauthenticated, rejection.to_string()).into());
         }
-        Err(error) => return Err(ApiError::from(error).into()),
     };
     let token = opened.cookie_value().unwrap_or_default();
     set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": opened.token_name() })).await

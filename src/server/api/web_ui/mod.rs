@@ -1,4 +1,5 @@
-//! The server side of the web UI at `/`, which shows boards, devices, services and keys.
+//! The server side of the web UI at `/`, which shows boards, devices, services and keys. The HTML,
+//! CSS and JavaScript are in `src/server/web`.
 //!
 //! ```text
 //!   files      /, /page/style.css, ..      static files embedded in the binary; they need no credential
@@ -35,7 +36,7 @@ mod tree;
 
 use solder_base::types::{Bytes, Error, KeyRange, hex};
 use solder_node::auth::Need;
-use solder_node::member::random_secret;
+use solder_node::board::random_secret;
 
 pub(super) use self::files::is_requested;
 pub(super) use self::login::is_public;
@@ -43,7 +44,6 @@ use crate::api::auth::{Caller, Needs};
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
 use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
-use crate::api::monitoring::units;
 use crate::api::overview::{self, narrow_prefix};
 use crate::api::{Api, calls, devices};
 use crate::http::{Closed, Exchange, ResponseHead};
@@ -129,7 +129,7 @@ async fn handle_post(
         "/change" => key::change(api, caller, exchange).await,
         "/delete" => key::delete(api, caller, exchange).await,
         "/qr" => qr::encode(exchange).await,
-        _ => devices::handle_page_post(api, caller, path, exchange).await,
+        _ => devices::handle_web_ui_post(api, caller, path, exchange).await,
     }
 }
 
@@ -138,7 +138,7 @@ fn forbidden(reason: &'static str) -> ApiError {
 }
 
 fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
-    exchange.header(CSRF_HEADER) == Some(api.page.csrf_token.as_bytes())
+    exchange.header(CSRF_HEADER) == Some(api.web_ui.csrf_token.as_bytes())
 }
 
 fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {

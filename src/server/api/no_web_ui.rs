@@ -1,4 +1,4 @@
-//! Replaces the `page` module in builds without the `page` feature. It has no web UI, and serves
+//! Replaces the `web_ui` module in builds without the `page` feature. It has no web UI, and serves
 //! only the endpoints that `solder status` and other boards read.
 
 use super::auth::Caller;

@@ -15,9 +15,9 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use solder_node::auth::{Credential, Secret};
-use solder_node::member::random_secret;
+use solder_node::board::random_secret;
 
 use super::{
     Api, Caller, Exchange, HandlerResult, bad_request, forbidden, login, read_json, send_json,
@@ -78,7 +78,7 @@ pub(super) async fn issue_code(
     let code =
         Credential { name: credential.token_name().to_owned(), secret: Secret(random_secret()) };
     let response = json!({ "code": code.to_token() });
-    api.page.failover.insert(IssuedCode {
+    api.web_ui.failover.insert(IssuedCode {
         code,
         token: token.to_owned(),
         issued_at: Instant::now(),
@@ -99,13 +99,11 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let mut pages = Vec::new();
     if let Some(token) = cookie {
         let request = json!({ "token": token }).to_string();
-        for (board, url, response) in peers::post_to_all(&api.member, "/page/keep", &request).await
-        {
-            let code =
-                response.as_ref().ok().and_then(|response: &Value| response["code"].as_str());
-            pages.extend(
-                code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })),
-            );
+        for response in peers::post_to_all(&api.member, "/page/keep", &request).await {
+            if let Some(code) = response.json["code"].as_str() {
+                let url = format!("{}/#{code}", response.endpoint);
+                pages.push(json!({ "board": response.board, "url": url }));
+            }
         }
     }
     let renewed = login::renewed_cookie(caller, exchange);

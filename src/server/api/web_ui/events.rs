@@ -197,7 +197,7 @@ impl EventStream<'_, '_> {
                 "prefix": String::from_utf8_lossy(&grant.rights.prefix),
             }),
         };
-        let hello = json!({ "board": self.api.member.name(), "token": self.api.page.csrf_token, "limits": limits });
+        let hello = json!({ "board": self.api.member.name(), "token": self.api.web_ui.csrf_token, "limits": limits });
         self.send("hello", &hello).await
     }
 
@@ -309,9 +309,9 @@ impl EventStream<'_, '_> {
         {
             let registered = self.api.catalogue.registered(prefix).await?;
             let offline =
-                registered.into_iter().filter(|(_, board, _)| current.offline.contains(board));
-            let items = offline.map(|(service, board, instance)| {
-                services::instance(&service, &board, Some(instance))
+                registered.into_iter().filter(|entry| current.offline.contains(&entry.board));
+            let items = offline.map(|entry| {
+                services::instance(&entry.service, &entry.board, Some(entry.instance))
             });
             self.send("offline", &items.collect()).await?;
         }

@@ -2,7 +2,7 @@
 //! the key still has the revision that the web UI displays.
 
 use serde_json::{Value, json};
-use solder_base::input::{Rounding, format_duration};
+use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_base::types::{
     Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex,
 };
@@ -12,7 +12,7 @@ use solder_core::store::{RecordRef, RevRecord};
 use super::tree::text;
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request,
-    decode_hex_key, key_param, query, read_json, send_json, units,
+    decode_hex_key, key_param, query, read_json, send_json,
 };
 use crate::api::codec::text::TEXT_BYTES_MAX;
 
@@ -61,7 +61,7 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
     let mut response = value_json(api, &row.as_record());
     response["key"] = json!(hex(&key));
     response["text"] = json!(text(&key));
-    response["size"] = json!(units::format_size(row.value.len() as u64));
+    response["size"] = json!(format_size(row.value.len() as u64, SizeStyle::Plain));
     response["version"] = json!(row.version);
     if !row.lease.is_none() {
         response["lease"] = json!(describe_lease(api, row.lease).await);

@@ -1,6 +1,6 @@
 // Renders one device as a tile, a row or a dialog's control, and sends its commands.
 
-import { bidi, el, errorLine, errorText, icon, isolate, joinNodes } from "./dom.js";
+import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, setAttr } from "./dom.js";
 import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { hasSparkline, sparkline } from "./history.js";
 import { apiPost, session } from "./server.js";
