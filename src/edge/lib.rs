@@ -1,6 +1,7 @@
 //! What a board offers besides the store: devices, services, DNS, MQTT and pigpio. This crate is
 //! internal, and its API may change at any time.
 
+mod device_keys;
 #[cfg(feature = "gpio")]
 pub mod devices;
 pub mod dns;
@@ -10,3 +11,5 @@ pub mod mqtt;
 pub mod pigpio;
 pub mod programs;
 pub mod services;
+
+pub use self::device_keys::DeviceKeyLayout;

@@ -14,7 +14,7 @@ use domain::base::{
 };
 use domain::rdata::rfc1035::TxtBuilder;
 use domain::rdata::{A, Aaaa, Ns, Soa, Srv, Txt};
-use solder_node::member::distinct;
+use solder_node::board::distinct;
 
 use super::question::{QueryTarget, ZONE, address_name, parse_target};
 use crate::services::{BoardInstance, dns_label};

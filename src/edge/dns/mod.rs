@@ -15,4 +15,4 @@ mod message;
 mod question;
 mod serve;
 
-pub use self::serve::{DnsSockets, bind, serve};
+pub use self::serve::{DnsBindError, DnsSockets, bind, serve};

@@ -12,7 +12,8 @@ use smol::LocalExecutor;
 use solder_base::input::Url;
 use solder_base::signal::within;
 use solder_base::types::Error;
-use solder_node::member::{Cluster, primary_address};
+use solder_node::board::primary_address;
+use solder_node::member::Cluster;
 
 use super::message::{Records, parse_query};
 use super::question::QueryTarget;
@@ -39,22 +40,29 @@ pub struct DnsSockets {
     tcp: Async<TcpListener>,
 }
 
-/// Binds the UDP and TCP sockets. The error is one line that includes the address.
-pub fn bind(address: SocketAddr) -> Result<DnsSockets, String> {
+#[derive(Debug, thiserror::Error)]
+pub enum DnsBindError {
+    #[error(
+        "cannot serve DNS at {address}: another program uses this port. Choose a different port \
+         with --dns"
+    )]
+    PortInUse { address: SocketAddr },
+    #[error("cannot serve DNS at {address}: {source}")]
+    Io { address: SocketAddr, source: io::Error },
+}
+
+/// Binds the UDP and TCP sockets.
+pub fn bind(address: SocketAddr) -> Result<DnsSockets, DnsBindError> {
     let bound = || -> io::Result<DnsSockets> {
         let tcp = Async::<TcpListener>::bind(address)?;
         // Use the TCP socket's port, in case the operating system chose it.
         let udp = Async::<UdpSocket>::bind(tcp.get_ref().local_addr()?)?;
         Ok(DnsSockets { udp, tcp })
     };
-    bound().map_err(|error| match error.kind() {
-        io::ErrorKind::AddrInUse => {
-            format!(
-                "cannot serve DNS at {address}: another program uses this port. Choose a different port \
-                 with --dns"
-            )
-        }
-        _ => format!("cannot serve DNS at {address}: {error}"),
+
+    bound().map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => DnsBindError::PortInUse { address },
+        _ => DnsBindError::Io { address, source },
     })
 }
 

@@ -1,6 +1,8 @@
 //! Home Assistant's device classes: the values of the setting `class`, and the class that a unit
 //! implies.
 
+use solder_control::device::DeviceKind;
+
 const OUTPUT_CLASSES: [&str; 4] = ["light", "fan", "outlet", "switch"];
 
 const INPUT_CLASSES: [&str; 16] = [
@@ -49,16 +51,12 @@ const SENSOR_CLASSES: [(&str, &[&str]); 16] = [
 const UNAMBIGUOUS_CLASSES: usize = 9;
 
 /// The values that `class` can have.
-pub fn classes(is_output: bool, is_sensor: bool) -> impl Iterator<Item = &'static str> {
-    let others: &[&str] = match (is_output, is_sensor) {
-        (true, _) => &OUTPUT_CLASSES,
-        (false, false) => &INPUT_CLASSES,
-        (false, true) => &[],
-    };
-    others
-        .iter()
-        .copied()
-        .chain(SENSOR_CLASSES.iter().filter(move |_| is_sensor).map(|(class, _)| *class))
+pub fn classes(kind: DeviceKind) -> Vec<&'static str> {
+    match kind {
+        DeviceKind::Output => OUTPUT_CLASSES.to_vec(),
+        DeviceKind::Input => INPUT_CLASSES.to_vec(),
+        DeviceKind::Sensor => SENSOR_CLASSES.iter().map(|(class, _)| *class).collect(),
+    }
 }
 
 /// The units that a sensor of this class can have. Empty for other classes.

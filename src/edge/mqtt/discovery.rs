@@ -57,7 +57,7 @@ impl EntitySpec {
                 (class, Some(state_class))
             }
             _ if is_momentary => (None, None),
-            _ => (classes::classes(is_output, false).find(|class| *class == state.class), None),
+            _ => (classes::classes(kind).into_iter().find(|class| *class == state.class), None),
         };
         let (unit, class) = (state.unit.clone(), class.map(str::to_owned));
         EntitySpec { kind, dims, is_momentary, unit, name, room, class, state_class }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use solder_node::member::Cluster;
 
+use super::error::SessionError;
 use super::reconciler::{Message, OFFLINE, ONLINE};
 use super::session::{BrokerSession, IncomingMessage};
 use super::topics::Topics;
@@ -58,7 +59,7 @@ pub(super) async fn stand_by(
     session: &mut BrokerSession,
     cluster: &Cluster,
     topics: &Topics,
-) -> Result<StandbyEnd, String> {
+) -> Result<StandbyEnd, SessionError> {
     // Whether a publisher is connected, according to the `bridge` topic. Its last will sets that
     // topic to `offline`.
     let mut is_online = false;

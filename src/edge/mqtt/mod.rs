@@ -18,6 +18,7 @@ mod classes;
 mod commands;
 mod discovery;
 mod election;
+mod error;
 mod identifiers;
 mod prefix_claim;
 mod publisher;
@@ -33,7 +34,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use smol::LocalExecutor;
 use solder_base::input::percent::decode_path;
-use solder_base::logging::Reminder;
+use solder_base::logging::RateLimit;
 use solder_base::types::Backoff;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
@@ -87,17 +88,18 @@ pub async fn publish(
     let cluster = view.cluster().clone();
     let mut publisher =
         MqttPublisher::new(view, broker.clone(), prefix_claim::hardware_id(&data_dir), executor);
+
     // Pauses and log intervals grow, because a broker may be offline for weeks.
-    let fresh_retry_state =
-        || (Instant::now(), Reminder::after(Duration::ZERO), Backoff::new(RETRY_MIN, RETRY_MAX));
-    let (mut since, mut reminder, mut backoff) = fresh_retry_state();
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut log_limit = RateLimit::backing_off();
     loop {
         let connected_at = Instant::now();
         let result = publisher.serve().await;
         // Only a lasting connection resets them: some brokers accept every connection and close it
         // soon.
         if connected_at.elapsed() > RETRY_MAX {
-            (since, reminder, backoff) = fresh_retry_state();
+            backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+            log_limit = RateLimit::backing_off();
         }
         let Err(error) = result else { continue };
         let details = format!("cannot publish devices to {broker:?}: {error}");
@@ -105,7 +107,7 @@ pub async fn publish(
             details,
             "check that the broker is running and that this board's `mqtt` setting is correct",
         );
-        if reminder.is_due(error, since.elapsed()) {
+        if log_limit.try_acquire_for(error.to_string(), Instant::now()).is_some() {
             log::warn!("{condition}");
         }
         cluster.report(condition);

@@ -20,8 +20,10 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
 use solder_control::device::txn::{if_unchanged, put};
-use solder_node::member::{Cluster, Hardware};
+use solder_node::board::Hardware;
+use solder_node::member::Cluster;
 
+use super::error::SessionError;
 use super::reconciler::Message;
 use super::session::BrokerSession;
 use super::topics::Topics;
@@ -157,7 +159,7 @@ impl PrefixClaim {
         &self,
         session: &mut BrokerSession,
         topics: &Topics,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, SessionError> {
         let topic = topics.owner();
         let mut owner_id = Vec::new();
         session

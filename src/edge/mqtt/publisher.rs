@@ -30,9 +30,10 @@ use super::Broker;
 use super::commands::CommandTasks;
 use super::discovery::CONFIG_FILTER;
 use super::election::{self, StandbyEnd};
+use super::error::SessionError;
 use super::prefix_claim::PrefixClaim;
 use super::reconciler::{Message, OFFLINE, ONLINE, Reconciler};
-use super::session::{BrokerSession, IncomingMessage, LOGIN_REFUSED, Responder, SessionInput};
+use super::session::{BrokerSession, IncomingMessage, Responder, SessionInput};
 use super::topics::{Topic, TopicPart, Topics};
 use crate::devices::{Subscription, View};
 
@@ -105,7 +106,7 @@ impl MqttPublisher {
 
     /// Publishes until the connection ends. `Ok` means that the claim has changed, and the caller
     /// should reconnect.
-    pub(super) async fn serve(&mut self) -> Result<(), String> {
+    pub(super) async fn serve(&mut self) -> Result<(), SessionError> {
         let cluster = self.view.cluster().clone();
         let claim = self.load_claim().await?;
         let topics = Topics::new(&claim.prefix);
@@ -124,7 +125,7 @@ impl MqttPublisher {
                 topics.owner(),
                 next.prefix
             );
-            next.save(&cluster).await.map_err(|error| error.to_string())?;
+            next.save(&cluster).await?;
             return session.close().await;
         }
         cluster.clear(MQTT_NOT_RUNNING);
@@ -138,7 +139,8 @@ impl MqttPublisher {
             log::warn!(
                 "MQTT: {board:?} publishes with a copy of this board's data. This board takes a new identity at the broker"
             );
-            return PrefixClaim::generate().save(&cluster).await.map_err(|error| error.to_string());
+            PrefixClaim::generate().save(&cluster).await?;
+            return Ok(());
         }
         let mut session = self.connect(&client_id(&claim.owner_id), Some(&topics.bridge())).await?;
         let (reply_cluster, reply_topics) = (cluster.clone(), topics.clone());
@@ -158,27 +160,31 @@ impl MqttPublisher {
         }
     }
 
-    async fn load_claim(&self) -> Result<PrefixClaim, String> {
-        let claim = PrefixClaim::load_or_create(self.view.cluster(), &self.hardware_id).await;
-        claim.map_err(|error| error.to_string())
+    async fn load_claim(&self) -> Result<PrefixClaim, SessionError> {
+        Ok(PrefixClaim::load_or_create(self.view.cluster(), &self.hardware_id).await?)
     }
 
     /// Connects to the broker. If it rejects the credentials, tries their other form, and keeps the
     /// one that works.
-    async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<BrokerSession, String> {
+    async fn connect(
+        &mut self,
+        client: &str,
+        will: Option<&str>,
+    ) -> Result<BrokerSession, SessionError> {
         let logins = self.broker.logins();
         let attempts = logins.len().max(1);
         for _ in 0..attempts {
             let login = logins.get(self.login_index);
             let opening = BrokerSession::open(&self.broker, login, client, will);
-            match within(CONNECT_TIMEOUT, opening).await.ok_or("no response within 10 s")? {
-                Err(error) if error == LOGIN_REFUSED => {
-                    self.login_index = (self.login_index + 1) % attempts
+            match within(CONNECT_TIMEOUT, opening).await {
+                Some(Err(SessionError::LoginRejected)) => {
+                    self.login_index = (self.login_index + 1) % attempts;
                 }
-                opened => return opened,
+                Some(opened) => return opened,
+                None => return Err(SessionError::ConnectTimeout(CONNECT_TIMEOUT)),
             }
         }
-        Err(LOGIN_REFUSED.to_owned())
+        Err(SessionError::LoginRejected)
     }
 
     /// Reads all retained messages. Commands that arrive in the meantime are handled afterwards.
@@ -186,7 +192,7 @@ impl MqttPublisher {
         &mut self,
         session: &mut BrokerSession,
         claim: &PrefixClaim,
-    ) -> Result<(), String> {
+    ) -> Result<(), SessionError> {
         let topics = self.reconciler.topics().clone();
         let filters =
             Vec::from_iter(topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]));
@@ -217,8 +223,8 @@ impl MqttPublisher {
         &mut self,
         session: &mut BrokerSession,
         is_complete: bool,
-    ) -> Result<(), String> {
-        let registry = self.view.read_stale().await.map_err(|error| error.to_string())?;
+    ) -> Result<(), SessionError> {
+        let registry = self.view.read_stale().await?;
         // Discard the queued changes, because the following call compares every device.
         self.subscription.take_changes();
         let messages = self.reconciler.reconcile(&registry, is_complete);
@@ -231,7 +237,7 @@ impl MqttPublisher {
         session: &mut BrokerSession,
         claim: &PrefixClaim,
         is_complete: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), SessionError> {
         let cluster = self.view.cluster().clone();
         let mut quorum_returned =
             pin!(async { if is_complete { pending().await } else { quorum(&cluster).await } });
@@ -276,11 +282,11 @@ impl MqttPublisher {
         &mut self,
         claim: &PrefixClaim,
         message: &IncomingMessage,
-    ) -> Result<FollowUp, String> {
+    ) -> Result<FollowUp, SessionError> {
         let IncomingMessage { topic, payload, is_retained, not_before } = message;
         let topics = self.reconciler.topics();
         if *topic == topics.owner() && claim.is_other_owner(payload) {
-            return Err(format!("another cluster has started publishing under {}/", claim.prefix));
+            return Err(SessionError::PrefixTaken { prefix: claim.prefix.clone() });
         }
         let is_publisher_lost = *topic == topics.bridge() && payload == OFFLINE.as_bytes();
         let has_home_assistant_started = topic == BIRTH_TOPIC && payload == ONLINE.as_bytes();

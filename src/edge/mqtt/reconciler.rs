@@ -182,9 +182,7 @@ impl Reconciler {
         }
         self.assign_identifiers();
         for (board, has_new_spec) in boards {
-            // The devices of this server's own board are known without the cluster.
-            let replaces_config = has_new_spec && (self.is_complete || registry.is_local(&board));
-            self.put_board(&board, registry.is_online(&board), has_new_spec, replaces_config);
+            self.put_board(registry, &board, has_new_spec);
         }
         removed.iter().for_each(|name| self.remove_device(name));
         std::mem::take(&mut self.messages)
@@ -236,17 +234,10 @@ impl Reconciler {
         }
     }
 
-    /// Publishes a board's availability, and its config if necessary. `replaces_config` overwrites
-    /// a retained config. `has_new_spec` means that a device was added, changed or removed. A board
-    /// without devices loses its availability topic only in that case. A board with devices always
-    /// gets a config if the broker has none.
-    fn put_board(
-        &mut self,
-        board: &str,
-        is_online: bool,
-        has_new_spec: bool,
-        replaces_config: bool,
-    ) {
+    /// Publishes a board's availability, and its config if necessary. `has_new_spec` means that a
+    /// device was added, changed or removed. A board without devices loses its availability topic
+    /// only in that case. A board with devices always gets a config if the broker has none.
+    fn put_board(&mut self, registry: &DeviceRegistry, board: &str, has_new_spec: bool) {
         let devices = self.boards.get(board).cloned().unwrap_or_default();
         if devices.is_empty() {
             self.boards.remove(board);
@@ -256,6 +247,9 @@ impl Reconciler {
                 return;
             }
         }
+
+        // The devices of this server's own board are known without the cluster.
+        let replaces_config = has_new_spec && (self.is_complete || registry.is_local(board));
         let topic = discovery::topic(&self.ids, board);
         let is_announced = self.configs.contains_key(&topic);
         if (!is_announced && !devices.is_empty()) || replaces_config {
@@ -263,7 +257,7 @@ impl Reconciler {
         }
         let available = match devices.is_empty() {
             true => "",
-            false if is_online => ONLINE,
+            false if registry.is_online(board) => ONLINE,
             false => OFFLINE,
         };
         self.put(self.ids.topics.board(board), available);

@@ -27,8 +27,9 @@ use solder_base::signal::{returning, sleep_until, within};
 
 use super::Broker;
 use super::discovery::CONFIG_FILTER;
+use super::error::SessionError;
 use super::reconciler::{Message, OFFLINE};
-use super::transport::{self, Transport};
+use super::transport::{self, Transport, TransportError};
 
 /// The keep-alive interval. A broker that is silent for one and a half intervals is considered
 /// down.
@@ -37,8 +38,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// MQTT 3.1.1 has no timestamps, but TCP keeps order. So a message cannot be older than the last
 /// ping that was answered before it. The publisher pings this often to know the age of commands.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-
-pub(super) const LOGIN_REFUSED: &str = "the broker rejected the user and password in `mqtt`";
 
 /// The largest message that is read: the config of a board with 1000 devices.
 const MESSAGE_BYTES_MAX: u32 = 2 << 20;
@@ -91,15 +90,15 @@ pub(super) struct IncomingMessage {
 
 impl BrokerSession {
     /// Connects and logs in. The broker publishes `offline` to the topic `will` if the connection
-    /// is lost. The error is `LOGIN_REFUSED` or another message for the user.
+    /// is lost.
     pub(super) async fn open(
         broker: &Broker,
         login: Option<&(String, String)>,
         client: &str,
         will: Option<&str>,
-    ) -> Result<BrokerSession, String> {
+    ) -> Result<BrokerSession, SessionError> {
         let stream = connect(broker).await?;
-        stream.get_ref().set_nodelay(true).map_err(describe)?;
+        stream.get_ref().set_nodelay(true).map_err(SessionError::Connect)?;
         let stream = transport::maybe_tls(stream, broker).await?;
         let options = ConnectionOptions::new().maximum_packet_size_recv(MESSAGE_BYTES_MAX);
         let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
@@ -117,24 +116,17 @@ impl BrokerSession {
             received: Vec::new(),
         };
         let mut connect = v3_1_1::Connect::builder()
-            .client_id(client)
-            .map_err(describe)?
+            .client_id(client)?
             .clean_session(true)
             .keep_alive(KEEP_ALIVE.as_secs() as u16);
         if let Some(will) = will {
             let is_retained = true;
-            connect = connect
-                .will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained)
-                .map_err(describe)?;
+            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained)?;
         }
         if let Some((user, password)) = login {
-            connect = connect
-                .user_name(&**user)
-                .map_err(describe)?
-                .password(&**password)
-                .map_err(describe)?;
+            connect = connect.user_name(&**user)?.password(&**password)?;
         }
-        let events = session.connection.checked_send(connect.build().map_err(describe)?);
+        let events = session.connection.checked_send(connect.build()?);
         session.handle_events(events).await?;
         while !session.is_accepted {
             let input = session.next_input().await?;
@@ -145,38 +137,36 @@ impl BrokerSession {
 
     /// Makes this the session of the board that publishes: it answers queries, and pings at
     /// `PROBE_INTERVAL`.
-    pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), String> {
+    pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), SessionError> {
         self.subscribe(std::slice::from_ref(&responder.topic)).await?;
         self.responder = Some(responder);
         Ok(())
     }
 
     /// Ends the session without its last will.
-    pub(super) async fn close(mut self) -> Result<(), String> {
+    pub(super) async fn close(mut self) -> Result<(), SessionError> {
         let events = self.connection.checked_send(v3_1_1::Disconnect::new());
         let events = events.into_iter().filter(|event| !matches!(event, Event::RequestClose));
         self.handle_events(events.collect()).await
     }
 
-    pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), String> {
-        let id = self.connection.acquire_packet_id().map_err(describe)?;
+    pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), SessionError> {
+        let id = self.connection.acquire_packet_id()?;
         // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a ping
         // could overtake them.
-        let entry = |topic: &String| {
-            SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce)).map_err(describe)
-        };
+        let entry =
+            |topic: &String| SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce));
         let entries = filters.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
         let subscribe = v3_1_1::Subscribe::builder().packet_id(id).entries(entries);
-        let events = self.connection.checked_send(subscribe.build().map_err(describe)?);
+        let events = self.connection.checked_send(subscribe.build()?);
         self.handle_events(events).await
     }
 
-    pub(super) async fn unsubscribe(&mut self, filters: &[String]) -> Result<(), String> {
-        let id = self.connection.acquire_packet_id().map_err(describe)?;
+    pub(super) async fn unsubscribe(&mut self, filters: &[String]) -> Result<(), SessionError> {
+        let id = self.connection.acquire_packet_id()?;
         let entries = filters.iter().map(|filter| &**filter);
-        let unsubscribe =
-            v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries).map_err(describe)?;
-        let events = self.connection.checked_send(unsubscribe.build().map_err(describe)?);
+        let unsubscribe = v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries)?;
+        let events = self.connection.checked_send(unsubscribe.build()?);
         self.handle_events(events).await
     }
 
@@ -190,7 +180,7 @@ impl BrokerSession {
         &mut self,
         filters: &[String],
         mut on_message: impl FnMut(IncomingMessage),
-    ) -> Result<(), String> {
+    ) -> Result<(), SessionError> {
         let deadline = Instant::now() + READ_TIMEOUT;
         // Subscribe to one filter at a time, because brokers drop messages if too many are queued
         // for one client.
@@ -220,7 +210,7 @@ impl BrokerSession {
         &mut self,
         deadline: Instant,
         on_message: &mut impl FnMut(IncomingMessage),
-    ) -> Result<bool, String> {
+    ) -> Result<bool, SessionError> {
         let mut has_more = false;
         let events = self.connection.checked_send(v3_1_1::Pingreq::new());
         self.handle_events(events).await?;
@@ -240,7 +230,7 @@ impl BrokerSession {
         &mut self,
         deadline: Instant,
         mut on_message: impl FnMut(IncomingMessage),
-    ) -> Result<(), String> {
+    ) -> Result<(), SessionError> {
         while self.step(deadline).await? {
             self.received().into_iter().for_each(&mut on_message);
         }
@@ -252,7 +242,7 @@ impl BrokerSession {
         &mut self,
         deadline: Instant,
         select: impl Fn(IncomingMessage) -> Option<T>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, SessionError> {
         while self.step(deadline).await? {
             if let Some(found) = self.received().into_iter().find_map(&select) {
                 return Ok(Some(found));
@@ -262,7 +252,7 @@ impl BrokerSession {
     }
 
     /// Waits for one event and processes it. Returns false on timeout.
-    async fn step(&mut self, deadline: Instant) -> Result<bool, String> {
+    async fn step(&mut self, deadline: Instant) -> Result<bool, SessionError> {
         let timeout = returning(sleep_until(Some(deadline)), Ok(None));
         match or(async { self.next_input().await.map(Some) }, timeout).await? {
             Some(input) => self.handle_input(input).await.map(|()| true),
@@ -276,7 +266,7 @@ impl BrokerSession {
     }
 
     /// Sends the messages as retained messages.
-    pub(super) async fn publish(&mut self, messages: &[Message]) -> Result<(), String> {
+    pub(super) async fn publish(&mut self, messages: &[Message]) -> Result<(), SessionError> {
         for message in messages {
             self.send(message, true).await?;
         }
@@ -287,16 +277,16 @@ impl BrokerSession {
         &mut self,
         message: &Message,
         is_retained: bool,
-    ) -> Result<(), String> {
-        let publish = v3_1_1::Publish::builder().topic_name(&*message.topic).map_err(describe)?;
+    ) -> Result<(), SessionError> {
+        let publish = v3_1_1::Publish::builder().topic_name(&*message.topic)?;
         let publish =
             publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.payload.as_bytes());
-        let events = self.connection.checked_send(publish.build().map_err(describe)?);
+        let events = self.connection.checked_send(publish.build()?);
         self.handle_events(events).await
     }
 
     /// Waits for the next event without processing it. Cancel-safe.
-    pub(super) async fn next_input(&mut self) -> Result<SessionInput, String> {
+    pub(super) async fn next_input(&mut self) -> Result<SessionInput, SessionError> {
         // Only the publisher has a responder. It pings at `PROBE_INTERVAL` instead of the
         // keep-alive interval.
         let probe = (self.responder.is_some() && self.pings_in_flight.is_empty())
@@ -309,7 +299,7 @@ impl BrokerSession {
             timers.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at);
         let mut buffer = [0; 4096];
         let read = async {
-            let bytes = self.stream.read(&mut buffer).await?;
+            let bytes = self.stream.read(&mut buffer).await.map_err(TransportError::from_io)?;
             Ok(SessionInput::Bytes(buffer[..bytes].to_vec()))
         };
         let due = async {
@@ -317,14 +307,12 @@ impl BrokerSession {
             sleep_until(Some(at)).await;
             Ok(SessionInput::Timer(kind))
         };
-        or(read, due).await.map_err(|error| transport::describe_error(&error))
+        or(read, due).await
     }
 
-    pub(super) async fn handle_input(&mut self, input: SessionInput) -> Result<(), String> {
+    pub(super) async fn handle_input(&mut self, input: SessionInput) -> Result<(), SessionError> {
         match input {
-            SessionInput::Bytes(bytes) if bytes.is_empty() => {
-                Err("the broker has closed the connection".to_owned())
-            }
+            SessionInput::Bytes(bytes) if bytes.is_empty() => Err(SessionError::Closed),
             SessionInput::Bytes(bytes) => self.handle_bytes(&bytes).await,
             SessionInput::Timer(kind) => {
                 self.set_timer(kind, None);
@@ -335,7 +323,7 @@ impl BrokerSession {
     }
 
     /// Passes received bytes to the protocol library, and answers queries for the responder.
-    async fn handle_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
+    async fn handle_bytes(&mut self, bytes: &[u8]) -> Result<(), SessionError> {
         let mut cursor = Cursor::new(bytes);
         while (cursor.position() as usize) < bytes.len() {
             let events = self.connection.recv(&mut cursor);
@@ -352,20 +340,19 @@ impl BrokerSession {
         Ok(())
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), SessionError> {
         let written = async {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
         // A blocked write also blocks pings, so it needs its own timeout.
-        let written = within(KEEP_ALIVE, written)
-            .await
-            .ok_or("the broker has not accepted a message for 30 s")?;
-        written.map_err(|error| transport::describe_error(&error))
+        let written =
+            within(KEEP_ALIVE, written).await.ok_or(SessionError::WriteTimeout(KEEP_ALIVE))?;
+        Ok(written.map_err(TransportError::from_io)?)
     }
 
     /// Executes the events that the protocol library has returned.
-    async fn handle_events(&mut self, events: Vec<Event>) -> Result<(), String> {
+    async fn handle_events(&mut self, events: Vec<Event>) -> Result<(), SessionError> {
         for event in events {
             match event {
                 Event::RequestSendPacket { packet, .. } => {
@@ -379,10 +366,8 @@ impl BrokerSession {
                 }
                 Event::RequestTimerCancel(kind) => self.set_timer(kind, None),
                 Event::NotifyPacketIdReleased(_) => {}
-                Event::NotifyError(error) => {
-                    return Err(format!("the broker violated the protocol: {error:?}"));
-                }
-                Event::RequestClose => return Err("the broker stopped responding".to_owned()),
+                Event::NotifyError(error) => return Err(SessionError::Protocol(error)),
+                Event::RequestClose => return Err(SessionError::Unresponsive),
             }
         }
         Ok(())
@@ -396,14 +381,14 @@ impl BrokerSession {
         }
     }
 
-    fn handle_packet(&mut self, packet: &Packet) -> Result<(), String> {
+    fn handle_packet(&mut self, packet: &Packet) -> Result<(), SessionError> {
         match packet {
             Packet::V3_1_1Connack(ack) => match ack.return_code() {
                 code if code.is_success() => self.is_accepted = true,
                 ConnectReturnCode::BadUserNameOrPassword | ConnectReturnCode::NotAuthorized => {
-                    return Err(LOGIN_REFUSED.to_owned());
+                    return Err(SessionError::LoginRejected);
                 }
-                code => return Err(format!("the broker rejected the connection: {code:?}")),
+                code => return Err(SessionError::ConnectionRejected(code)),
             },
             Packet::V3_1_1Suback(ack)
                 if ack.return_codes().contains(&SubackReturnCode::Failure) =>
@@ -429,20 +414,17 @@ impl BrokerSession {
     }
 }
 
-async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
+async fn connect(broker: &Broker) -> Result<Async<TcpStream>, SessionError> {
     let (host, port) = (broker.host.clone(), broker.port);
     let resolved =
         smol::unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
-    let mut last = format!("cannot resolve {}", broker.host);
-    for address in resolved.map_err(describe)? {
+
+    let mut last = SessionError::NoAddress { host: broker.host.clone() };
+    for address in resolved.map_err(SessionError::Connect)? {
         match Async::<TcpStream>::connect(address).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = error.to_string(),
+            Err(error) => last = SessionError::Connect(error),
         }
     }
     Err(last)
-}
-
-fn describe(error: impl ToString) -> String {
-    error.to_string()
 }

@@ -1,8 +1,9 @@
-//! The byte stream to a broker, with or without TLS. Also turns TLS errors into messages that
-//! suggest a fix.
+//! The byte stream to a broker, with or without TLS. Also classifies the errors of the TLS library,
+//! so that each message can suggest a fix.
 
 use std::io;
 use std::net::TcpStream;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -12,12 +13,9 @@ use futures_rustls::TlsConnector;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use solder_base::logging::format_utc;
-use solder_base::tls::{self, Clock, Trust};
+use solder_base::tls::{self, Clock, TlsFileError, Trust};
 
 use super::{Broker, Tls};
-
-/// The message for a handshake that finds no common version or cipher.
-const TOO_OLD: &str = "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE. Update the broker, or change its settings";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -26,73 +24,104 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 /// The stream that a session reads from and writes to.
 pub(super) type Transport = Box<dyn Stream>;
 
-/// Performs the TLS handshake, if TLS is configured. The error is a message for the user.
+/// Performs the TLS handshake, if TLS is configured.
 pub(super) async fn maybe_tls(
     socket: Async<TcpStream>,
     broker: &Broker,
-) -> Result<Transport, String> {
+) -> Result<Transport, TransportError> {
     if broker.tls == Tls::Off {
         return Ok(Box::new(socket));
     }
     let tls = broker.tls.clone();
     // The file is read for each connection, so a new CA needs no restart.
     let config = smol::unblock(move || config(&tls)).await?;
-    let name = ServerName::try_from(broker.host.clone()).map_err(|_| {
-        format!(
-            "{:?} is not a valid name for a certificate. Use a host name or an IP address",
-            broker.host
-        )
-    })?;
-    let connected = TlsConnector::from(Arc::new(config)).connect(name, socket).await;
-    Ok(Box::new(connected.map_err(|error| handshake_error(&error, broker))?))
-}
+    let name = ServerName::try_from(broker.host.clone())
+        .map_err(|_| TransportError::InvalidHost { host: broker.host.clone() })?;
 
-fn config(tls: &Tls) -> Result<ClientConfig, String> {
-    let trusted = match tls {
-        Tls::Ca(file) => {
-            tls::read_certificates(file).map_err(|error| format!("mqtt-ca: {error}"))?
-        }
-        Tls::Off | Tls::SystemCas => tls::system_authorities()
-            .map_err(|error| format!("{error}, or set `mqtt-ca` to the broker's CA certificate"))?,
-    };
-    Trust::Listed(trusted).config(None)
-}
-
-/// Describes an error on an established connection.
-pub(super) fn describe_error(error: &io::Error) -> String {
-    match tls_error(error) {
-        // In TLS 1.3, a broker rejects a client only after the client has finished the handshake.
-        Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
-            "the broker requires a client certificate, which Solder does not support for MQTT. Configure \
-             the broker to accept a user and password (mosquitto: require_certificate false)"
-                .to_owned()
-        }
-        _ => error.to_string(),
+    match TlsConnector::from(Arc::new(config)).connect(name, socket).await {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(error) => Err(TransportError::from_handshake(error, broker)),
     }
 }
 
-fn handshake_error(error: &io::Error, broker: &Broker) -> String {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-    match tls_error(error) {
-        Some(Error::InvalidCertificate(error)) => certificate_error(error, broker),
-        Some(Error::InvalidMessage(_)) => {
-            format!("port {} does not use TLS. Brokers usually serve TLS on port 8883", broker.port)
+fn config(tls: &Tls) -> Result<ClientConfig, TransportError> {
+    let trusted = match tls {
+        Tls::Ca(file) => tls::read_certificates(file).map_err(TransportError::CaFile)?,
+        Tls::Off | Tls::SystemCas => {
+            tls::system_authorities().map_err(TransportError::SystemCas)?
         }
-        Some(
-            Error::PeerIncompatible(_)
-            | Error::AlertReceived(
-                AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure,
-            ),
-        ) => TOO_OLD.to_owned(),
-        // Mosquitto closes the connection if the port does not use TLS.
-        None if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
-            format!(
-                "the broker closed the connection during the TLS handshake. Check that port {} uses TLS. \
-                 Brokers usually serve TLS on port 8883",
-                broker.port
-            )
+    };
+    Trust::Listed(trusted).config(None).map_err(|reason| TransportError::Config { reason })
+}
+
+/// A failure of the TLS handshake or of the established stream.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TransportError {
+    #[error("mqtt-ca: {0}")]
+    CaFile(#[source] TlsFileError),
+    #[error("{0}, or set `mqtt-ca` to the broker's CA certificate")]
+    SystemCas(#[source] TlsFileError),
+    /// The TLS library has rejected the configuration.
+    #[error("{reason}")]
+    Config { reason: String },
+    #[error("{host:?} is not a valid name for a certificate. Use a host name or an IP address")]
+    InvalidHost { host: String },
+    #[error("port {port} does not use TLS. Brokers usually serve TLS on port 8883")]
+    NotTls { port: u16 },
+    #[error(
+        "the broker closed the connection during the TLS handshake. Check that port {port} uses \
+         TLS. Brokers usually serve TLS on port 8883"
+    )]
+    ClosedDuringHandshake { port: u16 },
+    #[error(
+        "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE. Update the broker, or change \
+         its settings"
+    )]
+    Incompatible,
+    #[error("the broker's certificate {0}")]
+    Certificate(CertificateProblem),
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(#[source] io::Error),
+    #[error(
+        "the broker requires a client certificate, which Solder does not support for MQTT. \
+         Configure the broker to accept a user and password (mosquitto: require_certificate false)"
+    )]
+    ClientCertificateRequired,
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+impl TransportError {
+    /// Classifies an error on an established connection.
+    pub(super) fn from_io(error: io::Error) -> TransportError {
+        match tls_error(&error) {
+            // In TLS 1.3, a broker rejects a client only after the client's handshake has finished.
+            Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
+                Self::ClientCertificateRequired
+            }
+            _ => Self::Io(error),
         }
-        _ => format!("the TLS handshake failed: {error}"),
+    }
+
+    fn from_handshake(error: io::Error, broker: &Broker) -> TransportError {
+        use AlertDescription::{HandshakeFailure, ProtocolVersion};
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+
+        match tls_error(&error) {
+            Some(Error::InvalidCertificate(error)) => {
+                Self::Certificate(CertificateProblem::classify(error, broker))
+            }
+            Some(Error::InvalidMessage(_)) => Self::NotTls { port: broker.port },
+            Some(
+                Error::PeerIncompatible(_)
+                | Error::AlertReceived(ProtocolVersion | HandshakeFailure),
+            ) => Self::Incompatible,
+            // Mosquitto closes the connection if the port does not use TLS.
+            None if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
+                Self::ClosedDuringHandshake { port: broker.port }
+            }
+            _ => Self::Handshake(error),
+        }
     }
 }
 
@@ -100,79 +129,94 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref().and_then(|error| error.downcast_ref())
 }
 
-/// Explains why the broker's certificate was rejected, and how to fix that.
-fn certificate_error(error: &CertificateError, broker: &Broker) -> String {
-    match error {
-        // `BadSignature` means that a trusted CA has the same name but a different key.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => match &broker.tls {
-            Tls::Ca(file) => format!(
-                "the broker's certificate is not signed by the CA in {}. Put the broker's CA certificate in \
-                 that file",
-                file.display()
-            ),
-            _ => "the broker's certificate is not signed by a CA that this system trusts. Set `mqtt-ca` to \
-                 the broker's CA certificate"
-                .to_owned(),
-        },
-        CertificateError::NotValidForNameContext { presented, .. } => name_mismatch(presented, &broker.host),
-        CertificateError::ExpiredContext { time, not_after } => {
-            expired(*time, *not_after, Clock(SystemTime::now).plausible_time().is_some())
+/// Why the broker's certificate was rejected. Each text follows "the broker's certificate".
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CertificateProblem {
+    #[error(
+        "is not signed by the CA in {}. Put the broker's CA certificate in that file",
+        ca_file.display()
+    )]
+    WrongCa { ca_file: PathBuf },
+    #[error(
+        "is not signed by a CA that this system trusts. Set `mqtt-ca` to the broker's CA \
+         certificate"
+    )]
+    UnknownCa,
+    #[error(
+        "names no host (the Common Name is ignored). Create a certificate with subjectAltName \
+         {host}"
+    )]
+    NoNames { host: String },
+    #[error(
+        "is for {}, not for {host}. Use a name from the certificate in `mqtt`",
+        names.join(", ")
+    )]
+    WrongNames { names: Vec<String>, host: String },
+    #[error(
+        "expired on {}, and this board's date is {}. Renew the certificate, or set the clock if it \
+         is wrong",
+        date(*not_after),
+        date(*now)
+    )]
+    Expired { not_after: UnixTime, now: UnixTime },
+    /// If the clock is earlier than this version's release date, `tls` uses that date instead.
+    #[error(
+        "expired on {}, before this version of Solder was released. Renew the certificate. This \
+         board's clock is not set, but that is not the cause",
+        date(*not_after)
+    )]
+    ExpiredBeforeRelease { not_after: UnixTime },
+    #[error(
+        "uses X.509 version 1, which names no host. Create a certificate with a subjectAltName \
+         (openssl x509 -extfile)"
+    )]
+    Version1,
+    #[error("is self-signed. Copy it to this board, and set `mqtt-ca` to that file")]
+    SelfSigned,
+    #[error("is invalid: {0}")]
+    Invalid(CertificateError),
+}
+
+impl CertificateProblem {
+    fn classify(error: &CertificateError, broker: &Broker) -> CertificateProblem {
+        let host = broker.host.clone();
+        // Some webpki errors have no variant in `CertificateError`, which only wraps them.
+        let wraps = |variant: &str| format!("{error:?}").contains(variant);
+
+        match error {
+            // `BadSignature` means that a trusted CA has the same name but a different key.
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => match &broker.tls {
+                Tls::Ca(file) => Self::WrongCa { ca_file: file.clone() },
+                Tls::Off | Tls::SystemCas => Self::UnknownCa,
+            },
+            CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+                Self::NoNames { host }
+            }
+            CertificateError::NotValidForNameContext { presented, .. } => {
+                let names = presented.iter().map(|name| bare_name(name)).collect();
+                Self::WrongNames { names, host }
+            }
+            &CertificateError::ExpiredContext { time, not_after } => {
+                match Clock(SystemTime::now).plausible_time() {
+                    Some(_) => Self::Expired { not_after, now: time },
+                    None => Self::ExpiredBeforeRelease { not_after },
+                }
+            }
+            _ if wraps("UnsupportedCertVersion") => Self::Version1,
+            _ if wraps("CaUsedAsEndEntity") => Self::SelfSigned,
+            other => Self::Invalid(other.clone()),
         }
-        // These webpki errors have no variant in `CertificateError`.
-        other if has_variant(other, "UnsupportedCertVersion") => {
-            "the broker's certificate uses X.509 version 1, which names no host. Create a certificate with \
-             a subjectAltName (openssl x509 -extfile)"
-                .to_owned()
-        }
-        other if has_variant(other, "CaUsedAsEndEntity") => {
-            "the broker's certificate is self-signed. Copy it to this board, and set `mqtt-ca` to that file"
-                .to_owned()
-        }
-        other => format!("the broker's certificate is invalid: {other}"),
     }
 }
 
-fn has_variant(error: &CertificateError, name: &str) -> bool {
-    format!("{error:?}").contains(name)
+/// Extracts the name from webpki's format, such as `DnsName("broker")`.
+fn bare_name(presented: &str) -> String {
+    let inner = presented.split_once('(').map_or(presented, |(_, inner)| inner);
+    inner.trim_matches(['(', ')', '"']).to_owned()
 }
 
-/// `presented` holds the certificate's names in webpki's format, such as `DnsName("broker")`.
-fn name_mismatch(presented: &[String], host: &str) -> String {
-    let unwrap_name = |name: &String| {
-        let inner = name.split_once('(').map_or(&**name, |(_, inner)| inner);
-        inner.trim_matches(['(', ')', '"']).to_owned()
-    };
-    match presented {
-        [] => format!(
-            "the broker's certificate names no host (the Common Name is ignored). Create a certificate with \
-             subjectAltName {host}"
-        ),
-        names => {
-            let names = names.iter().map(unwrap_name).collect::<Vec<_>>().join(", ");
-            format!(
-                "the broker's certificate is for {names}, not for {host}. Use a name from the certificate \
-                 in `mqtt`"
-            )
-        }
-    }
-}
-
-/// Describes an expired certificate. If the clock is earlier than this version's release date,
-/// `tls` uses that date instead.
-fn expired(now: UnixTime, end: UnixTime, is_clock_set: bool) -> String {
-    let day = |time: UnixTime| format_utc(time.as_secs())[..10].to_owned();
-    let (now, end) = (day(now), day(end));
-    if is_clock_set {
-        format!(
-            "the broker's certificate expired on {end}, and this board's date is {now}. Renew the \
-             certificate, or set the clock if it is wrong"
-        )
-    } else {
-        format!(
-            "the broker's certificate expired on {end}, before this version of Solder was released. Renew \
-             the certificate. This board's clock is not set, but that is not the cause"
-        )
-    }
+fn date(time: UnixTime) -> String {
+    format_utc(time.as_secs())[.."YYYY-MM-DD".len()].to_owned()
 }
 
 #[cfg(test)]
@@ -206,7 +250,11 @@ mod tests {
     }
 
     /// Connects to a broker that presents this certificate and sends one byte.
-    fn connect(certificate: &rcgen::Certificate, key: &KeyPair, tls: Tls) -> Result<(), String> {
+    fn connect(
+        certificate: &rcgen::Certificate,
+        key: &KeyPair,
+        tls: Tls,
+    ) -> Result<(), TransportError> {
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
         let shown = tls::ServerTlsSettings {
             chain: vec![certificate.der().clone()],
@@ -222,7 +270,10 @@ mod tests {
         })
     }
 
-    fn serve(tls: Tls, broker: impl FnOnce(TcpStream) + Send + 'static) -> Result<(), String> {
+    fn serve(
+        tls: Tls,
+        broker: impl FnOnce(TcpStream) + Send + 'static,
+    ) -> Result<(), TransportError> {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address");
         let broker = thread::spawn(move || broker(listener.accept().expect("a client").0));
@@ -232,14 +283,14 @@ mod tests {
             let mut stream = maybe_tls(socket, &wanted).await?;
             futures_lite::AsyncReadExt::read_exact(&mut stream, &mut [0])
                 .await
-                .map_err(|error| describe_error(&error))
+                .map_err(TransportError::from_io)
         });
         broker.join().expect("it does not panic");
         ended
     }
 
     fn refusal(certificate: &rcgen::Certificate, key: &KeyPair, tls: Tls) -> String {
-        connect(certificate, key, tls).expect_err("the broker is not trusted")
+        connect(certificate, key, tls).expect_err("the broker is not trusted").to_string()
     }
 
     #[test]
@@ -257,7 +308,7 @@ mod tests {
         };
         let good = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
 
-        assert_eq!(connect(&sign(&good), &key, ca.clone()), Ok(()));
+        connect(&sign(&good), &key, ca.clone()).unwrap();
         let refused = refusal(&sign(&good), &key, wrong);
         assert!(refused.contains("is not signed by the CA in"), "{refused}");
         let refused = refusal(&sign(&good), &key, Tls::SystemCas);
@@ -281,7 +332,7 @@ mod tests {
         // As if the clock of this board were behind.
         let mut new = good;
         new.not_before = date_time_ymd(2090, 1, 1);
-        assert_eq!(connect(&sign(&new), &key, ca), Ok(()));
+        connect(&sign(&new), &key, ca).unwrap();
     }
 
     /// `openssl req -x509` makes such a certificate.
@@ -295,7 +346,7 @@ mod tests {
         let own = params.self_signed(&key).expect("a certificate");
         let file = dir.path().join("broker.crt");
         std::fs::write(&file, own.pem()).expect("room");
-        assert_eq!(connect(&own, &key, Tls::Ca(file)), Ok(()));
+        connect(&own, &key, Tls::Ca(file)).unwrap();
         let refused = refusal(&own, &key, Tls::SystemCas);
         assert!(refused.contains("`mqtt-ca`"), "{refused}");
     }
@@ -307,15 +358,18 @@ mod tests {
                 .read(&mut [0; 1024])
                 .and_then(|_| socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
         });
-        assert!(refused.is_err_and(|error| error.contains("does not use TLS")));
+        assert!(matches!(refused, Err(TransportError::NotTls { .. })), "{refused:?}");
         let refused = serve(Tls::SystemCas, |mut socket| drop(socket.read(&mut [0; 1024])));
-        assert!(refused.is_err_and(|error| error.contains("during the TLS handshake")));
+        assert!(
+            matches!(refused, Err(TransportError::ClosedDuringHandshake { .. })),
+            "{refused:?}"
+        );
     }
 
     #[test]
     fn expiry_by_a_clock_that_is_not_set() {
-        let (now, end) = (UnixTime::since_unix_epoch, std::time::Duration::from_secs);
-        let text = expired(now(end(86_400)), now(end(0)), false);
+        let not_after = UnixTime::since_unix_epoch(std::time::Duration::ZERO);
+        let text = CertificateProblem::ExpiredBeforeRelease { not_after }.to_string();
         assert!(text.contains("1970-01-01, before this version"), "{text}");
     }
 }

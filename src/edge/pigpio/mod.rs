@@ -18,6 +18,7 @@ mod pins;
 mod protocol;
 mod session;
 
+use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::rc::Rc;
 
@@ -42,10 +43,15 @@ pub struct PigpioSettings {
     pub ignores_first_off: bool,
 }
 
-/// Binds the address. The error is a one-line message for the user.
-pub fn bind(address: SocketAddr) -> Result<TcpListener, String> {
-    TcpListener::bind(address)
-        .map_err(|error| format!("--pigpio cannot listen on {address}: {error}"))
+#[derive(Debug, thiserror::Error)]
+#[error("--pigpio cannot listen on {address}: {source}")]
+pub struct PigpioBindError {
+    address: SocketAddr,
+    source: io::Error,
+}
+
+pub fn bind(address: SocketAddr) -> Result<TcpListener, PigpioBindError> {
+    TcpListener::bind(address).map_err(|source| PigpioBindError { address, source })
 }
 
 /// Serves until it is dropped.

@@ -19,11 +19,17 @@ use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
 use solder_control::device::txn::put;
-use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, Level, Report};
+use solder_control::device::{
+    Action, BoardList, DEVICES, DeviceName, KeyPart, Level, Report, StoredCommand, parse_level,
+};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, into_events};
 
-use crate::devices::{AgentHandle, Bias, LevelMask, PinCall, PinError, level};
+use crate::devices::{AgentHandle, Bias, LevelMask, PinCall, PinError};
+
+/// The commands that give a free line its direction.
+const MAKE_INPUT: StoredCommand = StoredCommand::Input(Bias::AsIs);
+const MAKE_OUTPUT: StoredCommand = StoredCommand::Action(Action::Level(Level::OFF));
 
 /// The capacity of the queue of changes for the notifier. If the queue is full, the oldest change
 /// is dropped.
@@ -127,7 +133,7 @@ impl RemoteBoard {
             }
             PinCall::Read(line) => {
                 if cached(line).is_none() {
-                    self.claim(line, "input").await?;
+                    self.claim(line, MAKE_INPUT).await?;
                 }
                 cached(line).map(|cached| cached.is_on.into()).ok_or(PinError::NoSuchLine)
             }
@@ -136,7 +142,8 @@ impl RemoteBoard {
                     Some(cached) => cached.name,
                     None => self.device_on_line(line).await.ok_or(PinError::NoSuchLine)?,
                 };
-                let revision = self.send_command(&name, &level.to_string()).await?;
+                let command = StoredCommand::Action(Action::Level(level));
+                let revision = self.send_command(&name, command).await?;
                 let is_on = level.is_on();
                 // Cache the state that the board is about to report.
                 let written =
@@ -155,14 +162,13 @@ impl RemoteBoard {
                 }
                 // 1 tells the caller that the config keeps the line an output.
                 Some(cached) => Ok(cached.is_output.into()),
-                None => self.claim(line, "input").await,
+                None => self.claim(line, MAKE_INPUT).await,
             },
             PinCall::MakeOutput(line) => {
                 self.pending_inputs.borrow_mut().remove(&line);
                 match cached(line) {
                     Some(cached) if cached.is_output || !cached.is_free(line) => Ok(0),
-                    // The command `off` makes a free line an output.
-                    _ => self.claim(line, "off").await,
+                    _ => self.claim(line, MAKE_OUTPUT).await,
                 }
             }
             PinCall::Pull(line, bias) => match cached(line) {
@@ -199,7 +205,7 @@ impl RemoteBoard {
 
     /// Asks the board to make a free line an input or output. Waits for the result, because clients
     /// usually read the line next.
-    async fn claim(&self, line: u32, command: &str) -> Result<u32, PinError> {
+    async fn claim(&self, line: u32, command: StoredCommand) -> Result<u32, PinError> {
         self.unavailable.borrow_mut().remove(&line);
         let revision = match self.device_on_line(line).await {
             Some(name) if name == format!("GPIO{line}") => {
@@ -226,16 +232,17 @@ impl RemoteBoard {
     /// before it sets a new one, and the floating input would look pressed in between.
     async fn pull(&self, line: u32, bias: Bias) -> Result<u32, PinError> {
         match bias {
-            Bias::PullUp => self.claim(line, "input pull-up").await,
-            Bias::PullDown => self.claim(line, "input pull-down").await,
+            Bias::PullUp | Bias::PullDown => self.claim(line, StoredCommand::Input(bias)).await,
             Bias::None | Bias::AsIs => Ok(0),
         }
     }
 
     /// Returns the command's revision.
-    async fn send_command(&self, name: &str, value: &str) -> Result<Revision, PinError> {
+    async fn send_command(&self, name: &str, command: StoredCommand) -> Result<Revision, PinError> {
         let device = DeviceName::new(&self.board, name);
-        let success = vec![put(device.key(&KeyPart::Set), value, LeaseId::NONE)];
+        let value = command.to_string();
+        let success = vec![put(device.key(&KeyPart::Set), value.as_str(), LeaseId::NONE)];
+
         match self.cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await {
             Ok(committed) => Ok(committed.revision),
             Err(error) => {
@@ -265,7 +272,7 @@ impl RemoteBoard {
             if self.pending_inputs.borrow().contains(&line) {
                 // The error is already logged, and the client sees that the line is still an
                 // output.
-                let _ = self.claim(line, "input").await;
+                let _ = self.claim(line, MAKE_INPUT).await;
                 self.pending_inputs.borrow_mut().remove(&line);
             }
         }
@@ -302,10 +309,10 @@ impl RemoteBoard {
         // An offline board keeps its last known levels.
         let Some(info) = Report::parse(&record.value) else { return };
         let number = |line: &str| line.strip_prefix("GPIO").and_then(|line| line.parse().ok());
-        if let (Some(line), Ok(state)) = (number(&info.device.line), level(&info.state)) {
+        if let (Some(line), Ok(state)) = (number(&info.device.line), parse_level(&info.state)) {
             let cached = RemoteLine {
                 name: device.name,
-                is_output: info.device.direction == "output",
+                is_output: info.device.is_output(),
                 is_on: state.is_on(),
                 revision: Revision(i64::try_from(info.set).unwrap_or_default()),
                 is_unconfirmed: false,

@@ -15,6 +15,79 @@ const COMMAND_MAX: u32 = 119;
 
 pub(super) const REQUEST_BYTES: usize = 16;
 
+/// The number of lines that pigpio supports.
+const LINES: u32 = 54;
+
+/// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
+pub(super) const USER_LINES: u32 = 32;
+
+/// The commands that Solder knows. Bank 1 holds lines 0 to 31, and bank 2 holds the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Opcode {
+    SetMode,
+    GetMode,
+    SetPull,
+    Read,
+    Write,
+    SetDutyCycle,
+    SetRange,
+    SetFrequency,
+    SetServo,
+    SetWatchdog,
+    ReadBank1,
+    ReadBank2,
+    ClearBank1,
+    ClearBank2,
+    SetBank1,
+    SetBank2,
+    GetTick,
+    GetHardwareRevision,
+    BeginNotifications,
+    PauseNotifications,
+    CloseNotifications,
+    GetRange,
+    GetFrequency,
+    GetRealRange,
+    GetVersion,
+    Trigger,
+    GetDutyCycle,
+    GetServo,
+    SetGlitchFilter,
+    SetNoiseFilter,
+    OpenNotifications,
+}
+
+impl Opcode {
+    /// Checks the first parameter of the commands in which it is a line number.
+    pub(super) fn check_line(self, line: u32) -> Result<(), i32> {
+        match self {
+            Opcode::SetMode | Opcode::GetMode | Opcode::SetPull | Opcode::Read | Opcode::Write
+                if line >= LINES =>
+            {
+                Err(errors::BAD_GPIO)
+            }
+            Opcode::SetDutyCycle
+            | Opcode::SetRange
+            | Opcode::SetFrequency
+            | Opcode::SetServo
+            | Opcode::SetWatchdog
+            | Opcode::GetRange
+            | Opcode::GetFrequency
+            | Opcode::GetRealRange
+            | Opcode::Trigger
+            | Opcode::GetDutyCycle
+            | Opcode::GetServo
+            | Opcode::SetGlitchFilter
+            | Opcode::SetNoiseFilter
+                if line >= USER_LINES =>
+            {
+                Err(errors::BAD_USER_GPIO)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
 /// pigpio's errors.
 pub(super) mod errors {
     pub(in crate::pigpio) const BAD_USER_GPIO: i32 = -2;
@@ -37,7 +110,7 @@ pub(super) mod errors {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PigpioRequest {
-    pub(super) command: u32,
+    command: u32,
     pub(super) p1: u32,
     pub(super) p2: u32,
     /// The length of the data that follows the request.
@@ -52,6 +125,45 @@ impl PigpioRequest {
             PigpioRequest { command: word(0), p1: word(1), p2: word(2), extension_bytes: word(3) };
         (request.command <= COMMAND_MAX && request.extension_bytes <= EXTENSION_MAX)
             .then_some(request)
+    }
+
+    /// Returns `None` for a command that Solder does not serve. The comments give the names from
+    /// `pigpio.h`.
+    pub(super) fn opcode(&self) -> Option<Opcode> {
+        Some(match self.command {
+            0 => Opcode::SetMode,              // MODES
+            1 => Opcode::GetMode,              // MODEG
+            2 => Opcode::SetPull,              // PUD
+            3 => Opcode::Read,                 // READ
+            4 => Opcode::Write,                // WRITE
+            5 => Opcode::SetDutyCycle,         // PWM
+            6 => Opcode::SetRange,             // PRS
+            7 => Opcode::SetFrequency,         // PFS
+            8 => Opcode::SetServo,             // SERVO
+            9 => Opcode::SetWatchdog,          // WDOG
+            10 => Opcode::ReadBank1,           // BR1
+            11 => Opcode::ReadBank2,           // BR2
+            12 => Opcode::ClearBank1,          // BC1
+            13 => Opcode::ClearBank2,          // BC2
+            14 => Opcode::SetBank1,            // BS1
+            15 => Opcode::SetBank2,            // BS2
+            16 => Opcode::GetTick,             // TICK
+            17 => Opcode::GetHardwareRevision, // HWVER
+            19 => Opcode::BeginNotifications,  // NB
+            20 => Opcode::PauseNotifications,  // NP
+            21 => Opcode::CloseNotifications,  // NC
+            22 => Opcode::GetRange,            // PRG
+            23 => Opcode::GetFrequency,        // PFG
+            24 => Opcode::GetRealRange,        // PRRG
+            26 => Opcode::GetVersion,          // PIGPV
+            37 => Opcode::Trigger,             // TRIG
+            83 => Opcode::GetDutyCycle,        // GDC
+            84 => Opcode::GetServo,            // GPW
+            97 => Opcode::SetGlitchFilter,     // FG
+            98 => Opcode::SetNoiseFilter,      // FN
+            99 => Opcode::OpenNotifications,   // NOIB
+            _ => return None,
+        })
     }
 
     /// Encodes the response to this request.
@@ -92,6 +204,7 @@ mod tests {
     fn calls_and_answers() {
         let bytes = [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
         let request = PigpioRequest::parse(&bytes).expect("a write");
+        assert_eq!(request.opcode(), Some(Opcode::Write));
         assert_eq!(request, PigpioRequest { command: 4, p1: 17, p2: 1, extension_bytes: 0 });
         assert_eq!(
             request.response(-3),

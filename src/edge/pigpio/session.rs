@@ -1,8 +1,8 @@
 //! Serves one pigpio connection: executes its commands, and sends its notification reports.
 //!
 //! A request has a command number and two parameters. `p1` is usually the line number, and `p2` the
-//! value. The response holds a result, which is negative for an error. After the command NOIB, the
-//! same connection also carries reports of level changes.
+//! value. The response holds a result, which is negative for an error. After `OpenNotifications`,
+//! the same connection also carries reports of level changes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,13 +19,8 @@ use solder_control::device::Level;
 
 use super::notifier::{CLIENT_SETTLE_TIME, Notifier};
 use super::pins::PinBackend;
-use super::protocol::{Notification, PigpioRequest, REQUEST_BYTES, errors};
+use super::protocol::{Notification, Opcode, PigpioRequest, REQUEST_BYTES, USER_LINES, errors};
 use crate::devices::{Bias, LevelMask, PinCall, PinError};
-
-/// The number of lines that pigpio supports.
-const LINES: u32 = 54;
-/// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
-const USER_LINES: u32 = 32;
 
 /// The version and hardware revision to report. 79 is pigpio's newest version, and the revision is
 /// a Raspberry Pi 4.
@@ -151,8 +146,11 @@ impl PigpioServer {
             yield_now().await;
             // If the call changed a line that a client does not watch yet, give the client time to
             // read that report. Otherwise it could start watching first, and mistake the change for
-            // an edge. These commands set the mode, pull or filter of a line, or read it.
-            let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
+            // an edge.
+            let may_watch_next = matches!(
+                call.opcode(),
+                Some(Opcode::SetMode | Opcode::SetPull | Opcode::Read | Opcode::SetGlitchFilter)
+            );
             if may_watch_next && self.notifier.unwatched_changes() != unwatched {
                 Timer::after(CLIENT_SETTLE_TIME).await;
             }
@@ -160,112 +158,84 @@ impl PigpioServer {
         }
     }
 
-    /// Executes a request. Comments give the command names from `pigpio.h`.
+    /// Executes a request.
     async fn execute(
         &self,
         call: &PigpioRequest,
         extension: &[u8],
         session: &mut Session,
     ) -> CommandResult {
-        let PigpioRequest { command, p1, p2, .. } = *call;
-        // Check the line number of the commands that take one.
-        match command {
-            0..=4 if p1 >= LINES => return Err(errors::BAD_GPIO),
-            5..=9 | 22..=24 | 37 | 83 | 84 | 97 | 98 if p1 >= USER_LINES => {
-                return Err(errors::BAD_USER_GPIO);
-            }
-            _ => {}
-        }
-        match command {
-            // MODES: set the mode
-            0 => self.set_mode(p1, p2, session).await,
-            // MODEG: get the mode
-            1 if session.closed.contains(&p1) => Ok(0),
-            1 => self.call_pin(PinCall::IsOutput(p1)).await,
-            // PUD: set the pull resistor
-            2 => {
+        let PigpioRequest { p1, p2, .. } = *call;
+        let opcode = call.opcode().ok_or(errors::UNKNOWN_COMMAND)?;
+        opcode.check_line(p1)?;
+
+        match opcode {
+            Opcode::SetMode => self.set_mode(p1, p2, session).await,
+            Opcode::GetMode if session.closed.contains(&p1) => Ok(0),
+            Opcode::GetMode => self.call_pin(PinCall::IsOutput(p1)).await,
+            Opcode::SetPull => {
                 let bias = [Bias::None, Bias::PullDown, Bias::PullUp];
                 let bias = bias.get(p2 as usize).ok_or(errors::BAD_PUD)?;
                 self.call_pin(PinCall::Pull(p1, *bias)).await
             }
-            // READ
-            3 => self.call_pin(PinCall::Read(p1)).await,
-            // WRITE
-            4 if p2 > 1 => Err(errors::BAD_LEVEL),
-            4 => self.write(p1, (p2 == 1).into(), session).await,
-            // PWM: set the duty cycle
-            5 => self.set_duty(p1, p2, session).await,
-            // PRS: set the PWM range
-            6 if !(25..=40_000).contains(&p2) => Err(errors::BAD_DUTYRANGE),
-            6 => {
+            Opcode::Read => self.call_pin(PinCall::Read(p1)).await,
+            Opcode::Write if p2 > 1 => Err(errors::BAD_LEVEL),
+            Opcode::Write => self.write(p1, (p2 == 1).into(), session).await,
+            Opcode::SetDutyCycle => self.set_duty(p1, p2, session).await,
+            Opcode::SetRange if !(25..=40_000).contains(&p2) => Err(errors::BAD_DUTYRANGE),
+            Opcode::SetRange => {
                 self.ranges.borrow_mut().insert(p1, p2);
                 Ok(p2 as i32)
             }
-            // PFS: set the PWM frequency
-            7 => self.call_pin(PinCall::SetFrequency(p1, p2)).await,
-            // SERVO: set the pulse width
-            8 => self.set_servo(p1, p2, session).await,
-            // WDOG: set a watchdog
-            9 if p2 > WATCHDOG_MS_MAX => Err(errors::BAD_WDOG_TIMEOUT),
-            9 => {
+            Opcode::SetFrequency => self.call_pin(PinCall::SetFrequency(p1, p2)).await,
+            Opcode::SetServo => self.set_servo(p1, p2, session).await,
+            Opcode::SetWatchdog if p2 > WATCHDOG_MS_MAX => Err(errors::BAD_WDOG_TIMEOUT),
+            Opcode::SetWatchdog => {
                 self.notifier.set_watchdog(p1, Duration::from_millis(p2.into()));
                 Ok(0)
             }
-            // BR1: read lines 0 to 31
-            10 => {
+            Opcode::ReadBank1 => {
                 let levels = self.call_pin(PinCall::LevelMask).await?;
                 session.levels = Some(levels as LevelMask);
                 Ok(levels)
             }
-            // BR2: lines from 32 upwards are internal to the board.
-            11 => Ok(0),
-            // BC1, BS1: clear or set lines 0 to 31
-            12 | 14 => self.write_bank(p1, (command == 14).into(), session).await,
-            // BC2, BS2: clear or set the lines from 32 upwards
-            13 | 15 => Err(errors::NOT_PERMITTED),
-            // TICK
-            16 => Ok(self.notifier.tick() as i32),
-            // HWVER
-            17 => Ok(HARDWARE_REVISION),
-            // NB: begin notifications
-            19 => {
+            // Lines from 32 upwards are internal to the board.
+            Opcode::ReadBank2 => Ok(0),
+            Opcode::ClearBank1 => self.write_bank(p1, Level::OFF, session).await,
+            Opcode::SetBank1 => self.write_bank(p1, Level::ON, session).await,
+            Opcode::ClearBank2 | Opcode::SetBank2 => Err(errors::NOT_PERMITTED),
+            Opcode::GetTick => Ok(self.notifier.tick() as i32),
+            Opcode::GetHardwareRevision => Ok(HARDWARE_REVISION),
+            Opcode::BeginNotifications => {
                 self.flush_edges().await;
                 handle_result(self.notifier.watch(p1, p2))
             }
-            // NP: pause notifications
-            20 => handle_result(self.notifier.watch(p1, 0)),
-            // NC: close a notification handle
-            21 => {
+            Opcode::PauseNotifications => handle_result(self.notifier.watch(p1, 0)),
+            Opcode::CloseNotifications => {
                 session.handles.remove(&p1);
                 handle_result(self.notifier.close(p1))
             }
-            // PRG: get the PWM range
-            22 => Ok(self.range(p1) as i32),
-            // PFG: get the PWM frequency
-            23 => self.call_pin(PinCall::Frequency(p1)).await,
-            // PRRG: get the real PWM range
-            24 => Ok(DEFAULT_RANGE as i32),
-            // PIGPV: get the version
-            26 => Ok(VERSION),
-            // TRIG: send a trigger pulse
-            37 => self.trigger(call, extension, session).await,
-            // GDC: get the duty cycle
-            83 => {
+            Opcode::GetRange => Ok(self.range(p1) as i32),
+            Opcode::GetFrequency => self.call_pin(PinCall::Frequency(p1)).await,
+            Opcode::GetRealRange => Ok(DEFAULT_RANGE as i32),
+            Opcode::GetVersion => Ok(VERSION),
+            Opcode::Trigger => self.trigger(call, extension, session).await,
+            Opcode::GetDutyCycle => {
                 let millionths = self.call_pin(PinCall::DutyCycle(p1)).await? as u32;
                 let fraction = u64::from(millionths) * u64::from(self.range(p1));
                 let full_scale = u64::from(Level::ON.as_millionths());
                 Ok(((fraction + full_scale / 2) / full_scale) as i32)
             }
-            // GPW: get the servo pulse width
-            84 => match self.call_pin(PinCall::Servo(p1)).await {
+            Opcode::GetServo => match self.call_pin(PinCall::Servo(p1)).await {
                 Err(errors::NOT_PWM_GPIO) => Err(errors::NOT_SERVO_GPIO),
                 pulse => pulse,
             },
-            // FG, FN: set the glitch or noise filter. The noise filter is not supported.
-            97 | 98 if p2 > FILTER_US_MAX => Err(errors::BAD_FILTER),
-            97 => self.call_pin(PinCall::Filter(p1, p2)).await,
-            // NOIB: open a notification handle on this connection
-            99 => {
+            Opcode::SetGlitchFilter | Opcode::SetNoiseFilter if p2 > FILTER_US_MAX => {
+                Err(errors::BAD_FILTER)
+            }
+            Opcode::SetGlitchFilter => self.call_pin(PinCall::Filter(p1, p2)).await,
+            Opcode::SetNoiseFilter => Err(errors::UNKNOWN_COMMAND),
+            Opcode::OpenNotifications => {
                 self.flush_edges().await;
                 let (handle, reports) =
                     self.notifier.open(session.levels).ok_or(errors::NO_HANDLE)?;
@@ -273,7 +243,6 @@ impl PigpioServer {
                 session.reports = Some(reports);
                 Ok(handle as i32)
             }
-            _ => Err(errors::UNKNOWN_COMMAND),
         }
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Program;
 use super::run::run_with_env;
+use super::{Program, ProgramError};
 
 /// Identifies the alert program where a device name is expected. A device's name on its own board
 /// has no slash.
@@ -31,9 +31,13 @@ pub struct Alert {
 }
 
 /// Runs the program for an [`Alert`] that is encoded as JSON.
-pub async fn run(program: &Program, json: &str) -> Result<String, String> {
-    let alert: Alert =
-        serde_json::from_str(json).map_err(|error| format!("the alert is not valid: {error}"))?;
+pub async fn run(program: &Program, json: &str) -> Result<String, ProgramError> {
+    let alert = serde_json::from_str(json).map_err(ProgramError::InvalidAlert)?;
+    send(program, &alert).await
+}
+
+/// Runs the program for `alert` as a child of this process.
+pub(super) async fn send(program: &Program, alert: &Alert) -> Result<String, ProgramError> {
     let Alert { is_resolved, code, severity, subject, details, fix, board } = alert;
     let (state, message) = match is_resolved {
         true => ("resolved", format!("Resolved: {subject}: {details}")),
@@ -42,12 +46,12 @@ pub async fn run(program: &Program, json: &str) -> Result<String, String> {
     let variables = [
         ("SOLDER_ALERT_STATE", state),
         ("SOLDER_ALERT_MESSAGE", &message),
-        ("SOLDER_ALERT_CODE", &code),
-        ("SOLDER_ALERT_SEVERITY", &severity),
-        ("SOLDER_ALERT_SUBJECT", &subject),
-        ("SOLDER_ALERT_DETAILS", &details),
-        ("SOLDER_ALERT_FIX", &fix),
-        ("SOLDER_ALERT_BOARD", &board),
+        ("SOLDER_ALERT_CODE", code),
+        ("SOLDER_ALERT_SEVERITY", severity),
+        ("SOLDER_ALERT_SUBJECT", subject),
+        ("SOLDER_ALERT_DETAILS", details),
+        ("SOLDER_ALERT_FIX", fix),
+        ("SOLDER_ALERT_BOARD", board),
     ];
     // Replace control characters. Scripts put these values in mail and HTTP headers, where a line
     // break adds a header.

@@ -4,11 +4,13 @@
 //! never can.
 
 pub mod alert;
+mod error;
 mod run;
 mod runner;
 
 use std::time::Duration;
 
+pub use self::error::{ParseProgramError, ProgramError};
 pub use self::run::run;
 pub use self::runner::{ProgramRunner, UNIT_GRACE_PERIOD, encode_response};
 
@@ -21,29 +23,25 @@ pub struct Program {
 
 impl Program {
     /// Parses a command line by splitting it at whitespace. No shell is involved, so shell syntax
-    /// such as quotes and pipes is rejected. The error is a message for the user.
-    pub fn parse(text: &str, time_limit: Duration) -> Result<Program, String> {
+    /// such as quotes and pipes is rejected.
+    pub fn parse(text: &str, time_limit: Duration) -> Result<Program, ParseProgramError> {
         let argv: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-        let is_shell_syntax = |word: &&String| {
-            word.starts_with(['"', '\'', '|', '>', '<', ';', '&', '`', '$']) || word.ends_with(';')
+
+        let path = argv.first().ok_or(ParseProgramError::Empty)?;
+        let Some((_, name)) = path.rsplit_once('/') else {
+            return Err(ParseProgramError::NoDirectory { name: path.clone() });
         };
-        match argv.first() {
-            None => return Err("no program is specified".to_owned()),
-            Some(first) if !first.starts_with('/') => {
-                let (problem, name) = match first.rsplit_once('/') {
-                    Some((_, name)) => ("is not an absolute path", name),
-                    None => ("has no directory", &**first),
-                };
-                return Err(format!("{first:?} {problem}. Example: /usr/local/bin/{name}"));
-            }
-            _ => {}
+        if !path.starts_with('/') {
+            return Err(ParseProgramError::RelativePath { path: path.clone(), name: name.into() });
         }
-        if let Some(word) = argv.iter().find(is_shell_syntax) {
-            return Err(format!(
-                "{word:?} is shell syntax, but Solder does not use a shell. Put the command in a script, \
-                 and specify the script here"
-            ));
+
+        if let Some(word) = argv.iter().find(|word| is_shell_syntax(word)) {
+            return Err(ParseProgramError::ShellSyntax { word: word.clone() });
         }
         Ok(Program { argv, time_limit })
     }
+}
+
+fn is_shell_syntax(word: &str) -> bool {
+    word.starts_with(['"', '\'', '|', '>', '<', ';', '&', '`', '$']) || word.ends_with(';')
 }

@@ -8,7 +8,7 @@ use futures_lite::{AsyncRead, AsyncReadExt as _, io};
 use rustix::process::{Pid, Signal, kill_process_group};
 use solder_base::signal::within;
 
-use super::Program;
+use super::{Program, ProgramError};
 
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: u64 = 4096;
@@ -25,9 +25,8 @@ fn start_group_killer() -> Option<smol::process::Child> {
     shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }
 
-/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a
-/// message for the user.
-pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, String> {
+/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output.
+pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, ProgramError> {
     run_with_env(program, last_arg, &[]).await
 }
 
@@ -36,12 +35,11 @@ pub(super) async fn run_with_env(
     program: &Program,
     last_arg: Option<&str>,
     variables: &[(&str, String)],
-) -> Result<String, String> {
-    let Some((name, args)) = program.argv.split_first() else {
-        return Err("no program is specified".to_owned());
-    };
+) -> Result<String, ProgramError> {
+    let (name, args) = program.argv.split_first().ok_or(ProgramError::Empty)?;
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
+
     // Use a separate process group, so that the program can be killed together with its
     // descendants. Only a program that switches an output has `last_arg` (the level), so only that
     // needs a group killer. The killer then leads the group. Otherwise the ID 0 makes the program
@@ -49,16 +47,17 @@ pub(super) async fn run_with_env(
     let killer = last_arg.and_then(|_| start_group_killer());
     let leader = killer.as_ref().map(smol::process::Child::id);
     command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
+
     let mut child = smol::process::Command::from(command)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| format!("cannot start {name}: {error}"))?;
+        .map_err(|source| ProgramError::Start { program: name.clone(), source })?;
     let group = i32::try_from(leader.unwrap_or(child.id())).ok().and_then(Pid::from_raw);
-    let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
-        return Err(format!("cannot capture the output of {name}"));
-    };
+    let output = child.stdout.take().expect("stdout is piped");
+    let errors = child.stderr.take().expect("stderr is piped");
+
     let ended = within(program.time_limit, async {
         let printed = zip(read_output(output), read_output(errors)).await;
         (child.status().await, printed)
@@ -69,23 +68,29 @@ pub(super) async fn run_with_env(
         {
             log::warn!("{name} may still be running: {error}");
         }
-        return Err(format!("{name} was killed after its time limit of {:?}", program.time_limit));
+        return Err(ProgramError::TimedOut {
+            program: name.clone(),
+            time_limit: program.time_limit,
+        });
     };
+
     // The program has exited normally, so let any background processes that it started keep
     // running.
     if let Some(mut killer) = killer {
         drop(killer.kill());
     }
-    let status = status.map_err(|error| format!("cannot wait for {name}: {error}"))?;
-    if status.success() {
-        return output
-            .map(|text| text.trim().to_owned())
-            .map_err(|error| format!("{name}: {error}"));
+
+    let status = status.map_err(|source| ProgramError::Wait { program: name.clone(), source })?;
+    if !status.success() {
+        let errors = errors.unwrap_or_default();
+        let last_line = errors.lines().map(str::trim).rfind(|line| !line.is_empty());
+        let stderr = last_line.map(str::to_owned);
+        return Err(ProgramError::Failed { program: name.clone(), status, stderr });
     }
-    let errors = errors.unwrap_or_default();
-    let reason =
-        errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").trim();
-    Err(format!("{name} failed with {status}: {reason}"))
+
+    let output =
+        output.map_err(|source| ProgramError::ReadOutput { program: name.clone(), source })?;
+    Ok(output.trim().to_owned())
 }
 
 /// Reads `source` to its end, and returns the first `OUTPUT_BYTES_MAX` bytes as text.
@@ -106,26 +111,27 @@ mod tests {
         time_limit: Duration,
         args: &[&str],
         level: Option<&str>,
-    ) -> Result<String, String> {
+    ) -> Result<String, ProgramError> {
         let args = args.iter().map(|word| (*word).to_owned()).collect();
         smol::block_on(run(&Program { argv: args, time_limit }, level))
     }
 
-    fn ran(args: &[&str], level: Option<&str>) -> Result<String, String> {
+    fn ran(args: &[&str], level: Option<&str>) -> Result<String, ProgramError> {
         ran_within(Duration::from_secs(60), args, level)
     }
 
     #[test]
     fn programs() {
-        assert_eq!(
-            ran(&["/bin/echo", "a  b", "$HOME;"], Some("40%")),
-            Ok("a  b $HOME; 40%".to_owned())
-        );
-        let failed = ran(&["/bin/sh", "-c", "echo no blinds >&2; exit 3"], Some("on"));
-        assert_eq!(failed, Err("/bin/sh failed with exit status: 3: no blinds".to_owned()));
+        let output = ran(&["/bin/echo", "a  b", "$HOME;"], Some("40%")).unwrap();
+        assert_eq!(output, "a  b $HOME; 40%");
+
+        let failed = ran(&["/bin/sh", "-c", "echo no blinds >&2; exit 3"], Some("on")).unwrap_err();
+        assert_eq!(failed.to_string(), "/bin/sh failed with exit status: 3: no blinds");
+
         // Under an emulator it starts, and ends with status 127.
-        let missing = ran(&["/bin/none"], Some("on"));
-        assert!(missing.as_ref().is_err_and(|error| error.contains("/bin/none")), "{missing:?}");
+        let missing = ran(&["/bin/none"], Some("on")).unwrap_err();
+        assert!(missing.to_string().contains("/bin/none"), "{missing}");
+
         let long = ran(&["/bin/sh", "-c", "head -c 100000 /dev/zero | tr '\\0' x"], Some("on"));
         assert!(long.is_ok_and(|text| text.len() == 4096));
     }
@@ -138,7 +144,7 @@ mod tests {
         // A busy machine may need longer to start it.
         let child = loop {
             let ended = ran_within(limit, &["/bin/sh", "-c", &script], None);
-            assert!(ended.is_err_and(|error| error.contains("was killed")));
+            assert!(matches!(ended, Err(ProgramError::TimedOut { .. })), "{ended:?}");
             let child = std::fs::read_to_string(file.path()).expect("it is there");
             if child.ends_with('\n') {
                 break child;

@@ -11,6 +11,7 @@
 //! The socket carries only a device's name and level, `service/NAME` for a service's health check,
 //! or an alert as JSON. If there is no socket, programs run as children of this process.
 
+use std::fmt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,8 +20,9 @@ use async_io::Async;
 use futures_lite::{AsyncWriteExt as _, io};
 use solder_base::signal::within;
 
+use super::alert::{self, Alert};
 use super::run::{read_output, run};
-use super::{Program, alert};
+use super::{Program, ProgramError};
 
 /// The extra time that the systemd unit gets on top of the program's time limit.
 pub const UNIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -31,29 +33,61 @@ pub const UNIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub struct ProgramRunner(pub Option<PathBuf>);
 
 impl ProgramRunner {
-    /// Runs the program for `name` and returns its output. `arg` is the level for an output
-    /// device's program, or the JSON for the alert program.
+    /// Runs the program of a device and returns its output. Only an output device has a `level`.
     pub async fn run(
         self,
-        name: String,
+        device: String,
         program: Program,
-        arg: Option<String>,
-    ) -> Result<String, String> {
-        let socket = match (&self.0, arg.as_deref()) {
-            (Some(socket), _) => socket,
-            (None, Some(json)) if name == alert::NAME => return alert::run(&program, json).await,
-            (None, arg) => return run(&program, arg).await,
+        level: Option<String>,
+    ) -> Result<String, ProgramError> {
+        match &self.0 {
+            Some(socket) => run_in_unit(socket, &program, &device, level.as_deref()).await,
+            None => run(&program, level.as_deref()).await,
+        }
+    }
+
+    /// Runs the health check program of a service.
+    pub async fn check_service(
+        &self,
+        service: &str,
+        program: &Program,
+    ) -> Result<(), ProgramError> {
+        match &self.0 {
+            Some(socket) => {
+                run_in_unit(socket, program, &format!("service/{service}"), None).await?
+            }
+            None => run(program, None).await?,
         };
-        let request = format!("{name} {}\n", arg.unwrap_or_default());
-        let response =
-            within(program.time_limit + UNIT_GRACE_PERIOD, call_unit(socket, &request)).await;
-        let response = response.ok_or(
-            "solder-command@.service did not respond in time. See `journalctl -u 'solder-command@*'`",
-        )?;
-        let fix = "Try `systemctl enable --now solder-command.socket`";
-        let describe =
-            |error: io::Error| format!("cannot reach {}: {error}. {fix}", socket.display());
-        decode_response(&response.map_err(describe)?)
+        Ok(())
+    }
+
+    /// Runs the `on-alert` program.
+    pub async fn send_alert(&self, program: &Program, alert: &Alert) -> Result<(), ProgramError> {
+        match &self.0 {
+            Some(socket) => {
+                let json = serde_json::to_string(alert).expect("an alert always serializes");
+                run_in_unit(socket, program, alert::NAME, Some(&json)).await?
+            }
+            None => alert::send(program, alert).await?,
+        };
+        Ok(())
+    }
+}
+
+/// Asks the systemd unit to run the program that the configuration has for `name`.
+async fn run_in_unit(
+    socket: &Path,
+    program: &Program,
+    name: &str,
+    argument: Option<&str>,
+) -> Result<String, ProgramError> {
+    let request = format!("{name} {}\n", argument.unwrap_or_default());
+    let timeout = program.time_limit + UNIT_GRACE_PERIOD;
+
+    match within(timeout, call_unit(socket, &request)).await {
+        Some(Ok(response)) => decode_response(&response),
+        Some(Err(source)) => Err(ProgramError::UnitUnreachable { socket: socket.into(), source }),
+        None => Err(ProgramError::UnitTimedOut),
     }
 }
 
@@ -64,19 +98,18 @@ async fn call_unit(socket: &Path, request: &str) -> io::Result<String> {
 }
 
 /// Encodes a program's result as the unit's response on the socket.
-pub fn encode_response(result: &Result<String, String>) -> String {
+pub fn encode_response(result: &Result<String, impl fmt::Display>) -> String {
     match result {
         Ok(text) => format!("ok {text}\n"),
         Err(error) => format!("failed {error}\n"),
     }
 }
 
-fn decode_response(response: &str) -> Result<String, String> {
+fn decode_response(response: &str) -> Result<String, ProgramError> {
     match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
         ("ok", text) => Ok(text.to_owned()),
-        ("failed", error) => Err(error.to_owned()),
-        _ => Err("solder-command@.service exited without a response. See `journalctl -u 'solder-command@*'`"
-            .to_owned()),
+        ("failed", message) => Err(ProgramError::UnitFailed { message: message.to_owned() }),
+        _ => Err(ProgramError::UnitExited),
     }
 }
 
@@ -85,10 +118,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_the_unit() {
-        for result in [Ok("21.5".to_owned()), Ok(String::new()), Err("x failed: no".to_owned())] {
-            assert_eq!(decode_response(&encode_response(&result)), result);
+    fn unit_responses_round_trip() {
+        for response in ["ok 21.5\n", "ok \n", "failed x failed: no\n"] {
+            assert_eq!(encode_response(&decode_response(response)), response);
         }
-        assert!(decode_response("").is_err_and(|error| error.contains("journalctl")));
+        assert!(matches!(decode_response(""), Err(ProgramError::UnitExited)));
     }
 }

@@ -30,18 +30,19 @@ use smol::{LocalExecutor, Task};
 use solder_base::logging;
 use solder_base::signal::{returning, sleep_until};
 use solder_client::rpc::conditions::SERVICES_MISSING;
+use solder_node::board::{networks, primary_address};
 use solder_node::clock;
 use solder_node::mdns::Network;
-use solder_node::member::{Cluster, networks, primary_address};
+use solder_node::member::Cluster;
 
 use super::announce::HealthyNames;
-use super::checks::check;
+use super::checks::{CheckError, check};
 use super::handle::{QueuedRequest, ServiceError, ServiceRequest, ServiceRequests};
 use super::health::{HealthState, HealthTracker};
 use super::instance::Instance;
 use super::names::validate_name;
-use super::publisher::{REGISTRATION_MARK, ServicePublisher, ServiceValues};
-use super::saved::{self, ServiceDefinitions};
+use super::publisher::{ServiceKey, ServicePublisher, ServiceValues};
+use super::saved::{self, ServiceDefinitions, ServicesFileError};
 use super::settings::{HealthCheck, Service, ServiceSettings};
 use crate::programs::ProgramRunner;
 
@@ -61,12 +62,48 @@ struct LocalService {
     /// When the next check is due. All times count from the start of the agent.
     next_check: Duration,
     /// Dropping the task cancels the check.
-    running_check: Option<Task<Result<(), String>>>,
+    running_check: Option<Task<Result<(), CheckError>>>,
     /// A heartbeat has arrived since the last check.
     has_heartbeat: bool,
     /// The uptime at which the service became unhealthy. It stays fixed while the service is
     /// failing, because every change would be written to all boards' disks.
     failing_since: Option<Duration>,
+}
+
+/// This board's addresses, as they were last read.
+#[derive(Default)]
+struct BoardAddresses {
+    /// The address at which most machines reach this board. `None` before the first read.
+    primary: Option<IpAddr>,
+    networks: Vec<Network>,
+    next_read: Duration,
+}
+
+impl BoardAddresses {
+    /// Rereads the addresses if that is due. Returns whether they have changed.
+    fn refresh(&mut self, now: Duration) -> bool {
+        if now < self.next_read {
+            return false;
+        }
+
+        // Fall back to localhost, so that programs on this board find each other without a network.
+        let primary = primary_address().or(Some(Ipv4Addr::LOCALHOST.into()));
+        let networks = networks();
+        let is_changed = primary != self.primary || networks != self.networks;
+
+        *self = BoardAddresses { primary, networks, next_read: now + ADDRESS_POLL_INTERVAL };
+        is_changed
+    }
+
+    /// Returns all addresses, starting with the primary address.
+    fn all(&self) -> Vec<IpAddr> {
+        let others = self
+            .networks
+            .iter()
+            .map(|network| network.address)
+            .filter(|address| Some(*address) != self.primary);
+        self.primary.into_iter().chain(others).collect()
+    }
 }
 
 enum AgentEvent {
@@ -98,10 +135,7 @@ struct ServiceAgent {
     is_changed: bool,
     /// The services that were added by requests, in the form stored in `services.toml`.
     saved: ServiceDefinitions,
-    /// The address at which most machines reach this board.
-    primary_ip: Option<IpAddr>,
-    networks: Vec<Network>,
-    addresses_read_at: Duration,
+    addresses: BoardAddresses,
     /// The Unix time of the boot, from which the published times count.
     booted_at_s: u64,
     /// The keys that should be in the store. `publisher` writes the differences.
@@ -132,9 +166,7 @@ pub async fn run(
         next_scan: Duration::ZERO,
         is_changed: true,
         saved: ServiceDefinitions::new(),
-        primary_ip: None,
-        networks: Vec::new(),
-        addresses_read_at: Duration::ZERO,
+        addresses: BoardAddresses::default(),
         booted_at_s: clock::booted_at_s(),
         desired,
         publisher,
@@ -261,15 +293,9 @@ impl ServiceAgent {
             self.booted_at_s = clock::booted_at_s();
             self.is_changed = true;
         }
-        if self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL {
-            // Fall back to localhost, so that programs on this board find each other without a
-            // network.
-            let (primary_ip, networks) =
-                (primary_address().or(Some(Ipv4Addr::LOCALHOST.into())), networks());
-            self.is_changed |= primary_ip != self.primary_ip || networks != self.networks;
-            (self.primary_ip, self.networks, self.addresses_read_at) = (primary_ip, networks, now);
-        }
-        let mut next_due = self.addresses_read_at + ADDRESS_POLL_INTERVAL;
+        self.is_changed |= self.addresses.refresh(now);
+
+        let mut next_due = self.addresses.next_read;
         // `record_check` schedules the services whose checks are running.
         for (name, local) in
             self.services.iter_mut().filter(|(_, local)| local.running_check.is_none())
@@ -282,14 +308,12 @@ impl ServiceAgent {
             local.next_check = now + local.health.next_check_delay(interval);
             let is_missed =
                 service.check == HealthCheck::Heartbeat && !mem::take(&mut local.has_heartbeat);
-            let probe = check(name.clone(), service.clone(), self.primary_ip, self.runner.clone());
+            let probe =
+                check(name.clone(), service.clone(), self.addresses.primary, self.runner.clone());
             let (name, checked) = (name.clone(), self.checked.0.clone());
             local.running_check = Some(self.executor.spawn(async move {
-                let result = if is_missed {
-                    Err(format!("no heartbeat for {interval:?}"))
-                } else {
-                    probe.await
-                };
+                let result =
+                    if is_missed { Err(CheckError::NoHeartbeat { interval }) } else { probe.await };
                 // The agent holds the receiver.
                 let _ = checked.try_send(name);
                 result
@@ -324,7 +348,7 @@ impl ServiceAgent {
         log::debug!("rebuilding the keys of {} services", self.services.len());
         let (mut values, mut names) = (ServiceValues::new(), BTreeSet::new());
         for (name, LocalService { service, health, failing_since, .. }) in &self.services {
-            let registration = format!("{REGISTRATION_MARK}{name}");
+            let registration = ServiceKey::Registration(name.clone());
             let error = match &health.state {
                 HealthState::Unknown => {
                     // Publish no instance before the first result, but keep an existing
@@ -337,7 +361,7 @@ impl ServiceAgent {
                 HealthState::Healthy => String::new(),
                 HealthState::Failing(error) => error.clone(),
             };
-            let healthy = error.is_empty();
+            let healthy = health.state == HealthState::Healthy;
             let since = match failing_since {
                 Some(uptime) if logging::now_s().is_some() => {
                     logging::format_utc(self.booted_at_s + uptime.as_secs())
@@ -346,7 +370,7 @@ impl ServiceAgent {
             };
             let mut instance = Instance { healthy, error, since, ..service.instance.clone() };
             if instance.addresses.is_empty() {
-                instance.addresses = self.addresses();
+                instance.addresses = self.addresses.all();
                 // Only announce services that use this board's addresses, not those on other
                 // machines.
                 if instance.healthy {
@@ -356,28 +380,21 @@ impl ServiceAgent {
             let address =
                 instance.socket_addr().map(|address| address.to_string()).unwrap_or_default();
             values.insert(registration, address.into_bytes());
-            values.insert(name.clone(), instance.to_json());
+            values.insert(ServiceKey::Instance(name.clone()), instance.to_json());
         }
         (self.desired, self.publisher.is_synced) = (values, false);
-        self.names.set(names, self.networks.clone());
-    }
-
-    /// This board's addresses, starting with the one that most machines can reach.
-    fn addresses(&self) -> Vec<IpAddr> {
-        let others = self.networks.iter().map(|network| network.address);
-        let others = others.filter(|address| Some(*address) != self.primary_ip);
-        self.primary_ip.into_iter().chain(others).collect()
+        self.names.set(names, self.addresses.networks.clone());
     }
 
     async fn handle_request(&mut self, request: &QueuedRequest) -> Result<(), ServiceError> {
-        let name = validate_name(&request.name).map_err(ServiceError::Invalid)?;
+        let name = validate_name(&request.name)?;
         if let ServiceRequest::Add(pairs) = &request.action {
             return self.register(name, pairs).await;
         }
         let now = self.now();
-        let missing =
-            || ServiceError::NotFound(format!("{} has no service {name}", self.cluster.name()));
-        let local = self.services.get_mut(&name).ok_or_else(missing)?;
+        let Some(local) = self.services.get_mut(&name) else {
+            return Err(ServiceError::NotFound { board: self.cluster.name(), name });
+        };
         let previous = local.health.state.clone();
         let is_checked_by_board = local.service.check != HealthCheck::Heartbeat;
         match &request.action {
@@ -385,29 +402,22 @@ impl ServiceAgent {
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary
                 if local.service.is_trusted =>
             {
-                return reject(format!(
-                    "{name} is defined in this board's config file. Remove it there"
-                ));
+                return Err(ServiceError::RemoveConfigured { name });
             }
             ServiceRequest::RemoveTemporary if !local.service.is_temporary => {
-                return reject(format!(
-                    "{name} is not temporary. Remove it with `solder service rm {name}`"
-                ));
+                return Err(ServiceError::NotTemporary { name });
             }
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
                 self.services.remove(&name);
                 self.is_changed = true;
                 if self.saved.remove(&name).is_some() {
-                    self.save().await.map_err(ServiceError::Invalid)?;
+                    self.save().await?;
                 }
                 return Ok(());
             }
             // The next check would override the reported state.
             ServiceRequest::Heartbeat | ServiceRequest::Fail(_) if is_checked_by_board => {
-                return reject(format!(
-                    "this board checks {name} itself. Only a service with the check 'heartbeat' can report \
-                     its own health"
-                ));
+                return Err(ServiceError::CheckedByBoard { name });
             }
             ServiceRequest::Heartbeat => {
                 local.has_heartbeat = true;
@@ -430,25 +440,19 @@ impl ServiceAgent {
         pairs: &BTreeMap<String, String>,
     ) -> Result<(), ServiceError> {
         let is_trusted = false;
-        let service = Service::parse(pairs, is_trusted)
-            .map_err(|error| ServiceError::Invalid(error.to_string()))?;
+        let service = Service::parse(pairs, is_trusted)?;
         match self.services.get(&name) {
             Some(existing) if existing.service.is_trusted => {
-                return reject(format!(
-                    "{name} is defined in this board's config file. Change it there"
-                ));
+                return Err(ServiceError::ChangeConfigured { name });
             }
             Some(existing) if existing.service == service => return Ok(()),
             // A temporary service must not replace a permanent one, which would be lost when the
             // command exits.
             Some(existing) if service.is_temporary && !existing.service.is_temporary => {
-                return reject(format!(
-                    "this board already has a service {name}. Use another name, or remove the service with \
-                     `solder service rm {name}`"
-                ));
+                return Err(ServiceError::AlreadyExists { name });
             }
             None if self.services.len() >= SERVICES_MAX => {
-                return reject(format!("a board can have at most {SERVICES_MAX} services"));
+                return Err(ServiceError::TooMany { max: SERVICES_MAX });
             }
             _ => {}
         }
@@ -460,20 +464,16 @@ impl ServiceAgent {
         } else if self.saved.remove(&name).is_none() {
             return Ok(());
         }
-        self.save().await.map_err(ServiceError::Invalid)
+        Ok(self.save().await?)
     }
 
     /// Writes `services.toml`.
-    async fn save(&self) -> Result<(), String> {
+    async fn save(&self) -> Result<(), ServicesFileError> {
         let (data_dir, saved) = (self.data_dir.clone(), self.saved.clone());
         smol::unblock(move || saved::write(&data_dir, &saved)).await?;
         self.cluster.clear(SERVICES_MISSING);
         Ok(())
     }
-}
-
-fn reject(message: String) -> Result<(), ServiceError> {
-    Err(ServiceError::Invalid(message))
 }
 
 impl LocalService {

@@ -11,8 +11,9 @@ use futures_lite::future::or;
 use solder_base::signal::{join_all, sleep_until};
 use solder_base::system::is_own_address;
 use solder_base::types::KeyRange;
+use solder_node::board::mdns_source_addresses;
 use solder_node::mdns::{self, SharedNames};
-use solder_node::member::{Cluster, mdns_source_addresses};
+use solder_node::member::Cluster;
 
 use super::instance::Instance;
 use super::names::{SERVICES_PREFIX, dns_label};

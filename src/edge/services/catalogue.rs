@@ -67,6 +67,14 @@ pub struct BoardInstance {
     pub instance: Rc<Instance>,
 }
 
+/// An instance that a board has registered. It is shown as down while its leased key is missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Registration {
+    pub service: String,
+    pub board: String,
+    pub instance: Instance,
+}
+
 impl Catalogue {
     pub fn new(cluster: Cluster) -> Catalogue {
         Catalogue {
@@ -147,7 +155,7 @@ impl Catalogue {
                 );
             }
         }
-        for (service, board, instance) in self.registered(prefix).await? {
+        for Registration { service, board, instance } in self.registered(prefix).await? {
             listing.entry(service).or_default().entry(board).or_insert(instance);
         }
         Ok(listing)
@@ -155,10 +163,7 @@ impl Catalogue {
 
     /// Returns the instances that members have registered, marked as down. They are shown in place
     /// of instances whose leased keys have expired.
-    pub async fn registered(
-        &self,
-        prefix: &[u8],
-    ) -> Result<Vec<(String, String, Instance)>, Error> {
+    pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<Registration>, Error> {
         // `prefix` selects keys `services/SERVICE/BOARD`, but a registration's key ends in
         // `SERVICE/MEMBER-ID`. So read by service only, and apply the whole prefix once the board's
         // name is known.
@@ -180,9 +185,11 @@ impl Catalogue {
                 error,
                 ..Instance::parse(&row.value).unwrap_or_default()
             };
-            key(service, board)
-                .starts_with(prefix)
-                .then(|| (service.to_owned(), board.clone(), instance))
+            key(service, board).starts_with(prefix).then(|| Registration {
+                service: service.to_owned(),
+                board: board.clone(),
+                instance,
+            })
         });
         Ok(registered.collect())
     }

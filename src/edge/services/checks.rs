@@ -1,7 +1,6 @@
-//! Runs the health check of a service. A failed check returns a message that says why the service
-//! is unhealthy.
+//! Runs the health check of a service.
 
-use std::fmt;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +13,59 @@ use solder_base::tls::Trust;
 use solder_client::client::{Endpoint, Security, ask_status};
 
 use super::settings::{HealthCheck, Service};
-use crate::programs::ProgramRunner;
+use crate::programs::{ProgramError, ProgramRunner};
 
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
+
+/// Why a service has failed its check. The text is published with the service.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error("no heartbeat for {interval:?}")]
+    NoHeartbeat { interval: Duration },
+    #[error(
+        "{target} is not on this board, and only the config file can define a check of another \
+         machine. Define the service there, or use the check 'off'"
+    )]
+    OtherMachine { target: String },
+    #[error("{target}: {source}")]
+    Resolve { target: String, source: io::Error },
+    #[error("{target}: {source}")]
+    Connect { target: String, source: ConnectError },
+    #[error(
+        "the service listens only on 127.0.0.1, not on {address}. Configure it to listen on all \
+         addresses"
+    )]
+    LoopbackOnly { address: SocketAddr },
+    /// The client library cannot set up TLS.
+    #[error("{reason}")]
+    Tls { reason: String },
+    /// The client library has received no HTTP response.
+    #[error("{url}: {reason}")]
+    Http { url: String, reason: String },
+    #[error("{url} returned status {status}")]
+    HttpStatus { url: String, status: u16 },
+    #[error("{unit} is {state}. See `systemctl status {unit}`")]
+    UnitInactive { unit: String, state: String },
+    #[error("cannot query systemd about {unit}: {source}")]
+    SystemdUnreachable { unit: String, source: io::Error },
+    #[error("systemd returned an error for {unit}: {text}")]
+    SystemdFailed { unit: String, text: String },
+    #[error("no response within {0:?}")]
+    SystemdTimedOut(Duration),
+    #[error(transparent)]
+    Program(#[from] ProgramError),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("the host name has no address")]
+    NoAddress,
+    #[error("{0}")]
+    Failed(io::ErrorKind),
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+}
 
 /// Runs one check. `own_ip` is the address at which other machines reach this board, and `runner`
 /// runs check programs. The caller tracks heartbeats itself, so a heartbeat check always passes
@@ -27,69 +75,69 @@ pub(super) async fn check(
     service: Service,
     own_ip: Option<IpAddr>,
     runner: ProgramRunner,
-) -> Result<(), String> {
+) -> Result<(), CheckError> {
     let timeout = service.timeout;
     match &service.check {
         HealthCheck::Off | HealthCheck::Heartbeat => Ok(()),
         HealthCheck::Port => match service.instance.socket_addr() {
-            Some(address) if !may_reach(&service, address) => Err(remote_check_error(&address)),
+            Some(address) if !may_reach(&service, address) => {
+                Err(CheckError::OtherMachine { target: address.to_string() })
+            }
             Some(address) => check_port(Some(address.ip()), service.instance.port, timeout).await,
             None => check_port(own_ip, service.instance.port, timeout).await,
         },
         HealthCheck::Tcp(endpoint) => {
             let addresses = allowed_addresses(endpoint, &service).await?;
-            connect(&addresses, timeout).await.map_err(|error| format!("{endpoint}: {error}"))
+            connect(&addresses, timeout)
+                .await
+                .map_err(|source| CheckError::Connect { target: endpoint.to_string(), source })
         }
         HealthCheck::Http(endpoint, path) => {
             let endpoint = endpoint.clone().at(allowed_addresses(endpoint, &service).await?);
             check_http(endpoint, path, timeout).await
         }
         HealthCheck::Unit(unit) => {
-            let state =
-                within(timeout, unit_state(unit)).await.ok_or_else(|| timed_out(timeout))??;
+            let state = within(timeout, unit_state(unit))
+                .await
+                .ok_or(CheckError::SystemdTimedOut(timeout))??;
             match &*state {
                 "active" | "reloading" => Ok(()),
-                state => Err(format!("{unit} is {state}. See `systemctl status {unit}`")),
+                _ => Err(CheckError::UnitInactive { unit: unit.clone(), state }),
             }
         }
-        HealthCheck::Program(program) => {
-            runner.run(format!("service/{name}"), program.clone(), None).await.map(drop)
-        }
+        HealthCheck::Program(program) => Ok(runner.check_service(&name, program).await?),
     }
 }
 
-fn timed_out(timeout: Duration) -> String {
-    format!("no response within {timeout:?}")
-}
-
 /// Tries the addresses in order until one accepts a TCP connection.
-async fn connect(addresses: &[SocketAddr], timeout: Duration) -> Result<(), String> {
+async fn connect(addresses: &[SocketAddr], timeout: Duration) -> Result<(), ConnectError> {
     let connected = async {
-        let mut last_error = "the host name has no address".to_owned();
+        let mut last_error = ConnectError::NoAddress;
         for address in addresses {
             match Async::<TcpStream>::connect(*address).await {
                 Ok(_) => return Ok(()),
-                Err(error) => last_error = error.kind().to_string(),
+                Err(error) => last_error = ConnectError::Failed(error.kind()),
             }
         }
         Err(last_error)
     };
-    within(timeout, connected).await.ok_or_else(|| timed_out(timeout))?
+    within(timeout, connected).await.ok_or(ConnectError::TimedOut(timeout))?
 }
 
 /// Connects to the port at the address that other machines would use, to catch services that only
 /// listen on localhost.
-async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Result<(), String> {
+async fn check_port(
+    own_ip: Option<IpAddr>,
+    port: u16,
+    timeout: Duration,
+) -> Result<(), CheckError> {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let address = own_ip.map_or(loopback, |own_ip| SocketAddr::new(own_ip, port));
     let Err(error) = connect(&[address], timeout).await else { return Ok(()) };
     if address != loopback && connect(&[loopback], timeout).await.is_ok() {
-        Err(format!(
-            "the service listens only on 127.0.0.1, not on {address}. Configure it to listen on all \
-             addresses"
-        ))
+        Err(CheckError::LoopbackOnly { address })
     } else {
-        Err(format!("{address}: {error}"))
+        Err(CheckError::Connect { target: address.to_string(), source: error })
     }
 }
 
@@ -100,39 +148,45 @@ fn may_reach(service: &Service, address: SocketAddr) -> bool {
     service.is_trusted || is_own_address(address.ip())
 }
 
-/// Returns the error for a check of another machine that `may_reach` forbids.
-fn remote_check_error(address: &dyn fmt::Display) -> String {
-    format!(
-        "{address} is not on this board, and only the config file can define a check of another machine. \
-         Define the service there, or use the check 'off'"
-    )
-}
-
 /// Resolves the target of a check to the addresses that the service may probe.
 async fn allowed_addresses(
     endpoint: &Endpoint,
     service: &Service,
-) -> Result<Vec<SocketAddr>, String> {
-    let mut addresses = endpoint.resolve().await.map_err(|error| format!("{endpoint}: {error}"))?;
+) -> Result<Vec<SocketAddr>, CheckError> {
+    let mut addresses = endpoint
+        .resolve()
+        .await
+        .map_err(|source| CheckError::Resolve { target: endpoint.to_string(), source })?;
+
     addresses.retain(|address| may_reach(service, *address));
-    if addresses.is_empty() { Err(remote_check_error(endpoint)) } else { Ok(addresses) }
+    if addresses.is_empty() {
+        return Err(CheckError::OtherMachine { target: endpoint.to_string() });
+    }
+    Ok(addresses)
 }
 
 /// Runs an HTTP check. TLS certificates are not verified, because the target is either on this
 /// board or named in its config file.
-async fn check_http(mut endpoint: Endpoint, path: &str, timeout: Duration) -> Result<(), String> {
+async fn check_http(
+    mut endpoint: Endpoint,
+    path: &str,
+    timeout: Duration,
+) -> Result<(), CheckError> {
     if endpoint.is_tls() {
-        endpoint = endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?));
+        let security =
+            Security::new(&Trust::Any, None, None).map_err(|reason| CheckError::Tls { reason })?;
+        endpoint = endpoint.secured(&Arc::new(security));
     }
+
     match ask_status(&endpoint, path, timeout).await {
         Ok(200..400) => Ok(()),
-        Ok(status) => Err(format!("{endpoint}{path} returned status {status}")),
-        Err(error) => Err(format!("{endpoint}{path}: {error}")),
+        Ok(status) => Err(CheckError::HttpStatus { url: format!("{endpoint}{path}"), status }),
+        Err(reason) => Err(CheckError::Http { url: format!("{endpoint}{path}"), reason }),
     }
 }
 
 /// Asks systemd for the unit's state, such as `active`, `inactive` or `failed`.
-async fn unit_state(unit: &str) -> Result<String, String> {
+async fn unit_state(unit: &str) -> Result<String, CheckError> {
     let state = async {
         let mut bus = Bus::connect().await?;
         let get_unit = Method {
@@ -152,8 +206,10 @@ async fn unit_state(unit: &str) -> Result<String, String> {
         Ok::<_, dbus::Error>(bus.call(get, property).await?.body().variant_text()?)
     };
     state.await.map_err(|error| match error {
-        dbus::Error::Connection(error) => format!("cannot query systemd about {unit}: {error}"),
-        dbus::Error::Remote { text, .. } => format!("systemd returned an error for {unit}: {text}"),
+        dbus::Error::Connection(source) => {
+            CheckError::SystemdUnreachable { unit: unit.into(), source }
+        }
+        dbus::Error::Remote { text, .. } => CheckError::SystemdFailed { unit: unit.into(), text },
     })
 }
 
@@ -165,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), String> {
+    fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), CheckError> {
         let pairs: BTreeMap<String, String> =
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let service = Service::parse(&pairs, is_trusted).expect("right");
@@ -214,14 +270,12 @@ mod tests {
     fn ports() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("bound").port().to_string();
-        assert_eq!(checked(&[("port", &port)], false), Ok(()));
-        assert_eq!(checked(&[("check", &format!("127.0.0.1:{port}"))], false), Ok(()));
+        checked(&[("port", &port)], false).unwrap();
+        checked(&[("check", &format!("127.0.0.1:{port}"))], false).unwrap();
         // A port that was closed could be another test's now. No test listens at this address.
         let closed = format!("127.0.0.7:{port}");
-        assert_eq!(
-            checked(&[("check", &closed)], false),
-            Err(format!("{closed}: connection refused"))
-        );
+        let error = checked(&[("check", &closed)], false).unwrap_err();
+        assert_eq!(error.to_string(), format!("{closed}: connection refused"));
     }
 
     /// 192.0.2.1 is reserved for documentation, so no board has it. The test sends nothing to it.
@@ -233,13 +287,13 @@ mod tests {
             &[("address", "192.0.2.1"), ("port", "80")],
         ] {
             let error = checked(description, false).expect_err("another machine");
-            assert!(error.contains("is not on this board"), "{error}");
+            assert!(matches!(error, CheckError::OtherMachine { .. }), "{error}");
         }
     }
 
     #[test]
     fn programs() {
-        assert_eq!(checked(&[("check-command", "/bin/true")], true), Ok(()));
+        checked(&[("check-command", "/bin/true")], true).unwrap();
         assert!(checked(&[("check-command", "/bin/false")], true).is_err());
     }
 }

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use smol::channel::{Receiver, Sender, bounded};
 
+use super::names::NameError;
+use super::saved::ServicesFileError;
+use super::settings::DefinitionError;
+
 /// The capacity of the request queue. Each client waits for its response, so it has at most one
 /// request queued.
 const REQUESTS_MAX: usize = 64;
@@ -23,12 +27,38 @@ pub enum ServiceRequest {
     Fail(String),
 }
 
-/// Why a request was rejected: the service does not exist, or the request is invalid. Holds the
-/// message for the user.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
-    NotFound(String),
-    Invalid(String),
+    #[error("{board} has no service {name}")]
+    NotFound { board: String, name: String },
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error(transparent)]
+    Definition(#[from] DefinitionError),
+    #[error("{name} is defined in this board's config file. Change it there")]
+    ChangeConfigured { name: String },
+    #[error("{name} is defined in this board's config file. Remove it there")]
+    RemoveConfigured { name: String },
+    #[error("{name} is not temporary. Remove it with `solder service rm {name}`")]
+    NotTemporary { name: String },
+    #[error(
+        "this board checks {name} itself. Only a service with the check 'heartbeat' can report \
+         its own health"
+    )]
+    CheckedByBoard { name: String },
+    #[error(
+        "this board already has a service {name}. Use another name, or remove the service with \
+         `solder service rm {name}`"
+    )]
+    AlreadyExists { name: String },
+    #[error("a board can have at most {max} services")]
+    TooMany { max: usize },
+    /// The change has taken effect, but will not survive a restart.
+    #[error(transparent)]
+    Save(#[from] ServicesFileError),
+    #[error("this board is stopping")]
+    Stopping,
 }
 
 pub(super) struct QueuedRequest {
@@ -51,11 +81,9 @@ impl ServicesHandle {
 
     pub async fn send(&self, name: &str, action: ServiceRequest) -> Result<(), ServiceError> {
         let (reply, response) = bounded(1);
-        let stopping = || ServiceError::Invalid("this board is stopping".to_owned());
-        self.0
-            .send(QueuedRequest { name: name.to_owned(), action, reply })
-            .await
-            .map_err(|_| stopping())?;
-        response.recv().await.unwrap_or_else(|_| Err(stopping()))
+        let request = QueuedRequest { name: name.to_owned(), action, reply };
+
+        self.0.send(request).await.map_err(|_| ServiceError::Stopping)?;
+        response.recv().await.map_err(|_| ServiceError::Stopping)?
     }
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use super::checks::CheckError;
+
 /// The check interval after a failure, until the service either passes or counts as failing.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -21,6 +23,7 @@ pub(super) enum HealthState {
     #[default]
     Unknown,
     Healthy,
+    /// Holds the reason to publish, which comes from a check or from the service itself.
     Failing(String),
 }
 
@@ -44,14 +47,14 @@ impl HealthTracker {
     }
 
     /// Records the result of a check.
-    pub(super) fn record(&mut self, now: Duration, result: Result<(), String>) {
+    pub(super) fn record(&mut self, now: Duration, result: Result<(), CheckError>) {
         match result {
             Ok(()) => self.record_pass(now),
             Err(error) => {
                 self.failures += 1;
                 self.passing_since = None;
                 if self.failures >= self.failures_max {
-                    self.fail(now, error);
+                    self.fail(now, error.to_string());
                 }
             }
         }
@@ -94,8 +97,8 @@ mod tests {
 
     const S: Duration = Duration::from_secs(1);
 
-    fn bad() -> Result<(), String> {
-        Err("refused".to_owned())
+    fn bad() -> Result<(), CheckError> {
+        Err(CheckError::NoHeartbeat { interval: S })
     }
 
     #[test]
@@ -115,10 +118,14 @@ mod tests {
         health.record(5 * S, bad());
         assert_eq!(
             (&health.state, health.next_check_delay(10 * S)),
-            (&HealthState::Failing("refused".into()), 10 * S)
+            (&HealthState::Failing("no heartbeat for 1s".into()), 10 * S)
         );
-        health.record(6 * S, Err("late".to_owned()));
-        assert_eq!(health.state, HealthState::Failing("refused".into()), "the first error is kept");
+        health.record(6 * S, Err(CheckError::SystemdTimedOut(S)));
+        assert_eq!(
+            health.state,
+            HealthState::Failing("no heartbeat for 1s".into()),
+            "the first error is kept"
+        );
         health.record(7 * S, Ok(()));
         assert_eq!(health.state, HealthState::Healthy);
     }
@@ -129,7 +136,7 @@ mod tests {
         health.record(S, bad());
         assert_eq!(health.state, HealthState::Unknown);
         health.record(2 * S, bad());
-        assert_eq!(health.state, HealthState::Failing("refused".into()));
+        assert_eq!(health.state, HealthState::Failing("no heartbeat for 1s".into()));
     }
 
     /// Every state change is written to all boards' disks.

@@ -28,11 +28,13 @@ mod settings;
 
 pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
-pub use self::catalogue::{BoardInstance, Catalogue, ServiceListing};
+pub use self::catalogue::{BoardInstance, Catalogue, Registration, ServiceListing};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
 pub use self::instance::Instance;
 pub use self::names::{
-    SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_key, validate_name,
+    NameError, SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_key, validate_name,
 };
-pub use self::saved::FILE as SERVICES_FILE;
-pub use self::settings::{DefinitionError, HealthCheck, KEYS, Service, ServiceSettings};
+pub use self::saved::{FILE as SERVICES_FILE, ServicesFileError};
+pub use self::settings::{
+    DefinitionError, HealthCheck, KEYS, Service, ServiceSettings, ServiceValueError,
+};

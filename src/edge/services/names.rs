@@ -33,20 +33,28 @@ pub fn parse_key(key: &[u8]) -> Option<(&str, &str)> {
     (!service.is_empty() && !board.is_empty() && !board.contains('/')).then_some((service, board))
 }
 
-/// Validates the name of a service or tag, and converts it to lower case. The error is a message
-/// for the user.
-pub fn validate_name(text: &str) -> Result<String, String> {
+/// A name that a service or tag cannot have.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NameError {
+    #[error("{name:?} is not a valid name. Use letters, digits and '-', as in web or hot-water")]
+    Invalid { name: String },
+    #[error("{name:?} is too long. The maximum is {LABEL_BYTES_MAX} characters")]
+    TooLong { name: String },
+    #[error("{name:?} is reserved in DNS. Use another name")]
+    Reserved { name: String },
+}
+
+/// Validates the name of a service or tag, and converts it to lower case.
+pub fn validate_name(text: &str) -> Result<String, NameError> {
     let name = input::unquote(text).to_ascii_lowercase();
     let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let is_label = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
     if !has_valid_chars || !is_label {
-        Err(format!(
-            "{name:?} is not a valid name. Use letters, digits and '-', as in web or hot-water"
-        ))
+        Err(NameError::Invalid { name })
     } else if name.len() > LABEL_BYTES_MAX {
-        Err(format!("{name:?} is too long. The maximum is {LABEL_BYTES_MAX} characters"))
+        Err(NameError::TooLong { name })
     } else if RESERVED.contains(&&*name) {
-        Err(format!("{name:?} is reserved in DNS. Use another name"))
+        Err(NameError::Reserved { name })
     } else {
         Ok(name)
     }

@@ -39,15 +39,18 @@ const UNREPORTED_FAILURES_MAX: u32 = 5;
 /// The maximum changes per transaction, to stay within the limit on operations.
 const CHANGES_MAX: usize = 100;
 
-/// In `ServiceValues`, a service name with this prefix stands for its key under `REGISTRY_PREFIX`.
-/// Names cannot contain it.
-pub(super) const REGISTRATION_MARK: char = '~';
+/// One of the two keys of the service with this name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ServiceKey {
+    Instance(String),
+    Registration(String),
+}
 
-/// The value of each service's key.
-pub(super) type ServiceValues = BTreeMap<String, Vec<u8>>;
+/// The value of each key.
+pub(super) type ServiceValues = BTreeMap<ServiceKey, Vec<u8>>;
 
-/// New values by service name. `None` deletes the key.
-type ValueChanges = Vec<(String, Option<Vec<u8>>)>;
+/// New values by key. `None` deletes the key.
+type ValueChanges = Vec<(ServiceKey, Option<Vec<u8>>)>;
 
 pub(super) struct ServicePublisher {
     cluster: Cluster,
@@ -85,7 +88,7 @@ impl ServicePublisher {
                 .ok()?
                 .strip_prefix(REGISTRY_PREFIX)?
                 .strip_suffix(&suffix)?;
-            Some((format!("{REGISTRATION_MARK}{name}"), row.value.to_vec()))
+            Some((ServiceKey::Registration(name.to_owned()), row.value.to_vec()))
         });
         let registered: ServiceValues = own.collect();
         let publisher = ServicePublisher {
@@ -173,14 +176,16 @@ impl ServicePublisher {
             // A new lease has no keys, so all instance keys must be written again. Registrations
             // have no lease.
             Completion::Leased(LeaseOutcome::New) => {
-                self.published.retain(|name, _| name.starts_with(REGISTRATION_MARK))
+                self.published.retain(|key, _| matches!(key, ServiceKey::Registration(_)))
             }
             Completion::Leased(LeaseOutcome::Renewed) => {
                 self.renewals += 1;
                 if self.renewals.is_multiple_of(RENEWALS_PER_VERIFY) {
-                    let services =
-                        self.published.keys().filter(|name| !name.starts_with(REGISTRATION_MARK));
-                    self.unverified = services.cloned().collect();
+                    for key in self.published.keys() {
+                        if let ServiceKey::Instance(service) = key {
+                            self.unverified.push(service.clone());
+                        }
+                    }
                 }
             }
             Completion::Leased(LeaseOutcome::Failed) if self.lease.id().is_none() => {
@@ -224,27 +229,34 @@ impl ServicePublisher {
         while let Some(service) = self.unverified.last() {
             let read = self.cluster.read_local(KeyRange::single(key(service, &board))).await;
             let (Some(service), Ok((rows, _))) = (self.unverified.pop(), read) else { continue };
+
+            let instance = ServiceKey::Instance(service.clone());
             let is_intact = rows
                 .first()
-                .is_some_and(|row| self.published.get(&service) == Some(&row.value.to_vec()));
+                .is_some_and(|row| self.published.get(&instance) == Some(&row.value.to_vec()));
             if !is_intact {
                 log::info!(
                     "the key of the service {service} was deleted or changed. Writing it again"
                 );
-                self.published.remove(&service);
+                self.published.remove(&instance);
                 self.is_synced = false;
             }
         }
     }
 }
 
-fn operation(cluster: &Cluster, name: &str, value: Option<&[u8]>, lease: LeaseId) -> TxnOp {
-    let (key, lease) = match name.strip_prefix(REGISTRATION_MARK) {
-        Some(service) => (
+fn operation(
+    cluster: &Cluster,
+    target: &ServiceKey,
+    value: Option<&[u8]>,
+    lease: LeaseId,
+) -> TxnOp {
+    let (key, lease) = match target {
+        ServiceKey::Registration(service) => (
             format!("{REGISTRY_PREFIX}{service}/{}", cluster.id()).into_bytes().into(),
             LeaseId::NONE,
         ),
-        None => (key(name, &cluster.name()), lease),
+        ServiceKey::Instance(service) => (key(service, &cluster.name()), lease),
     };
     match value {
         Some(value) => {

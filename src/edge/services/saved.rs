@@ -9,10 +9,10 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use solder_node::member::file;
+use solder_node::board::file::{self, FileError};
 
 pub const FILE: &str = "services.toml";
 const FORMAT: u32 = 1;
@@ -27,21 +27,35 @@ struct ServicesFile {
     services: ServiceDefinitions,
 }
 
-/// Reads the file, if it exists. An error is a one-line message that names the file.
-pub(super) fn read(data_dir: &Path) -> Result<ServiceDefinitions, String> {
+/// A failure to read or write the file.
+#[derive(Debug, thiserror::Error)]
+pub enum ServicesFileError {
+    #[error(transparent)]
+    Io(#[from] FileError),
+    #[error("{} is damaged: {}", path.display(), source.message())]
+    Damaged { path: PathBuf, source: Box<toml::de::Error> },
+    #[error("{} was written by a newer version of Solder", path.display())]
+    NewerFormat { path: PathBuf },
+}
+
+/// Reads the file, if it exists.
+pub(super) fn read(data_dir: &Path) -> Result<ServiceDefinitions, ServicesFileError> {
     let path = data_dir.join(FILE);
     let Some(text) = file::read(data_dir, FILE)? else { return Ok(ServiceDefinitions::new()) };
-    let contents: ServicesFile = toml::from_str(&text)
-        .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
-    if contents.format == FORMAT {
-        Ok(contents.services)
-    } else {
-        Err(format!("{} was written by a newer version of Solder", path.display()))
+
+    match toml::from_str(&text) {
+        Ok(ServicesFile { format: FORMAT, services }) => Ok(services),
+        Ok(_) => Err(ServicesFileError::NewerFormat { path }),
+        Err(error) => Err(ServicesFileError::Damaged { path, source: Box::new(error) }),
     }
 }
 
-pub(super) fn write(data_dir: &Path, services: &ServiceDefinitions) -> Result<(), String> {
-    file::write(data_dir, FILE, &ServicesFile { format: FORMAT, services: services.clone() })
+pub(super) fn write(
+    data_dir: &Path,
+    services: &ServiceDefinitions,
+) -> Result<(), ServicesFileError> {
+    let contents = ServicesFile { format: FORMAT, services: services.clone() };
+    Ok(file::write(data_dir, FILE, &contents)?)
 }
 
 #[cfg(test)]
@@ -53,14 +67,14 @@ mod tests {
     #[test]
     fn what_is_written_is_read() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-        assert_eq!(read(dir.path()), Ok(ServiceDefinitions::new()));
+        assert_eq!(read(dir.path()).unwrap(), ServiceDefinitions::new());
         let web = BTreeMap::from([("port".to_owned(), "8080".to_owned())]);
         let services = ServiceDefinitions::from([("web".to_owned(), web)]);
         write(dir.path(), &services).expect("room");
-        assert_eq!(read(dir.path()), Ok(services));
+        assert_eq!(read(dir.path()).unwrap(), services);
         for (text, expected) in [("format = ", "is damaged"), ("format = 2", "newer version")] {
             fs::write(dir.path().join(FILE), text).expect("room");
-            let error = read(dir.path()).expect_err(text);
+            let error = read(dir.path()).expect_err(text).to_string();
             assert!(error.contains("services.toml") && error.contains(expected), "{error}");
         }
     }

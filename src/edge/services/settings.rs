@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use solder_base::input;
+use solder_base::input::{self, DurationError, IntegerError};
 use solder_client::client::Endpoint;
 
 use super::instance::{DEFAULT_WEIGHT, Instance};
-use super::names::validate_name;
-use crate::programs::Program;
+use super::names::{NameError, validate_name};
+use crate::programs::{ParseProgramError, Program};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,11 +22,6 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 /// The maximum length of one `meta` pair. Longer data belongs in its own key.
 const META_BYTES_MAX: usize = 200;
-
-const CHECK_EXAMPLES: &str =
-    "Examples: http://localhost:8080/health, /health, tcp, unit:nginx.service, heartbeat or off";
-
-const NO_PORT: &str = "the service has no port. Specify a port";
 
 /// All keys that a service can have.
 pub const KEYS: [&str; 12] = [
@@ -91,13 +86,73 @@ pub enum HealthCheck {
 }
 
 /// An error in a service definition.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("{key}{}{message}", if key.is_empty() { "" } else { ": " })]
-pub struct DefinitionError {
-    /// The invalid key. Empty if the error is not about a single key.
-    pub key: String,
-    /// The message for the user.
-    pub message: String,
+#[derive(Debug, thiserror::Error)]
+pub enum DefinitionError {
+    #[error("{key}: unknown key. Valid keys are {}", KEYS.join(", "))]
+    UnknownKey { key: String },
+    #[error("{key}: {source}")]
+    InvalidValue { key: &'static str, source: ServiceValueError },
+    #[error("`check` and `check-command` cannot be used together")]
+    TwoChecks,
+}
+
+impl DefinitionError {
+    /// Returns the invalid key, or `None` if the error is not about a single key.
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            DefinitionError::UnknownKey { key } => Some(key),
+            DefinitionError::InvalidValue { key, .. } => Some(key),
+            DefinitionError::TwoChecks => None,
+        }
+    }
+}
+
+/// What is wrong with one value of a service definition.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceValueError {
+    #[error(transparent)]
+    Integer(#[from] IntegerError),
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error(transparent)]
+    Tag(#[from] NameError),
+    #[error(transparent)]
+    Program(#[from] ParseProgramError),
+    #[error("{text:?} is neither true nor false")]
+    NotBool { text: String },
+    #[error("{text:?} is too short. The minimum is {}", input::write_duration(*min))]
+    TooShort { text: String, min: Duration },
+    #[error("a check program can only be set in the board's config file, under [service.NAME]")]
+    UntrustedProgram,
+    #[error(
+        "{text:?} is not a valid check. Examples: http://localhost:8080/health, /health, tcp, \
+         unit:nginx.service, heartbeat or off"
+    )]
+    InvalidCheck { text: String },
+    #[error("the service has no port. Specify a port")]
+    NoPort,
+    #[error(
+        "{path:?} is an HTTP path, but the service has no port. Specify a port. To run a program, \
+         set `check-command` in the config file"
+    )]
+    PathWithoutPort { path: String },
+    #[error(
+        "{path:?} is not a valid URL path. Percent-encode spaces and special characters, as in %20"
+    )]
+    InvalidPath { path: String },
+    /// The client library has rejected the host or port of a URL.
+    #[error("{reason}")]
+    InvalidEndpoint { reason: String },
+    #[error("{text:?} is not a valid systemd unit. Example: unit:nginx.service")]
+    InvalidUnit { text: String },
+    #[error("{text:?} is not a valid IP address. Example: 192.168.1.20")]
+    InvalidAddress { text: String },
+    #[error("other machines cannot reach {address}. Omit the address to use this board's address")]
+    UnreachableAddress { address: IpAddr },
+    #[error("{text:?} is not a KEY=VALUE pair. Example: path=/shop")]
+    InvalidPair { text: String },
+    #[error("the pair {key:?} is too long. The maximum is {META_BYTES_MAX} bytes")]
+    PairTooLong { key: String },
 }
 
 impl Service {
@@ -108,37 +163,34 @@ impl Service {
         is_trusted: bool,
     ) -> Result<Service, DefinitionError> {
         if let Some(unknown) = pairs.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            let message = format!("unknown key. Valid keys are {}", KEYS.join(", "));
-            return Err(DefinitionError { key: unknown.clone(), message });
+            return Err(DefinitionError::UnknownKey { key: unknown.clone() });
         }
-        let duration = |key: &str, min: Duration| get(pairs, key, |text| parse_duration(text, min));
+
+        let duration = |key, min| get(pairs, key, |text| parse_duration(text, min));
         let interval = duration("interval", INTERVAL_MIN)?.unwrap_or(DEFAULT_INTERVAL);
         let timeout = duration("timeout", TIMEOUT_MIN)?.unwrap_or(DEFAULT_TIMEOUT);
         let udp = get(pairs, "udp", parse_bool)?.unwrap_or_default();
         let port = get(pairs, "port", port)?.unwrap_or_default();
         let program = get(pairs, "check-command", |text| {
             if is_trusted {
-                Program::parse(text, timeout)
+                Ok(Program::parse(text, timeout)?)
             } else {
-                Err("a check program can only be set in the board's config file, under [service.NAME]"
-                    .to_owned())
+                Err(ServiceValueError::UntrustedProgram)
             }
         })?;
         let check = get(pairs, "check", |text| HealthCheck::parse(text, port))?;
         // Without either key, a service with a TCP port gets a check of that port, and any other
         // service gets none.
         let check = match (check, program) {
-            (Some(_), Some(_)) => {
-                let message = "`check` and `check-command` cannot be used together".to_owned();
-                return Err(DefinitionError { key: String::new(), message });
-            }
+            (Some(_), Some(_)) => return Err(DefinitionError::TwoChecks),
             (None, Some(program)) => HealthCheck::Program(program),
             (Some(check), None) => check,
             (None, None) if udp || port == 0 => HealthCheck::Off,
             (None, None) => HealthCheck::Port,
         };
         let parse_u16 = |text: &str| Ok(input::parse_integer(text, 0..=65_535)? as u16);
-        let parse_tags = |text: &str| input::split_commas(text).map(validate_name).collect();
+        let parse_tags =
+            |text: &str| input::split_commas(text).map(|tag| Ok(validate_name(tag)?)).collect();
         let instance = Instance {
             addresses: get(pairs, "address", address)?.into_iter().collect(),
             tags: get(pairs, "tags", parse_tags)?.unwrap_or_default(),
@@ -149,7 +201,7 @@ impl Service {
             web: matches!(check, HealthCheck::Http(..)) && !udp,
             ..Instance::default()
         };
-        let failures = get(pairs, "failures", |text| input::parse_integer(text, 1..=1000))?;
+        let failures = get(pairs, "failures", |text| Ok(input::parse_integer(text, 1..=1000)?))?;
         let failures = failures.map_or(DEFAULT_FAILURES, |count| count as u32);
         let is_temporary = get(pairs, "temporary", parse_bool)?.unwrap_or_default();
         Ok(Service { instance, check, interval, timeout, failures, is_temporary, is_trusted })
@@ -159,11 +211,11 @@ impl Service {
 /// Parses the value of `key`, if the definition has one.
 fn get<T>(
     pairs: &BTreeMap<String, String>,
-    key: &str,
-    read: impl Fn(&str) -> Result<T, String>,
+    key: &'static str,
+    read: impl Fn(&str) -> Result<T, ServiceValueError>,
 ) -> Result<Option<T>, DefinitionError> {
     let value = pairs.get(key).map(|text| read(text)).transpose();
-    value.map_err(|message| DefinitionError { key: key.to_owned(), message })
+    value.map_err(|source| DefinitionError::InvalidValue { key, source })
 }
 
 impl HealthCheck {
@@ -176,24 +228,23 @@ impl HealthCheck {
     /// 3. A systemd unit: `unit:nginx` or `nginx.service`.
     /// 4. An explicit target: `tcp:HOST:PORT`, or an HTTP or HTTPS URL.
     /// 5. A target without a scheme. With a path it is an HTTP check, and without one a TCP check.
-    fn parse(text: &str, port: u16) -> Result<HealthCheck, String> {
+    fn parse(text: &str, port: u16) -> Result<HealthCheck, ServiceValueError> {
         let text = input::unquote(text);
         let lower = text.to_ascii_lowercase();
         match lower.as_str() {
             "off" | "none" | "no" | "false" => return Ok(HealthCheck::Off),
             "heartbeat" => return Ok(HealthCheck::Heartbeat),
             "tcp" | "port" if port > 0 => return Ok(HealthCheck::Port),
-            "tcp" | "port" | "http" | "https" if port == 0 => return Err(NO_PORT.to_owned()),
+            "tcp" | "port" | "http" | "https" if port == 0 => {
+                return Err(ServiceValueError::NoPort);
+            }
             "http" | "https" => {
                 return Self::parse_http(&format!("{lower}://localhost:{port}/"), port);
             }
             _ => {}
         }
         if text.starts_with('/') && port == 0 {
-            return Err(format!(
-                "{text:?} is an HTTP path, but {NO_PORT}. To run a program, set `check-command` in the \
-                 config file"
-            ));
+            return Err(ServiceValueError::PathWithoutPort { path: text.into() });
         }
         if text.starts_with('/') {
             return Self::parse_http(&format!("http://localhost:{port}{text}"), port);
@@ -202,7 +253,7 @@ impl HealthCheck {
             let unit = if lower.starts_with("unit:") { &text["unit:".len()..] } else { text };
             return unit_name(unit).map(HealthCheck::Unit);
         }
-        let invalid = || format!("{text:?} is not a valid check. {CHECK_EXAMPLES}");
+        let invalid = || ServiceValueError::InvalidCheck { text: text.into() };
         if let Some(target) = lower.strip_prefix("tcp:") {
             return parse_tcp(target.trim_start_matches('/')).ok_or_else(invalid);
         }
@@ -223,21 +274,21 @@ impl HealthCheck {
     }
 
     /// Parses the URL of an HTTP check. A URL without a port uses its scheme's default port.
-    fn parse_http(url: &str, own_port: u16) -> Result<HealthCheck, String> {
+    fn parse_http(url: &str, own_port: u16) -> Result<HealthCheck, ServiceValueError> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         if path.chars().any(|c| c.is_control() || c.is_whitespace() || !c.is_ascii()) {
-            return Err(format!(
-                "{path:?} is not a valid URL path. Percent-encode spaces and special characters, as in %20"
-            ));
+            return Err(ServiceValueError::InvalidPath { path: path.into() });
         }
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
         let default_port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
         let port = if has_port { "" } else { default_port };
-        let endpoint: Endpoint = format!("{scheme}://{authority}{port}").parse()?;
+        let endpoint: Endpoint = format!("{scheme}://{authority}{port}")
+            .parse()
+            .map_err(|reason| ServiceValueError::InvalidEndpoint { reason })?;
         if own_port == 0 && authority.ends_with(":0") {
-            return Err(NO_PORT.to_owned());
+            return Err(ServiceValueError::NoPort);
         }
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         Ok(HealthCheck::Http(endpoint, path))
@@ -245,7 +296,7 @@ impl HealthCheck {
 }
 
 /// Parses a port, written as `8080` or `:8080`.
-fn port(text: &str) -> Result<u16, String> {
+fn port(text: &str) -> Result<u16, ServiceValueError> {
     let text = input::unquote(text);
     Ok(input::parse_integer(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
 }
@@ -258,51 +309,45 @@ fn parse_tcp(target: &str) -> Option<HealthCheck> {
     self::port(port).ok().and(target.parse().ok()).map(HealthCheck::Tcp)
 }
 
-fn unit_name(text: &str) -> Result<String, String> {
+fn unit_name(text: &str) -> Result<String, ServiceValueError> {
     let text = text.trim();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     match text.is_empty() || !text.chars().all(is_plain) {
-        true => Err(format!("{text:?} is not a valid systemd unit. Example: unit:nginx.service")),
+        true => Err(ServiceValueError::InvalidUnit { text: text.into() }),
         false if text.contains('.') => Ok(text.to_owned()),
         false => Ok(format!("{text}.service")),
     }
 }
 
-fn parse_bool(text: &str) -> Result<bool, String> {
-    input::parse_bool(text).ok_or_else(|| format!("{text:?} is neither true nor false"))
+fn parse_bool(text: &str) -> Result<bool, ServiceValueError> {
+    input::parse_bool(text).ok_or_else(|| ServiceValueError::NotBool { text: text.into() })
 }
 
-fn parse_duration(text: &str, min: Duration) -> Result<Duration, String> {
+fn parse_duration(text: &str, min: Duration) -> Result<Duration, ServiceValueError> {
     let duration = input::parse_duration(text, input::SECOND)?;
     if duration < min {
-        return Err(format!(
-            "{text:?} is too short. The minimum is {}",
-            input::write_duration(min)
-        ));
+        return Err(ServiceValueError::TooShort { text: text.into(), min });
     }
     Ok(duration)
 }
 
-fn address(text: &str) -> Result<IpAddr, String> {
+fn address(text: &str) -> Result<IpAddr, ServiceValueError> {
     let text = input::unquote(text);
-    let address: IpAddr = text
-        .parse()
-        .map_err(|_| format!("{text:?} is not a valid IP address. Example: 192.168.1.20"))?;
+    let address: IpAddr =
+        text.parse().map_err(|_| ServiceValueError::InvalidAddress { text: text.into() })?;
     if address.is_loopback() || address.is_unspecified() {
-        Err(format!(
-            "other machines cannot reach {address}. Omit the address to use this board's address"
-        ))
+        Err(ServiceValueError::UnreachableAddress { address })
     } else {
         Ok(address)
     }
 }
 
 /// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
-fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
+fn meta(text: &str) -> Result<BTreeMap<String, String>, ServiceValueError> {
     let pair = |pair: &str| match pair.split_once('=') {
-        None => Err(format!("{pair:?} is not a KEY=VALUE pair. Example: path=/shop")),
+        None => Err(ServiceValueError::InvalidPair { text: pair.into() }),
         Some((key, _)) if pair.len() > META_BYTES_MAX => {
-            Err(format!("the pair {key:?} is too long. The maximum is {META_BYTES_MAX} bytes"))
+            Err(ServiceValueError::PairTooLong { key: key.into() })
         }
         Some((key, value)) => {
             Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned()))
@@ -337,9 +382,8 @@ mod tests {
             .collect()
     }
 
-    fn read(text: &str) -> Result<Service, String> {
+    fn read(text: &str) -> Result<Service, DefinitionError> {
         Service::parse(&pairs(text), true)
-            .map_err(|invalid| format!("{}: {}", invalid.key, invalid.message))
     }
 
     #[test]
@@ -414,9 +458,10 @@ mod tests {
             "99999",
             "localhost:99/a b",
         ] {
-            assert!(check(text).starts_with("Err(\"check: "), "{text}: {}", check(text));
+            let error = read(&format!("port=8080;check={text}")).expect_err(text);
+            assert_eq!(error.key(), Some("check"), "{text}: {error}");
         }
-        assert!(read("check=/health").is_err_and(|error| error.contains("no port")));
+        assert!(read("check=/health").is_err_and(|error| error.to_string().contains("no port")));
     }
 
     #[test]
@@ -428,19 +473,19 @@ mod tests {
             ("tags=a b", "tags: \"a b\" is not a valid name"),
             ("meta=x", "meta: \"x\" is not a KEY=VALUE pair"),
             ("check-command=x", "check-command: \"x\" has no directory"),
-            ("check-command=/bin/x;check=off", ": `check` and `check-command` cannot"),
+            ("check-command=/bin/x;check=off", "`check` and `check-command` cannot"),
             ("interval=0", "interval: \"0\" is too short. The minimum is 1s"),
             ("interval=1ms", "interval: \"1ms\" is too short. The minimum is 1s"),
             ("timeout=0", "timeout: \"0\" is too short"),
             ("check=/usr/local/bin/check", "check: \"/usr/local/bin/check\" is an HTTP path, but"),
         ] {
-            let error = read(text).expect_err(text);
+            let error = read(text).expect_err(text).to_string();
             assert!(error.starts_with(expected), "{error}");
         }
         let by_request = Service::parse(&pairs("check-command=/bin/x"), false)
             .expect_err("no program by request");
         assert!(
-            by_request.message.contains("only be set in the board's config file"),
+            by_request.to_string().contains("only be set in the board's config file"),
             "{by_request:?}"
         );
     }
