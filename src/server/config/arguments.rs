@@ -5,9 +5,9 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use solder_base::input;
-use solder_node::member::join::JoinUrl;
+use solder_node::join::JoinUrl;
 
-use super::keys::{Handling, KEYS, Key};
+use super::{Handling, KEYS, Key};
 
 /// The flags that were given, as written. Flatten it into a command that takes settings.
 #[derive(Clone, Debug, Default)]

@@ -5,14 +5,17 @@
 //!   --auth-token jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m
 //! ```
 
+use std::path::PathBuf;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustls::pki_types::pem::SectionKind;
-use solder_base::input;
-use solder_base::tls::{public_key, read_signing_key};
-use solder_node::auth::{self, Jwt, JwtKeys, password};
+use solder_base::input::{self, DurationError, PathError};
+use solder_base::tls::{TlsFileError, public_key, read_signing_key};
+use solder_node::auth::{self, Jwt, JwtError, JwtKeys, password};
 
 use super::HostInfo;
+use super::error::ConfigError;
 use super::reader::SettingsReader;
 
 /// The longest token lifetime. A longer one would give no protection against a leaked token.
@@ -23,7 +26,34 @@ const JWT_TTL: Duration = Duration::from_secs(300);
 
 const TOKEN_KEY: &str = "auth-token";
 
-pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options, String> {
+/// What is wrong with `--auth-token`, or with the key files that it names.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenOptionError {
+    #[error("{text:?} is neither 'simple' nor 'jwt,...'")]
+    UnknownType { text: String },
+    #[error("{option:?} has no value")]
+    NoValue { option: String },
+    #[error("unknown option {option:?}. Valid options are pub-key, priv-key, sign-method and ttl")]
+    UnknownOption { option: String },
+    #[error(transparent)]
+    Path(#[from] PathError),
+    #[error(transparent)]
+    Ttl(#[from] DurationError),
+    #[error("priv-key is missing. Set it to the file that contains the secret")]
+    NoSecret,
+    #[error("cannot read {}: {source}", path.display())]
+    ReadSecret { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    ReadKey(#[from] TlsFileError),
+    #[error("pub-key is not a public key")]
+    InvalidPublicKey,
+    #[error("pub-key is a private key, not a public key")]
+    PublicKeyIsPrivate,
+    #[error(transparent)]
+    Jwt(#[from] JwtError),
+}
+
+pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options, ConfigError> {
     let cost =
         reader.number("bcrypt-cost", password::COST_MIN.into()..=password::COST_MAX.into())?;
     let ttl = reader.number("auth-token-ttl", 1..=TTL_S_MAX)?;
@@ -34,49 +64,48 @@ pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options,
 
 /// Parses `--auth-token`, reads the key files, and checks that they are usable. Returns `None` for
 /// simple tokens.
-fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, String> {
+fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, TokenOptionError> {
     let mut options = text.split(',').map(str::trim);
     match options.next().map(str::to_ascii_lowercase).as_deref() {
         Some("" | "simple") => return Ok(None),
         Some("jwt") => {}
-        _ => return Err(format!("{text:?} is neither 'simple' nor 'jwt,...'")),
+        _ => return Err(TokenOptionError::UnknownType { text: text.into() }),
     }
     let mut keys = JwtKeys { method: String::new(), private: None, public: None, ttl: JWT_TTL };
     let (mut private, mut public) = (None, None);
     for option in options {
-        let (name, value) =
-            option.split_once('=').ok_or_else(|| format!("{option:?} has no value"))?;
+        let (name, value) = option
+            .split_once('=')
+            .ok_or_else(|| TokenOptionError::NoValue { option: option.into() })?;
         match name {
             "sign-method" => keys.method = value.to_ascii_uppercase(),
             "priv-key" => private = Some(host.resolve_path(value)?),
             "pub-key" => public = Some(host.resolve_path(value)?),
             "ttl" => keys.ttl = input::parse_duration(value, input::SECOND)?,
-            _ => {
-                let known = "pub-key, priv-key, sign-method and ttl";
-                return Err(format!("unknown option {name:?}. Valid options are {known}"));
-            }
+            _ => return Err(TokenOptionError::UnknownOption { option: name.into() }),
         }
     }
     if keys.method.starts_with("HS") {
         // The whole file is the secret, as in etcd.
-        let path =
-            private.ok_or("priv-key is missing. Set it to the file that contains the secret")?;
-        let secret = std::fs::read(&path);
-        keys.private =
-            Some(secret.map_err(|error| format!("cannot read {}: {error}", path.display()))?);
+        let path = private.ok_or(TokenOptionError::NoSecret)?;
+        let secret =
+            fs::read(&path).map_err(|source| TokenOptionError::ReadSecret { path, source })?;
+        keys.private = Some(secret);
     } else {
         keys.private = private.map(|path| read_signing_key(&path)).transpose()?.map(|(_, der)| der);
         keys.public = match public.map(|path| read_signing_key(&path)).transpose()? {
             Some((SectionKind::PublicKey, der)) => {
-                Some(public_key(&der).ok_or("pub-key is not a public key")?.to_vec())
+                Some(public_key(&der).ok_or(TokenOptionError::InvalidPublicKey)?.to_vec())
             }
             // A `pub-key` file that holds a private key is ignored if `priv-key` is set, and an
             // error otherwise.
             Some(_) if keys.private.is_none() => {
-                return Err("pub-key is a private key, not a public key".into());
+                return Err(TokenOptionError::PublicKeyIsPrivate);
             }
             _ => None,
         };
     }
-    Jwt::new(&keys).map(|_| Some(keys))
+
+    Jwt::new(&keys)?;
+    Ok(Some(keys))
 }

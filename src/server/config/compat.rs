@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 
 use super::HostInfo;
+use super::member::DEFAULT_NAME;
 use super::reader::SettingsReader;
-use super::resolve::DEFAULT_NAME;
 
 /// Finds an existing store to use instead of an empty `data_dir`: a path with a literal `~` or
 /// quotation marks, or a container's `NAME.solder` outside `STATE_DIRECTORY`. If there is one, adds

@@ -3,12 +3,12 @@
 
 use solder_base::input;
 
-use super::file::{self, FileEntry};
+use super::file::{self, FileEntry, FileError, LineError};
 
 /// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If
 /// there is none, the setting goes below a commented-out example of the key, or else at the end of
-/// the top-level settings. An error names the line number.
-pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, String> {
+/// the top-level settings.
+pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, FileError> {
     let is_key = |entry: &&FileEntry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
     let entries = file::parse_entries(file)?;
     let text = input::decode_text(file)?;
@@ -42,9 +42,7 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
         return Ok(changed);
     }
     let line = index.map_or(lines.len(), |index| index + 1);
-    Err(format!(
-        "line {line}: cannot change `{key}` without changing other settings. Write it on a single line"
-    ))
+    Err(LineError::NotEditable { key: key.into() }.at(line))
 }
 
 /// Returns true if `line` is a commented-out example of `key`, such as `#discovery = ..`.
@@ -80,8 +78,8 @@ mod tests {
             ("#discovery-public = true\n", "#discovery-public = true\ndiscovery = \"u\"\n"),
         ] {
             assert_eq!(
-                with_setting(file.as_bytes(), "discovery", "u").as_deref(),
-                Ok(expected),
+                with_setting(file.as_bytes(), "discovery", "u").unwrap(),
+                expected,
                 "{file:?}"
             );
         }
@@ -91,10 +89,9 @@ mod tests {
     fn a_file_that_would_mean_something_else_is_refused() {
         let error = with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u")
             .expect_err("two lines");
-        assert!(error.starts_with("line 2: cannot change `discovery`"), "{error}");
-        assert!(
-            with_setting(b"a = 1\na = 2", "discovery", "u")
-                .is_err_and(|error| error.starts_with("line 2: "))
-        );
+        assert!(error.to_string().starts_with("line 2: cannot change `discovery`"), "{error}");
+
+        let error = with_setting(b"a = 1\na = 2", "discovery", "u").unwrap_err();
+        assert_eq!(error.line(), Some(2));
     }
 }

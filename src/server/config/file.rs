@@ -18,27 +18,97 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 
-use solder_base::input;
+use solder_base::input::{self, TextError};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::keys::Key;
-use super::suggest::suggestion;
+use super::error::{ConfigError, TableError};
+use super::suggest::Hint;
 use super::yaml;
 
+/// What is wrong with the content of a config file or board profile.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error(transparent)]
+    Encoding(#[from] TextError),
+    #[error("line {line}: {source}")]
+    Line { line: usize, source: LineError },
+}
+
+impl FileError {
+    /// Returns the number of the invalid line, counted from 1.
+    pub fn line(&self) -> Option<usize> {
+        match self {
+            FileError::Line { line, .. }
+            | FileError::Encoding(
+                TextError::Truncated { line }
+                | TextError::InvalidUtf8 { line, .. }
+                | TextError::InvalidUtf16 { line },
+            ) => Some(*line),
+            FileError::Encoding(TextError::Io(_)) => None,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LineError {
+    /// `message` comes from the TOML parser.
+    #[error("{message}. Example: {example}")]
+    Syntax { message: String, example: &'static str },
+    #[error("this key is already set above")]
+    DuplicateKey,
+    #[error("`{key}` is already set on line {first_line}")]
+    DuplicateKeyInOtherCase { key: String, first_line: usize },
+    #[error("{name} must be a table. Write [{}.{name}], with its settings below", kind.prefix())]
+    NotATable { kind: TableKind, name: String },
+    #[error("{key}: {source}")]
+    Value { key: String, source: TomlValueError },
+    #[error("unknown key `{key}`{hint}")]
+    UnknownKey { key: String, hint: Hint },
+    #[error("`config-file` cannot be set in a config file")]
+    NestedConfigFile,
+    #[error("a profile cannot define devices or services")]
+    TableInProfile,
+    #[error("`{key}` is not allowed in a board profile")]
+    NotAllowedInProfile { key: String },
+    #[error("cannot change `{key}` without changing other settings. Write it on a single line")]
+    NotEditable { key: String },
+}
+
+impl LineError {
+    pub(super) fn at(self, line: usize) -> FileError {
+        FileError::Line { line, source: self }
+    }
+}
+
+/// A valid TOML value that no flag could express.
+#[derive(Debug, thiserror::Error)]
+pub enum TomlValueError {
+    #[error("{number} is too large")]
+    TooLarge { number: String },
+    #[error("settings cannot be inside a table. Remove the table header or the braces")]
+    Table,
+    #[error("a {type_name} is not allowed here")]
+    UnsupportedType { type_name: &'static str },
+    #[error("{key} has a comma in its value")]
+    CommaInPair { key: String },
+    #[error("a list can only contain strings without commas")]
+    InvalidListItem,
+}
+
 /// A table with a name: `[devices.lamp]`, `[service.web]`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct TableName {
-    pub(super) kind: TableKind,
-    pub(super) name: String,
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{kind} {name}")]
+pub struct TableName {
+    pub kind: TableKind,
+    pub name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display(rename_all = "lowercase")]
-pub(super) enum TableKind {
+pub enum TableKind {
     Device,
     Service,
 }
@@ -85,33 +155,29 @@ impl Section<'_> {
         self.entries.iter().copied().find(|entry| entry.key.eq_ignore_ascii_case(key))
     }
 
-    /// Formats an error about the table as a whole.
-    pub(super) fn error(&self, problem: impl fmt::Display) -> String {
-        self.error_at(None, problem)
+    /// Returns an error about the table as a whole.
+    pub(super) fn error(&self, error: impl Into<TableError>) -> ConfigError {
+        self.error_at(None, error)
     }
 
-    /// Formats an error with the line number of `entry`, or of the table's first entry if it is
-    /// `None`.
-    pub(super) fn error_at(&self, entry: Option<&FileEntry>, problem: impl fmt::Display) -> String {
-        let line = entry.or(self.entries.first().copied()).map_or(0, |entry| entry.line);
-        format!("{}: line {line}: {} {}: {problem}", self.path.display(), self.kind, self.name)
-    }
-}
-
-/// Returns the hint to append to an "unknown key" error: a similar key, or advice to move a
-/// top-level setting out of the table. Empty if neither applies.
-pub(super) fn unknown_key_hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
-    match (suggestion(key, known), Key::find(key)) {
-        (similar, Some(key)) if similar.is_empty() => format!(
-            ". `{}` is a board setting and cannot be inside a table. Move the line above the first [table]",
-            key.name
-        ),
-        (similar, _) => similar,
+    /// Returns an error at the line of `entry`, or else of the table's first entry.
+    pub(super) fn error_at(
+        &self,
+        entry: Option<&FileEntry>,
+        error: impl Into<TableError>,
+    ) -> ConfigError {
+        let entry = entry.or(self.entries.first().copied());
+        ConfigError::Table {
+            path: self.path.to_owned(),
+            line: entry.map_or(0, |entry| entry.line),
+            table: TableName { kind: self.kind, name: self.name.to_owned() },
+            source: Box::new(error.into()),
+        }
     }
 }
 
-/// Parses a file into entries, in file order. An error starts with the line number.
-pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
+/// Parses a file into entries, in file order.
+pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, FileError> {
     let file = input::decode_text(file)?;
     let entries = parse_toml(&file).or_else(|_| {
         let lines = yaml::flatten(&file);
@@ -120,8 +186,10 @@ pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
     // TOML refuses a key that is given twice, but not in different letter cases.
     let mut lines = BTreeMap::new();
     for FileEntry { table, key, line, .. } in &entries {
-        if let Some(first) = lines.insert((table, key.to_ascii_lowercase()), line) {
-            return Err(format!("line {line}: `{key}` is already set on line {first}"));
+        if let Some(first_line) = lines.insert((table, key.to_ascii_lowercase()), *line) {
+            return Err(
+                LineError::DuplicateKeyInOtherCase { key: key.clone(), first_line }.at(*line)
+            );
         }
     }
     Ok(entries)
@@ -178,22 +246,22 @@ fn without_comment(value: &str) -> &str {
 }
 
 /// Parses strict TOML into entries.
-fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
+fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
     let line = |offset: usize| 1 + file.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let table = DeTable::parse(file).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         let problem = match error.message() {
-            "duplicate key" => "this key is already set above".to_owned(),
+            "duplicate key" => LineError::DuplicateKey,
             message => {
                 let is_table = file
                     .lines()
                     .nth(line(offset) - 1)
                     .is_some_and(|line| line.trim().starts_with('['));
                 let example = if is_table { "[service.web]" } else { "name = \"kitchen\"" };
-                format!("{}. Example: {example}", message.replace('\n', ", "))
+                LineError::Syntax { message: message.replace('\n', ", "), example }
             }
         };
-        format!("line {}: {problem}", line(offset))
+        problem.at(line(offset))
     })?;
     let mut entries = Vec::new();
     for (key, value) in table.get_ref() {
@@ -201,12 +269,8 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
             (DeValue::Table(tables), Some(kind)) => {
                 for (name, value) in tables {
                     let DeValue::Table(table) = value.get_ref() else {
-                        let (line, name, word) =
-                            (line(name.span().start), name.get_ref(), kind.prefix());
-                        return Err(format!(
-                            "line {line}: {name} must be a table. Write [{word}.{name}], with its settings \
-                             below"
-                        ));
+                        let error = LineError::NotATable { kind, name: name.get_ref().to_string() };
+                        return Err(error.at(line(name.span().start)));
                     };
                     let table_name = || Some(TableName { kind, name: name.get_ref().to_string() });
                     if table.is_empty() {
@@ -234,7 +298,7 @@ fn parse_entry(
     table: Option<TableName>,
     (key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>),
     line: &impl Fn(usize) -> usize,
-) -> Result<FileEntry, String> {
+) -> Result<FileEntry, FileError> {
     let line = line(key.span().start);
     let text = match (value.get_ref(), &table) {
         (DeValue::Table(pairs), Some(TableName { kind: TableKind::Service, .. })) => {
@@ -242,47 +306,49 @@ fn parse_entry(
         }
         (value, _) => text(value),
     };
-    let text = text.map_err(|error| format!("line {line}: {}: {error}", key.get_ref()))?;
-    Ok(FileEntry { table, key: key.get_ref().to_string(), text, line })
+
+    let key = key.get_ref().to_string();
+    match text {
+        Ok(text) => Ok(FileEntry { table, key, text, line }),
+        Err(source) => Err(LineError::Value { key, source }.at(line)),
+    }
 }
 
 /// Converts a TOML value to the text that the equivalent flag would take.
-fn text(value: &DeValue<'_>) -> Result<String, String> {
+fn text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Boolean(on) => Ok(on.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
             .map(|number| number.to_string())
-            .map_err(|_| format!("{number} is too large")),
+            .map_err(|_| TomlValueError::TooLarge { number: number.to_string() }),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Array(items) => Ok(items
             .iter()
             .map(|item| item_text(item.get_ref()))
             .collect::<Result<Vec<_>, _>>()?
             .join(",")),
-        DeValue::Table(_) => {
-            Err("settings cannot be inside a table. Remove the table header or the braces".into())
-        }
-        other => Err(format!("a {} is not allowed here", other.type_str())),
+        DeValue::Table(_) => Err(TomlValueError::Table),
+        other => Err(TomlValueError::UnsupportedType { type_name: other.type_str() }),
     }
 }
 
 /// Converts `{path = "/shop", version = 2}` to `path=/shop,version=2`.
-fn pairs_text(pairs: &DeTable<'_>) -> Result<String, String> {
+fn pairs_text(pairs: &DeTable<'_>) -> Result<String, TomlValueError> {
     let pair = |(key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>)| {
         let text = text(value.get_ref())?;
         if text.contains(',') {
-            return Err(format!("{} has a comma in its value", key.get_ref()));
+            return Err(TomlValueError::CommaInPair { key: key.get_ref().to_string() });
         }
         Ok(format!("{}={text}", key.get_ref()))
     };
     Ok(pairs.iter().map(pair).collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-fn item_text(value: &DeValue<'_>) -> Result<String, String> {
+fn item_text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
     match value {
         DeValue::String(text) if !text.contains(',') => Ok(text.to_string()),
-        _ => Err("a list can only contain strings without commas".into()),
+        _ => Err(TomlValueError::InvalidListItem),
     }
 }
 
@@ -303,7 +369,7 @@ mod tests {
                 });
                 lines.collect::<Vec<_>>().join(" ")
             }
-            Err(error) => error,
+            Err(error) => error.to_string(),
         }
     }
 

@@ -8,8 +8,9 @@ use std::{env, fs};
 
 use rustix::fs::statvfs;
 use rustix::system::uname;
-use solder_base::input;
+use solder_base::input::{self, PathError};
 
+use super::error::ConfigError;
 use super::quota::DiskSpace;
 
 #[derive(Clone, Debug)]
@@ -28,9 +29,8 @@ pub struct HostInfo {
 }
 
 impl HostInfo {
-    pub fn detect() -> Result<HostInfo, String> {
-        let current_dir = env::current_dir()
-            .map_err(|error| format!("cannot determine the current directory: {error}"))?;
+    pub fn detect() -> Result<HostInfo, ConfigError> {
+        let current_dir = env::current_dir().map_err(ConfigError::CurrentDir)?;
         Ok(HostInfo {
             environment: environment()?,
             current_dir,
@@ -45,13 +45,13 @@ impl HostInfo {
 
     /// Resolves a path from a setting. `~/` is the home directory, and relative paths start at the
     /// current directory.
-    pub(super) fn resolve_path(&self, text: &str) -> Result<PathBuf, String> {
+    pub(super) fn resolve_path(&self, text: &str) -> Result<PathBuf, PathError> {
         let home = self.environment.get("HOME").map(Path::new);
         Ok(self.current_dir.join(input::expand_home(text, home)?))
     }
 }
 
-fn environment() -> Result<BTreeMap<String, String>, String> {
+fn environment() -> Result<BTreeMap<String, String>, ConfigError> {
     let mut found = BTreeMap::new();
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
@@ -62,7 +62,9 @@ fn environment() -> Result<BTreeMap<String, String>, String> {
             || name == "STATE_DIRECTORY"
             || name == "CONFIGURATION_DIRECTORY"
         {
-            let value = value.into_string().map_err(|_| format!("{name}: not UTF-8"))?;
+            let Ok(value) = value.into_string() else {
+                return Err(ConfigError::VariableNotUtf8 { name });
+            };
             found.insert(name, value);
         }
     }

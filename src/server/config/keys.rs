@@ -3,43 +3,7 @@
 //! A key is a flag (`--data-dir`), an environment variable (`SOLDER_DATA_DIR`) and a key of the
 //! configuration file (`data-dir`). Defaults are etcd's unless a comment says why not.
 
-use Handling::Ignored;
-
-/// One setting.
-#[derive(Debug)]
-pub struct Key {
-    pub name: &'static str,
-    /// Its name in other versions of etcd.
-    pub alias: Option<&'static str>,
-    /// `--key` alone means `--key=true`.
-    pub switch: bool,
-    pub handling: Handling,
-}
-
-/// How Solder handles a key.
-#[derive(Debug)]
-pub enum Handling {
-    /// Solder uses it.
-    Supported(KeySpec),
-    /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this
-    /// reason.
-    Ignored(&'static str),
-    /// Rejected with the reason `because`, unless the value is one of the harmless values in
-    /// `unless`.
-    Rejected { unless: &'static [&'static str], because: &'static str },
-}
-
-/// The default value and help text of a key that Solder uses.
-#[derive(Debug)]
-pub struct KeySpec {
-    pub default: &'static str,
-    pub group: &'static str,
-    /// The placeholder for the value in `--help`.
-    pub value_name: &'static str,
-    pub help: &'static str,
-    /// May a board profile set it?
-    pub in_profiles: bool,
-}
+use super::Key;
 
 const NO_TLS: &str =
     "Solder does not support this TLS setting. Remove it only if you do not rely on it";
@@ -48,268 +12,432 @@ const NO_GRPC: &str = "Solder's gRPC server has no such setting";
 const NO_V2: &str = "Solder has no v2 store";
 const NO_PROXY: &str = "Solder has no v2 proxy";
 const NOT_FILES: &str = "Solder logs to standard error, one line per event";
-
-const fn key(name: &'static str, handling: Handling) -> Key {
-    Key { name, alias: None, switch: false, handling }
-}
-
-const fn rejected(unless: &'static [&'static str], because: &'static str) -> Handling {
-    Handling::Rejected { unless, because }
-}
-
-impl Key {
-    const fn switch(mut self) -> Key {
-        self.switch = true;
-        self
-    }
-
-    const fn alias(mut self, alias: &'static str) -> Key {
-        self.alias = Some(alias);
-        self
-    }
-
-    const fn in_profiles(mut self) -> Key {
-        if let Handling::Supported(spec) = &mut self.handling {
-            spec.in_profiles = true;
-        }
-        self
-    }
-
-    /// The environment variable of a name.
-    pub fn env_name(name: &str) -> String {
-        format!("SOLDER_{}", name.to_ascii_uppercase().replace('-', "_"))
-    }
-
-    pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
-        [Some(self.name), self.alias].into_iter().flatten()
-    }
-
-    pub(super) fn spec(&self) -> Option<&KeySpec> {
-        match &self.handling {
-            Handling::Supported(spec) => Some(spec),
-            _ => None,
-        }
-    }
-
-    pub fn find(name: &str) -> Option<&'static Key> {
-        KEYS.iter().find(|key| key.names().any(|known| known.eq_ignore_ascii_case(name)))
-    }
-}
-
-/// Builds the table of settings.
-///
-/// The settings that Solder uses come first, in blocks that each have a `cfg` attribute. A row has
-/// the group, name, value placeholder, default, optional modifiers and help text.
-///
-/// The last block has the ignored and rejected settings. A row has a `Handling` and the names that
-/// it applies to. The word `switch` marks a boolean flag.
-macro_rules! table {
-    (
-        $(#[$when:meta] { $($group:ident $name:literal $value:literal = $default:literal $(, $($also:ident($($of:literal)?))+)?: $help:literal;)* })*
-        { $($handling:expr => $($($switch:ident)? $other:literal)+;)* }
-    ) => {
-        &[
-            $($(
-                #[$when]
-                key($name, Handling::Supported(KeySpec { default: $default, group: stringify!($group), value_name: $value, help: $help, in_profiles: false }))
-                    $($(.$also($($of)?))+)?,
-            )*)*
-            $($(key($other, $handling)$(.$switch())?,)+)*
-        ]
-    };
-}
+const NO_OTHER_DISCOVERY: &str =
+    "Solder finds members with --discovery or --initial-cluster. Remove this setting";
+const NO_MLOCK: &str = "Solder lets the kernel manage the page cache. Remove this setting";
+const NO_DISCOVERY_TUNING: &str = "--discovery needs no other settings";
+const NO_TRACING: &str = "Solder does not support tracing";
+const ALWAYS_HASHED: &str = "Solder compares hashes at every compaction";
 
 /// All settings, in display order. `docs/reference/settings.md` is generated from this table.
-pub const KEYS: &[Key] = table! {
-    #[cfg(true)] {
-        Member "config-file" "FILE" = "": "TOML config file whose keys are the flag names. Flags and environment variables override it";
-        Member "name" "NAME" = "": "Name of this member; default: the host name";
-        Member "data-dir" "DIR" = "":
-            "Data directory; default: $STATE_DIRECTORY (set by systemd and the container image), else NAME.solder or default.solder";
-        Member "listen-client-urls" "URLS" = "http://127.0.0.1:2379": "URLs to listen on for clients";
-        Member "advertise-client-urls" "URLS" = "": "Client URLs to publish to the cluster; default: the URLs in --listen-client-urls";
-        Clients "cert-file" "FILE" = "":
-            "Certificate for HTTPS client URLs, followed by its CA certificate; default: boards that joined by URL generate one";
-        Clients "key-file" "FILE" = "": "Private key for --cert-file";
-        Clients "trusted-ca-file" "FILE" = "": "CA certificate. Clients with a certificate signed by this CA need no access token";
-        Clients "client-cert-auth" "BOOL" = "false", switch():
-            "Require every HTTPS client to have a certificate signed by --trusted-ca-file";
-        Clients "tls-min-version" "VERSION" = "TLS1.2": "Minimum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3";
-        Member "listen-metrics-urls" "URLS" = "": "Additional URLs that serve only /metrics and /health";
-        Cluster "listen-peer-urls" "URLS" = "http://127.0.0.1:2380": "URLs to listen on for peers";
-        Cluster "initial-advertise-peer-urls" "URLS" = "http://localhost:2380": "Peer URLs to publish to the other members";
-        Cluster "initial-cluster" "NAME=URL,..." = "": "Members of the cluster to create or join";
-        Cluster "initial-cluster-state" "STATE" = "new": "'new', or 'existing' to join a cluster to which this member was added";
-        Cluster "initial-cluster-token" "TOKEN" = "etcd-cluster":
-            "Token that distinguishes this cluster from other clusters with the same initial members";
-        Cluster "discovery" "URL" = "":
-            "URL from 'solder invite' or 'solder discovery new'. A board without data uses it to join a cluster. A board with data uses \
-             it only to find the other members";
-        Cluster "replace" "NAME" = "":
-            "Name of a lost member to replace when joining with --discovery. This board inherits its name, and its devices' commands and \
-             wires. Ignored if this board has data";
-        Cluster "force-new-cluster" "BOOL" = "false", switch():
-            "Create a one-member cluster from this member's data. Use this only if the quorum is permanently lost";
-        Cluster "peer-cert-file" "FILE" = "": "Certificate for HTTPS peer URLs";
-        Cluster "peer-key-file" "FILE" = "": "Private key for --peer-cert-file";
-        Cluster "peer-trusted-ca-file" "FILE" = "": "Certificate of the CA that signed the members' certificates";
-        Cluster "peer-client-cert-auth" "BOOL" = "false", switch():
-            "Require certificates from peers. This is always on with HTTPS peer URLs";
-        Cluster "heartbeat-interval" "MS" = "100", in_profiles(): "Milliseconds between heartbeats";
-        Cluster "election-timeout" "MS" = "1000", in_profiles(): "Milliseconds without a heartbeat before an election starts";
-        Cluster "strict-reconfig-check" "BOOL" = "true", switch(): "Reject membership changes that would lose the quorum";
-        Cluster "max-learners" "N" = "1", alias("experimental-max-learners"):
-            "Maximum number of learners (members that hold the data but do not vote). If boards join by URL, \
-             the default is 100";
-        Cluster "voters" "N" = "0":
-            "Maximum number of voters in a new cluster. Solder selects an odd number of voters \
-             automatically. With 0, you select the voters yourself, unless boards join by URL: Solder then \
-             selects up to 5";
-        Cluster "replace-after" "DURATION" = "10m":
-            "Time after which a learner replaces an unreachable voter, if voters are selected automatically";
-        Store "quota-backend-bytes" "BYTES" = "0", in_profiles():
-            "Database size above which writes are rejected. 0 means 2 GiB or half of --db-map-bytes, \
-             whichever is smaller. A negative value disables the quota";
-        Store "auto-compaction-mode" "MODE" = "periodic", in_profiles():
-            "'periodic' keeps history for a period of time, and 'revision' keeps a number of revisions";
-        Store "auto-compaction-retention" "N" = "0", in_profiles():
-            "History to keep: a duration such as '1h', a number of hours, or a number of revisions. 0 keeps everything";
-        Clients "auth-token" "TOKEN" = "simple":
-            "Type of login token: 'simple', or 'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'";
-        Clients "auth-token-ttl" "SECONDS" = "300": "Time after which an unused simple token expires";
-        Clients "bcrypt-cost" "COST" = "10", in_profiles(): "Cost of hashing a password. Each step doubles the time";
-        Clients "max-request-bytes" "BYTES" = "1572864", in_profiles(): "Maximum size of a request";
-        Clients "max-txn-ops" "N" = "128", in_profiles(): "Maximum number of operations in a transaction";
-        // etcd defaults to '*', which would let any web page write to a board on its visitor's
-        // network.
-        Clients "cors" "ORIGINS" = "": "Other web origins that may send requests to this member. '*' allows all";
-        // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests
-        // from 127.0.0.1.
-        Clients "host-whitelist" "HOSTS" = "":
-            "Host names that clients may use in addition to this board's own. '*' allows all. If this is \
-             set, Solder checks the Host header of all clients, not only of browsers and loopback clients";
-        Clients "watch-progress-notify-interval" "DURATION" = "10m", alias("experimental-watch-progress-notify-interval") in_profiles():
-            "Interval of progress notifications for idle watches that request them";
-        Clients "warning-unary-request-duration" "DURATION" = "300ms", alias("experimental-warning-unary-request-duration") in_profiles():
-            "Log a warning for requests that take longer than this";
-        Clients "discovery-public" "BOOL" = "false", switch(): "Allow clients on other machines to create discovery URLs (/new)";
-        Log "log-level" "LEVEL" = "info", in_profiles(): "debug, info, warn, error, panic or fatal";
-        // etcd defaults to json. Solder's log is meant for people to read.
-        Log "log-format" "FORMAT" = "console", in_profiles(): "'console' for readable lines, or 'json' for one JSON object per line";
-        Board "board" "BOARD" = "none": "Board profile that provides defaults: a profile name, 'auto', 'none', or the path of a file";
-        Board "pending-bytes-max" "BYTES" = "8388608", in_profiles():
-            "Memory for changes that are not yet flushed to the database. Writes are throttled above three quarters of this limit";
-        Board "flush-interval" "DURATION" = "5m", in_profiles():
-            "Maximum time before a change is flushed to the database. The change is already durable in the WAL";
-        Board "flush-pages-max" "PAGES" = "192", in_profiles():
-            "Maximum number of database pages that a flush writes at a time. On a slow SD card, a put waits for these pages";
-        Board "wal-segment-bytes" "BYTES" = "4194304", in_profiles(): "Size of each WAL file";
-        Board "db-map-bytes" "BYTES" = "17179869184", in_profiles():
-            "Maximum address space for the database. 32-bit systems allow at most 1 GiB";
-        Board "max-connections" "N" = "16384", in_profiles(): "Maximum number of client connections";
-        Board "card-endurance" "BYTES" = "0":
-            "Total writes that the SD card is rated for, such as 30TB. 'solder endpoint status' then estimates its lifetime. 0 means \
-             unknown";
-        Services "dns" "ADDRESSES" = "":
-            "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: 127.0.0.1:8600 on boards that joined by \
-             URL, have a profile, or have services in the config file";
-        Services "no-mdns" "BOOL" = "false", switch(): "Do not publish healthy services as names like web.local, or this board while an invitation is open";
-        Services "on-alert" "PROGRAM" = "":
-            "Run this program when a problem from `solder status` has lasted a minute, and again when it is resolved";
-    }
-    #[cfg(feature = "gpio")] {
-        Devices "gpio" "CHIPS" = "":
-            "'auto' publishes this board's GPIO lines and serves the devices in the config file. 'simulated' \
-             uses lines in memory, and simulated:GPIO22=GPIO27 also connects those two lines like a cable. \
-             'off' disables devices; default: auto if devices are configured";
-        Devices "gpio-all" "BOOL" = "false", switch():
-            "Allow any board to drive this board's unconfigured lines by name, such as kitchen/GPIO17";
-        Devices "location" "DEGREES" = "": "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset in schedules";
-        Devices "trust-clock" "BOOL" = "false", switch(): "Run schedules even if neither NTP nor a real-time clock confirms the time";
-        Devices "device-report-bytes" "BYTES" = "20971520":
-            "Daily budget for the WAL writes of this board's devices. Above it, changes are published less often";
-        Devices "command-socket" "PATH" = "":
-            "Socket of the systemd unit that runs device programs. The package sets this; default: the server runs them itself";
-        Devices "pigpio" "ADDRESSES" = "":
-            "Addresses that serve the pigpiod protocol to programs such as gpiozero, for example \
-             127.0.0.1:8888. To serve another board's lines, append its name, as in 127.0.0.1:8889=kitchen";
-        Devices "pigpio-allow" "ADDRESSES" = "": "IP addresses of other machines that may use --pigpio";
-        Devices "pigpio-first-write" "WORD" = "obey":
-            "'obey' applies every write. 'keep' ignores a connection's first write to a line if that write \
-             would switch the line off. Use 'keep' for programs that write zeros at startup";
-        Devices "mqtt" "URL" = "":
-            "MQTT broker that receives the devices of all boards, for Home Assistant: mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS";
-        Devices "mqtt-ca" "FILE" = "": "CA certificate for mqtts://, or the broker's own certificate; default: the system's trusted CAs";
-    }
-    {
-        // Not implemented yet, or contrary to Solder's guarantees.
-        rejected(&["false"], "Solder always syncs a write to disk before acknowledging it. Remove this setting") => switch "unsafe-no-fsync";
-        rejected(&[""], "the WAL is always in the data directory. To use another disk, mount or link it at wal/ in that directory") => "wal-dir";
-        rejected(&[""], "every client URL serves HTTP. List the addresses in --listen-client-urls instead") => "listen-client-http-urls";
-        rejected(&[""], "Solder finds members with --discovery or --initial-cluster. Remove this setting") =>
-            "discovery-srv" "discovery-srv-name" "discovery-token" "discovery-endpoints" "discovery-proxy";
-        rejected(&[""], NO_TLS) => "client-cert-file" "client-key-file" "client-crl-file" "client-cert-allowed-hostname";
-        rejected(&["false"], NO_TLS) => switch "auto-tls";
-        rejected(&[""], NO_TLS) =>
-            "peer-client-cert-file" "peer-client-key-file" "peer-cert-allowed-cn" "peer-cert-allowed-hostname";
-        rejected(&["false"], NO_TLS) => switch "peer-auto-tls";
-        rejected(&[""], NO_TLS) => "peer-crl-file" "cipher-suites";
-        rejected(&[""], NO_TLS) => "tls-max-version";
-        rejected(&["", "off"], NO_PROXY) => "proxy";
-        rejected(&["false"], NO_V2) => switch "enable-v2";
-        rejected(&[""], NO_V2) => "experimental-enable-v2v3";
-        rejected(&["false"], "Solder lets the kernel manage the page cache. Remove this setting") =>
-            switch "experimental-memory-mlock" switch "memory-mlock";
-        // Settings of etcd that Solder does not need.
-        Ignored("Solder flushes the WAL directly to the database, without snapshot files") => "snapshot-count";
-        Ignored("Solder limits the in-memory Raft log by size in bytes") => "experimental-snapshot-catchup-entries" "snapshot-catchup-entries";
-        Ignored("Solder keeps no snapshot files") => "max-snapshots";
-        Ignored("Solder reuses its WAL files") => "max-wals";
-        Ignored(NO_TUNING) => "backend-bbolt-freelist-type" "experimental-backend-bbolt-freelist-type";
-        Ignored("use --flush-interval instead") => "backend-batch-interval";
-        Ignored("use --flush-pages-max instead") => "backend-batch-limit";
-        Ignored("a single board never waits for an election") => switch "initial-election-tick-advance";
-        Ignored("pre-vote is always on") => switch "pre-vote";
-        Ignored(NO_GRPC) => "max-concurrent-streams";
-        Ignored("the HTTP/JSON API is always on") => switch "enable-grpc-gateway";
-        Ignored(NO_GRPC) => "grpc-keepalive-min-time" "grpc-keepalive-interval" "grpc-keepalive-timeout";
-        Ignored("Solder never shares a port with another server") => switch "socket-reuse-port";
-        Ignored("address reuse is always on") => switch "socket-reuse-address";
-        Ignored("Solder detects broken connections within 5 s") => "raft-read-timeout" "raft-write-timeout";
-        Ignored("Solder has no v2 proxy. A board joins the cluster even if it is full") => "discovery-fallback";
-        Ignored("--discovery needs no other settings") =>
-            "discovery-dial-timeout" "discovery-request-timeout" "discovery-keepalive-time" "discovery-keepalive-timeout"
-            switch "discovery-insecure-transport";
-        Ignored(NO_V2) => "v2-deprecation";
-        Ignored("Solder sets the validity of its certificates") => "self-signed-cert-validity";
-        Ignored("Solder is not a Go program, so it has no pprof") => switch "enable-pprof";
-        Ignored("metrics have only one level of detail") => "metrics";
-        Ignored(NOT_FILES) => "logger" "log-outputs";
-        Ignored("use --log-level instead") => "log-package-levels" switch "debug";
-        Ignored(NOT_FILES) => switch "enable-log-rotation" "log-rotation-config-json";
-        Ignored(NO_PROXY) =>
-            "proxy-failure-wait" "proxy-refresh-interval" "proxy-dial-timeout" "proxy-write-timeout" "proxy-read-timeout";
-        Ignored("Solder does not support tracing") =>
-            switch "experimental-enable-distributed-tracing" "experimental-distributed-tracing-address"
-            "experimental-distributed-tracing-service-name" "experimental-distributed-tracing-instance-id"
-            "experimental-distributed-tracing-sampling-rate" switch "enable-distributed-tracing" "distributed-tracing-address"
-            "distributed-tracing-service-name" "distributed-tracing-instance-id" "distributed-tracing-sampling-rate";
-        Ignored("Solder always checks the WAL and the records for corruption") => switch "experimental-initial-corrupt-check";
-        Ignored("Solder compares hashes at every compaction") =>
-            "experimental-corrupt-check-time" "corrupt-check-time" switch "experimental-compact-hash-check-enabled"
-            "experimental-compact-hash-check-time" "compact-hash-check-time";
-        Ignored("long leases are always checkpointed") =>
-            switch "experimental-enable-lease-checkpoint" switch "experimental-enable-lease-checkpoint-persist";
-        Ignored("use --flush-pages-max instead") => "experimental-compaction-batch-limit" "compaction-batch-limit";
-        Ignored("compaction runs as part of the regular flushes") => "experimental-compaction-sleep-interval" "compaction-sleep-interval";
-        Ignored("Solder does not check host names in client certificates") =>
-            switch "experimental-peer-skip-client-san-verification" switch "peer-skip-client-san-verification";
-        Ignored("Solder does not support etcd's downgrade procedure") => "experimental-downgrade-check-time" "downgrade-check-time";
-        Ignored("use --warning-unary-request-duration instead") => "experimental-warning-apply-duration" "warning-apply-duration";
-        Ignored(NO_TUNING) => switch "experimental-txn-mode-write-with-shared-buffer";
-        Ignored("use `solder defrag` instead") =>
-            "experimental-bootstrap-defrag-threshold-megabytes" "bootstrap-defrag-threshold-megabytes";
-        Ignored(NO_GRPC) => switch "experimental-stop-grpc-service-on-defrag";
-        Ignored("Solder has no feature gates") => "feature-gates";
-    }
-};
+pub const KEYS: &[Key] = &[
+    Key::supported("Member", "config-file", "FILE").help(
+        "TOML config file whose keys are the flag names. Flags and environment variables \
+         override it",
+    ),
+    Key::supported("Member", "name", "NAME").help("Name of this member; default: the host name"),
+    Key::supported("Member", "data-dir", "DIR").help(
+        "Data directory; default: $STATE_DIRECTORY (set by systemd and the container \
+         image), else NAME.solder or default.solder",
+    ),
+    Key::supported("Member", "listen-client-urls", "URLS")
+        .default("http://127.0.0.1:2379")
+        .help("URLs to listen on for clients"),
+    Key::supported("Member", "advertise-client-urls", "URLS")
+        .help("Client URLs to publish to the cluster; default: the URLs in --listen-client-urls"),
+    Key::supported("Clients", "cert-file", "FILE").help(
+        "Certificate for HTTPS client URLs, followed by its CA certificate; default: boards \
+         that joined by URL generate one",
+    ),
+    Key::supported("Clients", "key-file", "FILE").help("Private key for --cert-file"),
+    Key::supported("Clients", "trusted-ca-file", "FILE")
+        .help("CA certificate. Clients with a certificate signed by this CA need no access token"),
+    Key::supported("Clients", "client-cert-auth", "BOOL")
+        .default("false")
+        .switch()
+        .help("Require every HTTPS client to have a certificate signed by --trusted-ca-file"),
+    Key::supported("Clients", "tls-min-version", "VERSION")
+        .default("TLS1.2")
+        .help("Minimum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3"),
+    Key::supported("Member", "listen-metrics-urls", "URLS")
+        .help("Additional URLs that serve only /metrics and /health"),
+    Key::supported("Cluster", "listen-peer-urls", "URLS")
+        .default("http://127.0.0.1:2380")
+        .help("URLs to listen on for peers"),
+    Key::supported("Cluster", "initial-advertise-peer-urls", "URLS")
+        .default("http://localhost:2380")
+        .help("Peer URLs to publish to the other members"),
+    Key::supported("Cluster", "initial-cluster", "NAME=URL,...")
+        .help("Members of the cluster to create or join"),
+    Key::supported("Cluster", "initial-cluster-state", "STATE")
+        .default("new")
+        .help("'new', or 'existing' to join a cluster to which this member was added"),
+    Key::supported("Cluster", "initial-cluster-token", "TOKEN").default("etcd-cluster").help(
+        "Token that distinguishes this cluster from other clusters with the same initial \
+         members",
+    ),
+    Key::supported("Cluster", "discovery", "URL").help(
+        "URL from 'solder invite' or 'solder discovery new'. A board without data uses it \
+         to join a cluster. A board with data uses it only to find the other members",
+    ),
+    Key::supported("Cluster", "replace", "NAME").help(
+        "Name of a lost member to replace when joining with --discovery. This board \
+         inherits its name, and its devices' commands and wires. Ignored if this board has \
+         data",
+    ),
+    Key::supported("Cluster", "force-new-cluster", "BOOL").default("false").switch().help(
+        "Create a one-member cluster from this member's data. Use this only if the quorum \
+         is permanently lost",
+    ),
+    Key::supported("Cluster", "peer-cert-file", "FILE").help("Certificate for HTTPS peer URLs"),
+    Key::supported("Cluster", "peer-key-file", "FILE").help("Private key for --peer-cert-file"),
+    Key::supported("Cluster", "peer-trusted-ca-file", "FILE")
+        .help("Certificate of the CA that signed the members' certificates"),
+    Key::supported("Cluster", "peer-client-cert-auth", "BOOL")
+        .default("false")
+        .switch()
+        .help("Require certificates from peers. This is always on with HTTPS peer URLs"),
+    Key::supported("Cluster", "heartbeat-interval", "MS")
+        .default("100")
+        .in_profiles()
+        .help("Milliseconds between heartbeats"),
+    Key::supported("Cluster", "election-timeout", "MS")
+        .default("1000")
+        .in_profiles()
+        .help("Milliseconds without a heartbeat before an election starts"),
+    Key::supported("Cluster", "strict-reconfig-check", "BOOL")
+        .default("true")
+        .switch()
+        .help("Reject membership changes that would lose the quorum"),
+    Key::supported("Cluster", "max-learners", "N")
+        .default("1")
+        .alias("experimental-max-learners")
+        .help(
+            "Maximum number of learners (members that hold the data but do not vote). If boards \
+             join by URL, the default is 100",
+        ),
+    Key::supported("Cluster", "voters", "N").default("0").help(
+        "Maximum number of voters in a new cluster. Solder selects an odd number of voters \
+         automatically. With 0, you select the voters yourself, unless boards join by URL: \
+         Solder then selects up to 5",
+    ),
+    Key::supported("Cluster", "replace-after", "DURATION").default("10m").help(
+        "Time after which a learner replaces an unreachable voter, if voters are selected \
+         automatically",
+    ),
+    Key::supported("Store", "quota-backend-bytes", "BYTES").default("0").in_profiles().help(
+        "Database size above which writes are rejected. 0 means 2 GiB or half of \
+         --db-map-bytes, whichever is smaller. A negative value disables the quota",
+    ),
+    Key::supported("Store", "auto-compaction-mode", "MODE").default("periodic").in_profiles().help(
+        "'periodic' keeps history for a period of time, and 'revision' keeps a number of \
+         revisions",
+    ),
+    Key::supported("Store", "auto-compaction-retention", "N").default("0").in_profiles().help(
+        "History to keep: a duration such as '1h', a number of hours, or a number of \
+         revisions. 0 keeps everything",
+    ),
+    Key::supported("Clients", "auth-token", "TOKEN").default("simple").help(
+        "Type of login token: 'simple', or \
+         'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'",
+    ),
+    Key::supported("Clients", "auth-token-ttl", "SECONDS")
+        .default("300")
+        .help("Time after which an unused simple token expires"),
+    Key::supported("Clients", "bcrypt-cost", "COST")
+        .default("10")
+        .in_profiles()
+        .help("Cost of hashing a password. Each step doubles the time"),
+    Key::supported("Clients", "max-request-bytes", "BYTES")
+        .default("1572864")
+        .in_profiles()
+        .help("Maximum size of a request"),
+    Key::supported("Clients", "max-txn-ops", "N")
+        .default("128")
+        .in_profiles()
+        .help("Maximum number of operations in a transaction"),
+    // etcd defaults to '*', which would let any web page write to a board on its visitor's
+    // network.
+    Key::supported("Clients", "cors", "ORIGINS")
+        .help("Other web origins that may send requests to this member. '*' allows all"),
+    // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests
+    // from 127.0.0.1.
+    Key::supported("Clients", "host-whitelist", "HOSTS").help(
+        "Host names that clients may use in addition to this board's own. '*' allows all. \
+         If this is set, Solder checks the Host header of all clients, not only of browsers \
+         and loopback clients",
+    ),
+    Key::supported("Clients", "watch-progress-notify-interval", "DURATION")
+        .default("10m")
+        .alias("experimental-watch-progress-notify-interval")
+        .in_profiles()
+        .help("Interval of progress notifications for idle watches that request them"),
+    Key::supported("Clients", "warning-unary-request-duration", "DURATION")
+        .default("300ms")
+        .alias("experimental-warning-unary-request-duration")
+        .in_profiles()
+        .help("Log a warning for requests that take longer than this"),
+    Key::supported("Clients", "discovery-public", "BOOL")
+        .default("false")
+        .switch()
+        .help("Allow clients on other machines to create discovery URLs (/new)"),
+    Key::supported("Log", "log-level", "LEVEL")
+        .default("info")
+        .in_profiles()
+        .help("debug, info, warn, error, panic or fatal"),
+    // etcd defaults to json. Solder's log is meant for people to read.
+    Key::supported("Log", "log-format", "FORMAT")
+        .default("console")
+        .in_profiles()
+        .help("'console' for readable lines, or 'json' for one JSON object per line"),
+    Key::supported("Board", "board", "BOARD").default("none").help(
+        "Board profile that provides defaults: a profile name, 'auto', 'none', or the path \
+         of a file",
+    ),
+    Key::supported("Board", "pending-bytes-max", "BYTES").default("8388608").in_profiles().help(
+        "Memory for changes that are not yet flushed to the database. Writes are throttled \
+         above three quarters of this limit",
+    ),
+    Key::supported("Board", "flush-interval", "DURATION").default("5m").in_profiles().help(
+        "Maximum time before a change is flushed to the database. The change is already \
+         durable in the WAL",
+    ),
+    Key::supported("Board", "flush-pages-max", "PAGES").default("192").in_profiles().help(
+        "Maximum number of database pages that a flush writes at a time. On a slow SD card, \
+         a put waits for these pages",
+    ),
+    Key::supported("Board", "wal-segment-bytes", "BYTES")
+        .default("4194304")
+        .in_profiles()
+        .help("Size of each WAL file"),
+    Key::supported("Board", "db-map-bytes", "BYTES")
+        .default("17179869184")
+        .in_profiles()
+        .help("Maximum address space for the database. 32-bit systems allow at most 1 GiB"),
+    Key::supported("Board", "max-connections", "N")
+        .default("16384")
+        .in_profiles()
+        .help("Maximum number of client connections"),
+    Key::supported("Board", "card-endurance", "BYTES").default("0").help(
+        "Total writes that the SD card is rated for, such as 30TB. 'solder endpoint status' \
+         then estimates its lifetime. 0 means unknown",
+    ),
+    Key::supported("Services", "dns", "ADDRESSES").help(
+        "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: \
+         127.0.0.1:8600 on boards that joined by URL, have a profile, or have services in \
+         the config file",
+    ),
+    Key::supported("Services", "no-mdns", "BOOL").default("false").switch().help(
+        "Do not publish healthy services as names like web.local, or this board while an \
+         invitation is open",
+    ),
+    Key::supported("Services", "on-alert", "PROGRAM").help(
+        "Run this program when a problem from `solder status` has lasted a minute, and \
+         again when it is resolved",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "gpio", "CHIPS").help(
+        "'auto' publishes this board's GPIO lines and serves the devices in the config \
+         file. 'simulated' uses lines in memory, and simulated:GPIO22=GPIO27 also connects \
+         those two lines like a cable. 'off' disables devices; default: auto if devices are \
+         configured",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "gpio-all", "BOOL").default("false").switch().help(
+        "Allow any board to drive this board's unconfigured lines by name, such as \
+         kitchen/GPIO17",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "location", "DEGREES").help(
+        "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset \
+         in schedules",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "trust-clock", "BOOL")
+        .default("false")
+        .switch()
+        .help("Run schedules even if neither NTP nor a real-time clock confirms the time"),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "device-report-bytes", "BYTES").default("20971520").help(
+        "Daily budget for the WAL writes of this board's devices. Above it, changes are \
+         published less often",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "command-socket", "PATH").help(
+        "Socket of the systemd unit that runs device programs. The package sets this; \
+         default: the server runs them itself",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "pigpio", "ADDRESSES").help(
+        "Addresses that serve the pigpiod protocol to programs such as gpiozero, for \
+         example 127.0.0.1:8888. To serve another board's lines, append its name, as in \
+         127.0.0.1:8889=kitchen",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "pigpio-allow", "ADDRESSES")
+        .help("IP addresses of other machines that may use --pigpio"),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "pigpio-first-write", "WORD").default("obey").help(
+        "'obey' applies every write. 'keep' ignores a connection's first write to a line if \
+         that write would switch the line off. Use 'keep' for programs that write zeros at \
+         startup",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "mqtt", "URL").help(
+        "MQTT broker that receives the devices of all boards, for Home Assistant: \
+         mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS",
+    ),
+    #[cfg(feature = "gpio")]
+    Key::supported("Devices", "mqtt-ca", "FILE").help(
+        "CA certificate for mqtts://, or the broker's own certificate; default: the \
+         system's trusted CAs",
+    ),
+    // Not implemented yet, or contrary to Solder's guarantees.
+    Key::rejected(
+        "unsafe-no-fsync",
+        &["false"],
+        "Solder always syncs a write to disk before acknowledging it. Remove this setting",
+    )
+    .switch(),
+    Key::rejected(
+        "wal-dir",
+        &[""],
+        "the WAL is always in the data directory. To use another disk, mount or link it at \
+         wal/ in that directory",
+    ),
+    Key::rejected(
+        "listen-client-http-urls",
+        &[""],
+        "every client URL serves HTTP. List the addresses in --listen-client-urls instead",
+    ),
+    Key::rejected("discovery-srv", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-srv-name", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-token", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-endpoints", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("discovery-proxy", &[""], NO_OTHER_DISCOVERY),
+    Key::rejected("client-cert-file", &[""], NO_TLS),
+    Key::rejected("client-key-file", &[""], NO_TLS),
+    Key::rejected("client-crl-file", &[""], NO_TLS),
+    Key::rejected("client-cert-allowed-hostname", &[""], NO_TLS),
+    Key::rejected("auto-tls", &["false"], NO_TLS).switch(),
+    Key::rejected("peer-client-cert-file", &[""], NO_TLS),
+    Key::rejected("peer-client-key-file", &[""], NO_TLS),
+    Key::rejected("peer-cert-allowed-cn", &[""], NO_TLS),
+    Key::rejected("peer-cert-allowed-hostname", &[""], NO_TLS),
+    Key::rejected("peer-auto-tls", &["false"], NO_TLS).switch(),
+    Key::rejected("peer-crl-file", &[""], NO_TLS),
+    Key::rejected("cipher-suites", &[""], NO_TLS),
+    Key::rejected("tls-max-version", &[""], NO_TLS),
+    Key::rejected("proxy", &["", "off"], NO_PROXY),
+    Key::rejected("enable-v2", &["false"], NO_V2).switch(),
+    Key::rejected("experimental-enable-v2v3", &[""], NO_V2),
+    Key::rejected("experimental-memory-mlock", &["false"], NO_MLOCK).switch(),
+    Key::rejected("memory-mlock", &["false"], NO_MLOCK).switch(),
+    // Settings of etcd that Solder does not need.
+    Key::ignored(
+        "snapshot-count",
+        "Solder flushes the WAL directly to the database, without snapshot files",
+    ),
+    Key::ignored(
+        "experimental-snapshot-catchup-entries",
+        "Solder limits the in-memory Raft log by size in bytes",
+    ),
+    Key::ignored(
+        "snapshot-catchup-entries",
+        "Solder limits the in-memory Raft log by size in bytes",
+    ),
+    Key::ignored("max-snapshots", "Solder keeps no snapshot files"),
+    Key::ignored("max-wals", "Solder reuses its WAL files"),
+    Key::ignored("backend-bbolt-freelist-type", NO_TUNING),
+    Key::ignored("experimental-backend-bbolt-freelist-type", NO_TUNING),
+    Key::ignored("backend-batch-interval", "use --flush-interval instead"),
+    Key::ignored("backend-batch-limit", "use --flush-pages-max instead"),
+    Key::ignored("initial-election-tick-advance", "a single board never waits for an election")
+        .switch(),
+    Key::ignored("pre-vote", "pre-vote is always on").switch(),
+    Key::ignored("max-concurrent-streams", NO_GRPC),
+    Key::ignored("enable-grpc-gateway", "the HTTP/JSON API is always on").switch(),
+    Key::ignored("grpc-keepalive-min-time", NO_GRPC),
+    Key::ignored("grpc-keepalive-interval", NO_GRPC),
+    Key::ignored("grpc-keepalive-timeout", NO_GRPC),
+    Key::ignored("socket-reuse-port", "Solder never shares a port with another server").switch(),
+    Key::ignored("socket-reuse-address", "address reuse is always on").switch(),
+    Key::ignored("raft-read-timeout", "Solder detects broken connections within 5 s"),
+    Key::ignored("raft-write-timeout", "Solder detects broken connections within 5 s"),
+    Key::ignored(
+        "discovery-fallback",
+        "Solder has no v2 proxy. A board joins the cluster even if it is full",
+    ),
+    Key::ignored("discovery-dial-timeout", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-request-timeout", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-keepalive-time", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-keepalive-timeout", NO_DISCOVERY_TUNING),
+    Key::ignored("discovery-insecure-transport", NO_DISCOVERY_TUNING).switch(),
+    Key::ignored("v2-deprecation", NO_V2),
+    Key::ignored("self-signed-cert-validity", "Solder sets the validity of its certificates"),
+    Key::ignored("enable-pprof", "Solder is not a Go program, so it has no pprof").switch(),
+    Key::ignored("metrics", "metrics have only one level of detail"),
+    Key::ignored("logger", NOT_FILES),
+    Key::ignored("log-outputs", NOT_FILES),
+    Key::ignored("log-package-levels", "use --log-level instead"),
+    Key::ignored("debug", "use --log-level instead").switch(),
+    Key::ignored("enable-log-rotation", NOT_FILES).switch(),
+    Key::ignored("log-rotation-config-json", NOT_FILES),
+    Key::ignored("proxy-failure-wait", NO_PROXY),
+    Key::ignored("proxy-refresh-interval", NO_PROXY),
+    Key::ignored("proxy-dial-timeout", NO_PROXY),
+    Key::ignored("proxy-write-timeout", NO_PROXY),
+    Key::ignored("proxy-read-timeout", NO_PROXY),
+    Key::ignored("experimental-enable-distributed-tracing", NO_TRACING).switch(),
+    Key::ignored("experimental-distributed-tracing-address", NO_TRACING),
+    Key::ignored("experimental-distributed-tracing-service-name", NO_TRACING),
+    Key::ignored("experimental-distributed-tracing-instance-id", NO_TRACING),
+    Key::ignored("experimental-distributed-tracing-sampling-rate", NO_TRACING),
+    Key::ignored("enable-distributed-tracing", NO_TRACING).switch(),
+    Key::ignored("distributed-tracing-address", NO_TRACING),
+    Key::ignored("distributed-tracing-service-name", NO_TRACING),
+    Key::ignored("distributed-tracing-instance-id", NO_TRACING),
+    Key::ignored("distributed-tracing-sampling-rate", NO_TRACING),
+    Key::ignored(
+        "experimental-initial-corrupt-check",
+        "Solder always checks the WAL and the records for corruption",
+    )
+    .switch(),
+    Key::ignored("experimental-corrupt-check-time", ALWAYS_HASHED),
+    Key::ignored("corrupt-check-time", ALWAYS_HASHED),
+    Key::ignored("experimental-compact-hash-check-enabled", ALWAYS_HASHED).switch(),
+    Key::ignored("experimental-compact-hash-check-time", ALWAYS_HASHED),
+    Key::ignored("compact-hash-check-time", ALWAYS_HASHED),
+    Key::ignored("experimental-enable-lease-checkpoint", "long leases are always checkpointed")
+        .switch(),
+    Key::ignored(
+        "experimental-enable-lease-checkpoint-persist",
+        "long leases are always checkpointed",
+    )
+    .switch(),
+    Key::ignored("experimental-compaction-batch-limit", "use --flush-pages-max instead"),
+    Key::ignored("compaction-batch-limit", "use --flush-pages-max instead"),
+    Key::ignored(
+        "experimental-compaction-sleep-interval",
+        "compaction runs as part of the regular flushes",
+    ),
+    Key::ignored("compaction-sleep-interval", "compaction runs as part of the regular flushes"),
+    Key::ignored(
+        "experimental-peer-skip-client-san-verification",
+        "Solder does not check host names in client certificates",
+    )
+    .switch(),
+    Key::ignored(
+        "peer-skip-client-san-verification",
+        "Solder does not check host names in client certificates",
+    )
+    .switch(),
+    Key::ignored(
+        "experimental-downgrade-check-time",
+        "Solder does not support etcd's downgrade procedure",
+    ),
+    Key::ignored("downgrade-check-time", "Solder does not support etcd's downgrade procedure"),
+    Key::ignored(
+        "experimental-warning-apply-duration",
+        "use --warning-unary-request-duration instead",
+    ),
+    Key::ignored("warning-apply-duration", "use --warning-unary-request-duration instead"),
+    Key::ignored("experimental-txn-mode-write-with-shared-buffer", NO_TUNING).switch(),
+    Key::ignored(
+        "experimental-bootstrap-defrag-threshold-megabytes",
+        "use `solder defrag` instead",
+    ),
+    Key::ignored("bootstrap-defrag-threshold-megabytes", "use `solder defrag` instead"),
+    Key::ignored("experimental-stop-grpc-service-on-defrag", NO_GRPC).switch(),
+    Key::ignored("feature-gates", "Solder has no feature gates"),
+];

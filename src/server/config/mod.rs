@@ -5,7 +5,7 @@
 //!      \______________|_________________|__________________/
 //!                             v
 //!            RawSettings: each key's text and source               raw.rs, file.rs, profile.rs
-//!                             v   resolve.rs
+//!                             v   resolve.rs, and one file for each group of settings
 //!            Settings: typed, absolute, checked                    settings.rs
 //! ```
 //!
@@ -24,14 +24,25 @@
 
 mod arguments;
 mod authentication;
+mod clients;
+mod cluster;
 mod compat;
+#[cfg(feature = "gpio")]
+mod device_table;
 #[cfg(feature = "gpio")]
 mod devices;
 mod edit;
 mod endurance;
+mod error;
 mod file;
 mod host;
+#[cfg(feature = "gpio")]
+mod integrations;
+mod key;
 mod keys;
+mod member;
+mod origin;
+mod peers;
 mod profile;
 mod quota;
 mod raw;
@@ -41,26 +52,33 @@ mod resolve;
 mod services;
 mod settings;
 mod sources;
+mod store;
 mod suggest;
 mod yaml;
 
 pub use arguments::{Flags, normalize_args};
 pub use edit::with_setting;
+pub use error::{ConfigError, ConflictError, TableError, ValueError};
+pub use file::{FileError, LineError, TableKind, TableName};
 pub use host::HostInfo;
-pub use keys::{Handling, KEYS, Key, KeySpec};
+pub use key::{Handling, Key, KeySpec};
+pub use keys::KEYS;
+pub use origin::{Origin, SettingLocation};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
-pub use settings::{ClientTls, ResourceLimits, Settings};
+pub use settings::{
+    ApiSettings, BoardSettings, ClientSettings, ClientTls, ClusterSettings, IntegrationSettings,
+    PeerSettings, ResourceLimits, Settings, StoreSettings,
+};
 pub use sources::{ProgramSettings, Sources};
 
-/// Loads the settings of `solder serve` on this machine. An error is one line with the setting's
-/// source and the fix.
-pub fn load(flags: &Flags) -> Result<Settings, String> {
+/// Loads the settings of `solder serve` on this machine.
+pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
     resolve(flags, &HostInfo::detect()?)
 }
 
 /// Like `load`, but for the machine that `host` describes.
-pub fn resolve(flags: &Flags, host: &HostInfo) -> Result<Settings, String> {
+pub fn resolve(flags: &Flags, host: &HostInfo) -> Result<Settings, ConfigError> {
     let raw = raw::RawSettings::load(flags, host)?;
     resolve::settings(&raw, host).map(|(settings, _)| settings)
 }
@@ -73,7 +91,7 @@ pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
 
 /// The output of `solder check-config`: a configuration file with all settings, each with its
 /// source.
-pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, String> {
+pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
     let raw = raw::RawSettings::load(flags, host)?;
     let (settings, report) = resolve::settings(&raw, host)?;
     Ok(report::text(&settings, &report, &raw))

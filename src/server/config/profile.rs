@@ -5,11 +5,30 @@
 //! `boards/` are compiled into the binary.
 
 use std::path::PathBuf;
+use std::{fs, io};
 
-use super::HostInfo;
-use super::file::{self, FileEntry};
-use super::keys::{KEYS, Key};
-use super::suggest::suggestion;
+use solder_base::input::PathError;
+
+use super::file::{self, FileEntry, FileError, LineError};
+use super::suggest::Hint;
+use super::{HostInfo, KEYS, Key};
+
+/// Why the value of `--board` gives no profile.
+#[derive(Debug, thiserror::Error)]
+pub enum ProfileError {
+    #[error(
+        "unknown board profile {name:?}{hint} (valid values: {}, auto, none, or the path of a \
+         file)",
+        Vec::from_iter(Profile::names()).join(", ")
+    )]
+    Unknown { name: String, hint: Hint },
+    #[error(transparent)]
+    Path(#[from] PathError),
+    #[error("cannot read the profile {}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{}: {source}", path.display())]
+    Invalid { path: PathBuf, source: FileError },
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
@@ -50,42 +69,33 @@ impl Profile {
     }
 
     /// The profile for the value of `--board`; `None` for `none`.
-    pub(super) fn find(requested: &str, host: &HostInfo) -> Result<Option<Profile>, String> {
+    pub(super) fn find(requested: &str, host: &HostInfo) -> Result<Option<Profile>, ProfileError> {
         match requested.to_ascii_lowercase().as_str() {
             "none" => Ok(None),
             "auto" => Ok(Profile::detect(host)),
             path if path.contains('/') || path.ends_with(".toml") => {
-                Profile::read(&host.resolve_path(requested)?).map(Some)
+                Profile::read(host.resolve_path(requested)?).map(Some)
             }
             name => Profile::built_in(name).map(Some).ok_or_else(|| {
-                let hint = suggestion(name, Profile::names().chain(["auto", "none"]));
-                let names = Vec::from_iter(Profile::names()).join(", ");
-                format!(
-                    "unknown board profile {name:?}{hint} (valid values: {names}, auto, none, or the path \
-                     of a file)"
-                )
+                let hint = Hint::similar(name, Profile::names().chain(["auto", "none"]));
+                ProfileError::Unknown { name: name.into(), hint }
             }),
         }
     }
 
     /// Reads a custom profile from a file.
-    fn read(path: &PathBuf) -> Result<Profile, String> {
+    fn read(path: PathBuf) -> Result<Profile, ProfileError> {
         let name = path.display().to_string();
-        let file = std::fs::read(path)
-            .map_err(|error| format!("cannot read the profile {name}: {error}"))?;
-        Profile::parse(&name, &file).map_err(|error| format!("{name}: {error}"))
+        let file =
+            fs::read(&path).map_err(|source| ProfileError::Read { path: path.clone(), source })?;
+        Profile::parse(&name, &file).map_err(|source| ProfileError::Invalid { path, source })
     }
 
-    fn parse(name: &str, file: &[u8]) -> Result<Profile, String> {
+    fn parse(name: &str, file: &[u8]) -> Result<Profile, FileError> {
         let mut profile = Profile { name: name.into(), ..Profile::default() };
         for entry in file::parse_entries(file)? {
             match entry.key.as_str() {
-                _ if entry.table.is_some() => {
-                    return Err(format!(
-                        "line {}: a profile cannot define devices or services",
-                        entry.line
-                    ));
-                }
+                _ if entry.table.is_some() => return Err(LineError::TableInProfile.at(entry.line)),
                 "description" => profile.description = entry.text,
                 "models" => profile.models = entry.text.split(',').map(str::to_string).collect(),
                 _ => profile.entries.push((profile_key(&entry)?, entry)),
@@ -122,15 +132,15 @@ fn by_model(model: &str) -> Option<Profile> {
 }
 
 /// Returns the key of a profile's entry. Fails unless profiles may set that key.
-fn profile_key(entry: &FileEntry) -> Result<&'static Key, String> {
+fn profile_key(entry: &FileEntry) -> Result<&'static Key, FileError> {
     let line = entry.line;
     match Key::find(&entry.key) {
         Some(key) if key.spec().is_some_and(|spec| spec.in_profiles) => Ok(key),
-        Some(_) => Err(format!("line {line}: `{}` is not allowed in a board profile", entry.key)),
+        Some(_) => Err(LineError::NotAllowedInProfile { key: entry.key.clone() }.at(line)),
         None => {
             let names = KEYS.iter().filter(|key| key.spec().is_some_and(|spec| spec.in_profiles));
-            let suggestion = suggestion(&entry.key, names.map(|key| key.name));
-            Err(format!("line {line}: unknown key `{}`{suggestion}", entry.key))
+            let hint = Hint::similar(&entry.key, names.map(|key| key.name));
+            Err(LineError::UnknownKey { key: entry.key.clone(), hint }.at(line))
         }
     }
 }
@@ -189,7 +199,7 @@ mod tests {
                 "line 2: unknown key `flush-page-max`: did you mean `flush-pages-max`?",
             ),
         ] {
-            assert_eq!(Profile::parse("x", file.as_bytes()).expect_err(file), expected);
+            assert_eq!(Profile::parse("x", file.as_bytes()).expect_err(file).to_string(), expected);
         }
     }
 }

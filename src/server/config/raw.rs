@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use solder_base::input;
 
-use super::file::{self, FileEntry, Section, TableKind};
-use super::keys::{KEYS, Key};
+use super::error::{ConfigError, ValueError};
+use super::file::{self, FileEntry, FileError, LineError, Section, TableKind};
 use super::sources::{self, ConfigFile};
-use super::suggest::{nearest, suggestion};
-use super::{Flags, HostInfo, Profile};
+use super::suggest::{Hint, nearest};
+use super::{Flags, HostInfo, KEYS, Key, Origin, Profile};
 
 /// The defaults that differ for a standalone discovery service. It serves other boards, has no
 /// peers, and needs no history.
@@ -21,43 +21,16 @@ const DISCOVERY_DEFAULTS: [(&str, &str); 4] = [
     ("discovery-public", "true"),
 ];
 
-/// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-pub(super) enum ValueSource {
-    #[display("default")]
-    Default,
-    #[display("board {name}")]
-    Profile { name: String },
-    #[display("{} line {line}", path.display())]
-    File { path: PathBuf, line: usize },
-    #[display("{name}")]
-    Variable { name: String },
-    #[display("--{name}")]
-    Flag { name: &'static str },
-}
-
-impl ValueSource {
-    /// Formats the source as the prefix of an error message.
-    pub(super) fn error_prefix(&self, key: &str) -> String {
-        match self {
-            ValueSource::Default => format!("default of --{key}"),
-            ValueSource::Profile { name } => format!("board {name}: {key}"),
-            ValueSource::File { path, line } => format!("{}: line {line}: {key}", path.display()),
-            ValueSource::Variable { .. } | ValueSource::Flag { .. } => self.to_string(),
-        }
-    }
-}
-
 #[derive(Clone, Debug)]
 pub(super) struct RawValue {
     /// The value without surrounding whitespace and quotation marks.
     pub(super) text: String,
     pub(super) as_written: String,
-    pub(super) source: ValueSource,
+    pub(super) source: Origin,
 }
 
 impl RawValue {
-    fn new(as_written: &str, source: ValueSource) -> RawValue {
+    fn new(as_written: &str, source: Origin) -> RawValue {
         RawValue { text: input::unquote(as_written).into(), as_written: as_written.into(), source }
     }
 }
@@ -78,7 +51,7 @@ pub(super) struct RawSettings {
 
 impl RawSettings {
     /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
-    pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, String> {
+    pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, ConfigError> {
         let mut raw = RawSettings::merge(flags, host, &sources::read_files(flags, host)?)?;
         raw.add_profile(host)?;
         Ok(raw)
@@ -89,7 +62,7 @@ impl RawSettings {
         flags: &Flags,
         host: &HostInfo,
         files: &[ConfigFile],
-    ) -> Result<RawSettings, String> {
+    ) -> Result<RawSettings, ConfigError> {
         let overrides = RawSettings::from_flags_and_env(flags, host);
         let warnings = variable_warnings(host);
         let mut raw = RawSettings {
@@ -98,7 +71,8 @@ impl RawSettings {
             ..RawSettings::default()
         };
         for file in files {
-            raw.add_file(file)?;
+            raw.add_file(file)
+                .map_err(|source| ConfigError::File { path: file.path.clone(), source })?;
         }
         raw.values.extend(overrides);
         Ok(raw)
@@ -116,38 +90,31 @@ impl RawSettings {
                 // As in etcd, an empty variable is ignored.
                 let text = host.environment.get(&variable);
                 if let Some(text) = text.filter(|text| !input::unquote(text).is_empty()) {
-                    overrides.insert(
-                        key.name,
-                        RawValue::new(text, ValueSource::Variable { name: variable }),
-                    );
+                    overrides
+                        .insert(key.name, RawValue::new(text, Origin::Variable { name: variable }));
                 }
             }
             for name in key.names() {
                 if let Some(text) = flags.values.get(name) {
-                    overrides.insert(key.name, RawValue::new(text, ValueSource::Flag { name }));
+                    overrides.insert(key.name, RawValue::new(text, Origin::Flag { name }));
                 }
             }
         }
         overrides
     }
 
-    fn add_file(&mut self, ConfigFile { path, content }: &ConfigFile) -> Result<(), String> {
-        let error = |message: String| format!("{}: {message}", path.display());
-        let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) = file::parse_entries(content)
-            .map_err(error)?
-            .into_iter()
-            .partition(|entry| entry.table.is_some());
+    fn add_file(&mut self, ConfigFile { path, content }: &ConfigFile) -> Result<(), FileError> {
+        let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
+            file::parse_entries(content)?.into_iter().partition(|entry| entry.table.is_some());
         for FileEntry { key: name, text, line, .. } in settings {
-            let known = || KEYS.iter().flat_map(Key::names);
-            let unknown =
-                || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
-            let key = Key::find(&name).ok_or_else(|| error(unknown()))?;
+            let Some(key) = Key::find(&name) else {
+                let hint = Hint::similar(&name, KEYS.iter().flat_map(Key::names));
+                return Err(LineError::UnknownKey { key: name, hint }.at(line));
+            };
             if key.name == "config-file" {
-                return Err(error(format!(
-                    "line {line}: `config-file` cannot be set in a config file"
-                )));
+                return Err(LineError::NestedConfigFile.at(line));
             }
-            let source = ValueSource::File { path: path.clone(), line };
+            let source = Origin::File { path: path.clone(), line };
             self.values.insert(key.name, RawValue::new(&text, source));
         }
         self.config_file.clone_from(path);
@@ -156,15 +123,14 @@ impl RawSettings {
     }
 
     /// Adds the profile's values for keys that were not set otherwise.
-    pub(super) fn add_profile(&mut self, host: &HostInfo) -> Result<(), String> {
+    pub(super) fn add_profile(&mut self, host: &HostInfo) -> Result<(), ConfigError> {
         let Some(board) = self.values.get("board") else { return Ok(()) };
         let found = Profile::find(&board.text, host);
         self.profile =
-            found.map_err(|error| format!("{}: {error}", board.source.error_prefix("board")))?;
+            found.map_err(|error| ConfigError::setting("board", board.source.clone(), error))?;
         let Some(profile) = &self.profile else { return Ok(()) };
         for (key, entry) in &profile.entries {
-            let value =
-                RawValue::new(&entry.text, ValueSource::Profile { name: profile.name.clone() });
+            let value = RawValue::new(&entry.text, Origin::Profile { name: profile.name.clone() });
             self.values.entry(key.name).or_insert(value);
         }
         Ok(())
@@ -177,7 +143,7 @@ impl RawSettings {
             DISCOVERY_DEFAULTS.iter().find(|(name, _)| self.discovery_only && *name == key.name);
         let default = special.map(|(_, text)| *text).or(key.spec().map(|spec| spec.default));
         let explicit = self.values.get(key.name).cloned();
-        explicit.unwrap_or_else(|| RawValue::new(default.unwrap_or_default(), ValueSource::Default))
+        explicit.unwrap_or_else(|| RawValue::new(default.unwrap_or_default(), Origin::Default))
     }
 
     pub(super) fn default_data_dir(&self, name: &str) -> String {
@@ -204,13 +170,15 @@ impl RawSettings {
 
 /// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, which may
 /// not exist.
-pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathBuf>, String> {
+pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathBuf>, ConfigError> {
     let overrides = RawSettings::from_flags_and_env(flags, host);
     if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
-        let path = if text.is_empty() { Err("empty".to_owned()) } else { host.resolve_path(text) };
-        return path
-            .map(Some)
-            .map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));
+        let invalid =
+            |error: ValueError| ConfigError::setting("config-file", source.clone(), error);
+        if text.is_empty() {
+            return Err(invalid(ValueError::Empty));
+        }
+        return host.resolve_path(text).map(Some).map_err(|error| invalid(error.into()));
     }
     let directory = host.environment.get("CONFIGURATION_DIRECTORY");
     let directory =

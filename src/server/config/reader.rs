@@ -2,7 +2,7 @@
 //! `solder check-config`.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use std::time::Duration;
 use solder_base::input::{self, Url, write_duration};
 use toml::Value;
 
-use super::HostInfo;
-use super::raw::{RawSettings, ValueSource};
+use super::error::{ConfigError, ValueError};
+use super::raw::RawSettings;
+use super::{HostInfo, Origin, SettingLocation};
 
 /// For each key, the value as TOML and its source.
 pub(super) type SettingsReport = BTreeMap<&'static str, (Value, String)>;
@@ -25,17 +26,21 @@ pub(super) struct SettingsReader<'a> {
 }
 
 impl SettingsReader<'_> {
-    pub(super) fn source(&self, key: &str) -> ValueSource {
+    pub(super) fn source(&self, key: &str) -> Origin {
         self.raw.value(key).source
     }
 
     /// Returns true if the user set this key, as opposed to a default or a board profile.
     pub(super) fn is_explicit(&self, key: &str) -> bool {
-        !matches!(self.source(key), ValueSource::Default | ValueSource::Profile { .. })
+        !matches!(self.source(key), Origin::Default | Origin::Profile { .. })
     }
 
-    pub(super) fn error(&self, key: &str, message: impl fmt::Display) -> String {
-        format!("{}: {message}", self.source(key).error_prefix(key))
+    pub(super) fn location(&self, key: &'static str) -> SettingLocation {
+        SettingLocation { key, origin: self.source(key) }
+    }
+
+    pub(super) fn error(&self, key: &'static str, error: impl Into<ValueError>) -> ConfigError {
+        ConfigError::setting(key, self.source(key), error)
     }
 
     /// Records a derived value in the report. `origin` says what it was derived from.
@@ -53,21 +58,21 @@ impl SettingsReader<'_> {
         self.record_derived(key, value, self.source(key));
     }
 
-    /// Parses the key's text with `read`. Prefixes an error with the key's source.
-    pub(super) fn parse<T>(
+    /// Parses the key's text with `read`. Adds the key's source to an error.
+    pub(super) fn parse<T, E: Into<ValueError>>(
         &self,
-        key: &str,
-        read: impl FnOnce(&str) -> Result<T, String>,
-    ) -> Result<T, String> {
+        key: &'static str,
+        read: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<T, ConfigError> {
         read(&self.raw.value(key).text).map_err(|error| self.error(key, error))
     }
 
     /// Like `parse`, but also records the value in the report.
-    pub(super) fn read<T: Copy + Into<Value>>(
+    pub(super) fn read<T: Copy + Into<Value>, E: Into<ValueError>>(
         &mut self,
         key: &'static str,
-        read: impl FnOnce(&str) -> Result<T, String>,
-    ) -> Result<T, String> {
+        read: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<T, ConfigError> {
         let value = self.parse(key, read)?;
         self.record(key, value);
         Ok(value)
@@ -83,8 +88,8 @@ impl SettingsReader<'_> {
     pub(super) fn choice<T: Copy>(
         &mut self,
         key: &'static str,
-        choices: &[(&str, T)],
-    ) -> Result<T, String> {
+        choices: &[(&'static str, T)],
+    ) -> Result<T, ConfigError> {
         let (word, value) = self.parse(key, |text| {
             let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text));
             found.copied().ok_or_else(|| invalid_choice(text, choices))
@@ -93,7 +98,7 @@ impl SettingsReader<'_> {
         Ok(value)
     }
 
-    pub(super) fn parse_bool(&mut self, key: &'static str) -> Result<bool, String> {
+    pub(super) fn parse_bool(&mut self, key: &'static str) -> Result<bool, ConfigError> {
         self.read(key, parse_bool)
     }
 
@@ -101,16 +106,16 @@ impl SettingsReader<'_> {
         &mut self,
         key: &'static str,
         range: RangeInclusive<i64>,
-    ) -> Result<i64, String> {
+    ) -> Result<i64, ConfigError> {
         self.read(key, |text| input::parse_integer(text, range))
     }
 
     /// A number of milliseconds, or a duration with a unit.
-    pub(super) fn milliseconds(&mut self, key: &'static str, max: i64) -> Result<i64, String> {
+    pub(super) fn milliseconds(&mut self, key: &'static str, max: i64) -> Result<i64, ConfigError> {
         self.read(key, |text| {
             let time = input::parse_duration(text, input::MILLISECOND)?;
             if time.subsec_nanos() % 1_000_000 != 0 {
-                return Err(format!("{text:?} is not a whole number of milliseconds"));
+                return Err(ValueError::NotWholeMilliseconds { text: text.into() });
             }
             check_range(i64::try_from(time.as_millis()).unwrap_or(i64::MAX), 1..=max)
         })
@@ -120,7 +125,7 @@ impl SettingsReader<'_> {
         &mut self,
         key: &'static str,
         range: RangeInclusive<i64>,
-    ) -> Result<i64, String> {
+    ) -> Result<i64, ConfigError> {
         self.read(key, |text| check_range(input::parse_size(text)?, range))
     }
 
@@ -129,32 +134,34 @@ impl SettingsReader<'_> {
         &mut self,
         key: &'static str,
         min: Duration,
-    ) -> Result<Duration, String> {
+    ) -> Result<Duration, ConfigError> {
         let duration = self.parse(key, |text| input::parse_duration(text, input::SECOND))?;
         if duration < min {
-            let (duration, min) = (write_duration(duration), write_duration(min));
-            return Err(self.error(key, format!("{duration} is too short. The minimum is {min}")));
+            return Err(self.error(key, ValueError::TooShort { duration, min }));
         }
         self.record(key, write_duration(duration));
         Ok(duration)
     }
 
-    pub(super) fn path(&self, key: &str, text: &str) -> Result<PathBuf, String> {
+    pub(super) fn path(&self, key: &'static str, text: &str) -> Result<PathBuf, ConfigError> {
         self.host.resolve_path(text).map_err(|error| self.error(key, error))
     }
 
     /// Parses a file path. Returns `None` if the setting is empty.
-    pub(super) fn optional_path(&mut self, key: &'static str) -> Result<Option<PathBuf>, String> {
+    pub(super) fn optional_path(
+        &mut self,
+        key: &'static str,
+    ) -> Result<Option<PathBuf>, ConfigError> {
         let host = self.host;
         self.optional(key, |text| host.resolve_path(text))
     }
 
     /// Parses a setting that may be empty.
-    pub(super) fn optional<T>(
+    pub(super) fn optional<T, E: Into<ValueError>>(
         &mut self,
         key: &'static str,
-        read: impl FnOnce(&str) -> Result<T, String>,
-    ) -> Result<Option<T>, String> {
+        read: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, ConfigError> {
         if self.text(key).is_empty() { Ok(None) } else { self.parse(key, read).map(Some) }
     }
 
@@ -166,17 +173,26 @@ impl SettingsReader<'_> {
         items
     }
 
-    pub(super) fn urls(&mut self, key: &'static str) -> Result<Vec<Url>, String> {
+    pub(super) fn urls(&mut self, key: &'static str) -> Result<Vec<Url>, ConfigError> {
         let mut urls = Vec::new();
         for text in self.list(key) {
             let url = Url::parse_listen(&text).map_err(|error| self.error(key, error))?;
             if urls.contains(&url) {
-                return Err(self.error(key, format!("{url} is listed twice")));
+                return Err(self.error(key, ValueError::DuplicateUrl { url }));
             }
             urls.push(url);
         }
         self.record(key, url_strings(&urls));
         Ok(urls)
+    }
+
+    /// Returns the addresses to bind for the listen URLs of `key`.
+    pub(super) fn bind_addresses(
+        &self,
+        key: &'static str,
+        urls: &[Url],
+    ) -> Result<Vec<SocketAddr>, ConfigError> {
+        urls.iter().map(|url| url.bind_address().map_err(|error| self.error(key, error))).collect()
     }
 }
 
@@ -184,16 +200,16 @@ pub(super) fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 
-pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
-    input::parse_bool(text).ok_or_else(|| format!("{text:?} is neither true nor false"))
+pub(super) fn parse_bool(text: &str) -> Result<bool, ValueError> {
+    input::parse_bool(text).ok_or_else(|| ValueError::NotBool { text: text.into() })
 }
 
-pub(super) fn invalid_choice<T>(text: &str, choices: &[(&str, T)]) -> String {
-    let choices: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-    format!("{text:?} is not one of {}", choices.join(", "))
+pub(super) fn invalid_choice<T>(text: &str, choices: &[(&'static str, T)]) -> ValueError {
+    let choices = choices.iter().map(|(word, _)| *word).collect();
+    ValueError::NotAChoice { text: text.into(), choices }
 }
 
 /// Checks the range of a number that was converted from another unit.
-fn check_range(number: i64, range: RangeInclusive<i64>) -> Result<i64, String> {
-    input::parse_integer(&number.to_string(), range)
+fn check_range(number: i64, range: RangeInclusive<i64>) -> Result<i64, ValueError> {
+    Ok(input::parse_integer(&number.to_string(), range)?)
 }

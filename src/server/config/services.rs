@@ -14,8 +14,10 @@ use std::path::PathBuf;
 use solder_base::input;
 use solder_edge::services::{KEYS, Service, ServiceSettings, validate_name};
 
-use super::file::{TableKind, unknown_key_hint};
+use super::error::{ConfigError, TableError, ValueError};
+use super::file::TableKind;
 use super::reader::SettingsReader;
+use super::suggest::Hint;
 
 const DNS_PORT: u16 = 8600;
 
@@ -24,7 +26,7 @@ const DNS_PORT: u16 = 8600;
 pub(super) fn settings(
     reader: &mut SettingsReader<'_>,
     by_url: bool,
-) -> Result<ServiceSettings, String> {
+) -> Result<ServiceSettings, ConfigError> {
     let services = services(reader)?;
     let configured = reader.list("dns");
     let dns_by_default = by_url || !services.is_empty() || reader.raw.profile.is_some();
@@ -44,12 +46,7 @@ pub(super) fn settings(
         [off] if input::parse_bool(off) == Some(false) => Vec::new(),
         addresses => {
             let read = |text: &String| {
-                let invalid = || {
-                    format!(
-                        "{text:?} is not a valid address. Use an address such as 127.0.0.1:{DNS_PORT}, or \
-                         off"
-                    )
-                };
+                let invalid = || ValueError::InvalidDnsAddress { text: text.clone() };
                 parse_listen_address(text, DNS_PORT).ok_or_else(|| reader.error("dns", invalid()))
             };
             addresses.iter().map(read).collect::<Result<_, _>>()?
@@ -62,7 +59,9 @@ pub(super) fn settings(
 
 /// The socket of the systemd unit that runs external programs. With `None`, they run as children of
 /// this process.
-pub(super) fn command_socket(reader: &mut SettingsReader<'_>) -> Result<Option<PathBuf>, String> {
+pub(super) fn command_socket(
+    reader: &mut SettingsReader<'_>,
+) -> Result<Option<PathBuf>, ConfigError> {
     reader.optional("command-socket", |path| input::expand_home(path, None))
 }
 
@@ -74,35 +73,35 @@ pub(super) fn parse_listen_address(text: &str, port: u16) -> Option<SocketAddr> 
     address.or_else(|| Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), text.parse().ok()?)))
 }
 
-fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, String> {
+fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, ConfigError> {
     let mut all = BTreeMap::new();
     for section in reader.raw.sections(TableKind::Service) {
-        // An empty key means that the error is about the whole table.
-        let invalid = |key: &str, message: String| match key {
-            "" => section.error(message),
-            key => section.error_at(section.entry(key), format_args!("{key}: {message}")),
-        };
-        let name = validate_name(section.name).map_err(|error| invalid("", error))?;
+        let name = validate_name(section.name).map_err(|error| section.error(error))?;
+
         // Skip the placeholder entry of an empty table.
         let settings = || section.entries.iter().filter(|entry| !entry.key.is_empty());
         if let Some(unknown) =
             settings().find(|entry| !KEYS.contains(&&*entry.key.to_ascii_lowercase()))
         {
-            let hint = match unknown_key_hint(&unknown.key, KEYS.into_iter()) {
-                hint if hint.is_empty() => format!(". Valid keys are {}", KEYS.join(", ")),
+            let hint = match Hint::for_table_key(&unknown.key, &KEYS) {
+                Hint::None => Hint::ValidKeys(&KEYS),
                 hint => hint,
             };
-            return Err(invalid(&unknown.key, format!("unknown key{hint}")));
+            let error = TableError::UnknownServiceKey { key: unknown.key.clone(), hint };
+            return Err(section.error_at(Some(unknown), error));
         }
         let pairs =
             settings().map(|entry| (entry.key.to_ascii_lowercase(), entry.text.clone())).collect();
         // Only a service from the config file may run a program or check another machine.
         let is_trusted = true;
-        let service = Service::parse(&pairs, is_trusted)
-            .map_err(|found| invalid(&found.key, found.message))?;
+        let service = Service::parse(&pairs, is_trusted).map_err(|error| {
+            let entry = error.key().and_then(|key| section.entry(key));
+            section.error_at(entry, error)
+        })?;
+
         // `[service.web]` and `[service.Web]` name the same service.
         if all.insert(name.clone(), service).is_some() {
-            return Err(invalid("", format!("another table already defines {name}")));
+            return Err(section.error(TableError::DuplicateService { name }));
         }
     }
     Ok(all)

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +13,7 @@ use solder_edge::devices::DeviceSettings;
 use solder_edge::programs::Program;
 use solder_edge::services::ServiceSettings;
 
+use super::error::ConfigError;
 use super::raw::{self, RawSettings};
 use super::{Flags, HostInfo, KEYS, Key, Settings, resolve};
 
@@ -50,7 +50,7 @@ impl Sources {
         flags: &Flags,
         host: &HostInfo,
         earlier: Option<&Sources>,
-    ) -> Result<Sources, String> {
+    ) -> Result<Sources, ConfigError> {
         let config_path = raw::config_path(flags, host)?;
         let files = match earlier {
             Some(earlier) if earlier.config_path == config_path => earlier.files.clone(),
@@ -63,7 +63,7 @@ impl Sources {
                 .iter()
                 .map(|(name, text)| (name.to_string(), text.clone()))
                 .collect(),
-            environment: host.environment.clone().into_iter().collect(),
+            environment: host.environment.clone(),
             current_dir: host.current_dir.clone(),
             config_path,
             files,
@@ -71,7 +71,7 @@ impl Sources {
     }
 
     /// Returns all settings of the server.
-    pub fn settings(&self) -> Result<Settings, String> {
+    pub fn settings(&self) -> Result<Settings, ConfigError> {
         let host = self.host()?;
         let mut raw = RawSettings::merge(&self.flags(), &host, &self.files)?;
         raw.add_profile(&host)?;
@@ -80,7 +80,7 @@ impl Sources {
 
     /// Unlike `settings`, this reads no file that a setting names, such as a key or a board
     /// profile. So it still succeeds after such a file has been damaged or deleted.
-    pub fn program_settings(&self) -> Result<ProgramSettings, String> {
+    pub fn program_settings(&self) -> Result<ProgramSettings, ConfigError> {
         let host = self.host()?;
         let raw = RawSettings::merge(&self.flags(), &host, &self.files)?;
         resolve::program_settings(&raw, &host)
@@ -103,29 +103,24 @@ impl Sources {
         Flags::from_pairs(names.map(|name| (name, self.flags.get(name).cloned())))
     }
 
-    fn host(&self) -> Result<HostInfo, String> {
+    fn host(&self) -> Result<HostInfo, ConfigError> {
         Ok(HostInfo {
-            environment: self.environment.clone().into_iter().collect(),
+            environment: self.environment.clone(),
             current_dir: self.current_dir.clone(),
             ..HostInfo::detect()?
         })
     }
 }
 
-pub(super) fn read_files(flags: &Flags, host: &HostInfo) -> Result<Vec<ConfigFile>, String> {
+pub(super) fn read_files(flags: &Flags, host: &HostInfo) -> Result<Vec<ConfigFile>, ConfigError> {
     let is_explicit = RawSettings::from_flags_and_env(flags, host).contains_key("config-file");
     let Some(path) = raw::config_path(flags, host)?.filter(|path| is_explicit || path.exists())
     else {
         return Ok(Vec::new());
     };
 
-    let content = fs::read(&path).map_err(|error| {
-        let advice = if error.kind() == ErrorKind::PermissionDenied {
-            ". Run this command with sudo"
-        } else {
-            ""
-        };
-        format!("{}: cannot read the config file: {error}{advice}", path.display())
-    })?;
-    Ok(vec![ConfigFile { path, content }])
+    match fs::read(&path) {
+        Ok(content) => Ok(vec![ConfigFile { path, content }]),
+        Err(source) => Err(ConfigError::ReadFile { path, source }),
+    }
 }

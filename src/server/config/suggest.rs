@@ -2,6 +2,8 @@
 
 use strsim::osa_distance;
 
+use super::Key;
+
 /// Returns the candidate with the smallest edit distance, if that distance is small enough.
 /// Swapping two adjacent letters counts as one edit.
 pub(super) fn nearest<'a>(
@@ -13,9 +15,35 @@ pub(super) fn nearest<'a>(
     (distance <= (name.len() / 3).max(1)).then_some(best)
 }
 
-/// Returns ": did you mean `x`?", or an empty string if no candidate is close.
-pub(super) fn suggestion<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> String {
-    nearest(name, candidates).map(|best| format!(": did you mean `{best}`?")).unwrap_or_default()
+/// The advice that follows an error about an unknown name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum Hint {
+    #[display("")]
+    None,
+    #[display(": did you mean `{_0}`?")]
+    Similar(&'static str),
+    #[display(
+        ". `{_0}` is a board setting and cannot be inside a table. Move the line above the first \
+         [table]"
+    )]
+    BoardSetting(&'static str),
+    #[display(". Valid keys are {}", _0.join(", "))]
+    ValidKeys(&'static [&'static str]),
+}
+
+impl Hint {
+    /// Suggests a candidate, if one is close to `name`.
+    pub(super) fn similar(name: &str, candidates: impl Iterator<Item = &'static str>) -> Hint {
+        nearest(name, candidates).map_or(Hint::None, Hint::Similar)
+    }
+
+    /// Suggests a similar key of the table, or else to move a top-level setting out of the table.
+    pub(super) fn for_table_key(key: &str, allowed: &[&'static str]) -> Hint {
+        match (Hint::similar(key, allowed.iter().copied()), Key::find(key)) {
+            (Hint::None, Some(key)) => Hint::BoardSetting(key.name),
+            (hint, _) => hint,
+        }
+    }
 }
 
 #[cfg(test)]

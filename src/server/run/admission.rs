@@ -6,7 +6,7 @@ use async_io::Timer;
 use solder_node::member::Member;
 
 use super::devices;
-use super::needs_operator::ServeError;
+use super::error::ServeError;
 use super::waiting::WaitingServer;
 use crate::config::Settings;
 
@@ -15,10 +15,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a rejected board waits for its old cluster if it has the URL of another cluster.
 /// `solder join` may be waiting for the result.
 const OLD_CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// `solder join` (also in released versions) matches "was removed from the cluster".
-const REJECTED: &str = "this board was removed from the cluster or rejected by it, so its devices stay \
-     stopped. To join again, run `sudo solder join --fresh`";
 
 pub(super) fn is_pending(member: &Member, settings: &Settings) -> bool {
     member.joining().pending_replacement().is_some() || devices::was_rejected(member, settings)
@@ -44,9 +40,9 @@ pub(super) async fn wait(
         waiting.set_reason("checking whether this board is still a member");
         while member.read_barrier().await.is_err() {
             if has_other_url && started_at.elapsed() >= OLD_CLUSTER_TIMEOUT {
-                return Err(ServeError::unknown_member(REJECTED.to_owned()));
+                return Err(ServeError::Rejected);
             }
-            waiting.set_reason(REJECTED);
+            waiting.set_reason(&ServeError::Rejected.to_string());
             Timer::after(RETRY_DELAY).await;
         }
         devices::set_rejected(settings, false).await;

@@ -1,5 +1,5 @@
 //! Bootstraps a board without data by asking the boards in --initial-cluster for their member
-//! lists. `member` decides what to do with the responses. The procedure depends on
+//! lists. `solder_node::startup` decides what to do with the responses. The procedure depends on
 //! --initial-cluster-state:
 //!
 //! ```text
@@ -10,11 +10,14 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
+use solder_base::input::UrlError;
+use solder_base::logging::RateLimit;
 use solder_base::signal::join_all;
-use solder_node::member::{self, Bootstrap, Options, find_own_member};
-use solder_node::peer::{MemberList, MemberListClient, PeerUrl, Tls};
+use solder_node::board::{self, Bootstrap, Options};
+use solder_node::peer::{ExchangeError, MemberList, MemberListClient, PeerUrl, Tls};
+use solder_node::startup::{check_founding, find_own_member};
 
-use super::needs_operator::ServeError;
+use super::error::{MemberListError, ServeError};
 use super::waiting::WaitingServer;
 use crate::config::Settings;
 
@@ -37,29 +40,29 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Determines how the member starts, and blocks while it asks other boards. A board with data keeps
-/// `options.start`. An error is one line that includes the fix.
+/// `options.start`.
 pub(super) fn start_mode(
     settings: &Settings,
     options: &Options,
     waiting: &WaitingServer<'_>,
 ) -> Result<Bootstrap, ServeError> {
-    if member::has_data(&settings.data_dir) {
+    if board::has_data(&settings.data_dir) {
         return Ok(options.start.clone());
     }
     let others = other_boards(settings)?;
-    if others.is_empty() && settings.joins_existing {
-        let reason = "cannot fetch cluster info from peer urls: --initial-cluster lists no other member. \
-             Use the value that `solder member add` printed";
-        return Err(reason.to_owned().into());
+    if others.is_empty() && settings.cluster.joins_existing {
+        return Err(ServeError::NoOtherMember);
     }
     if !others.is_empty() {
-        let client =
-            MemberListClient::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
+        let client = MemberListClient::new(
+            settings.peers.peer_tls.clone().map(Tls::Files),
+            SystemTime::now,
+        )?;
         // Asks all other boards concurrently. Returns a member list or an error for each.
         let poll_all =
             async || join_all(others.iter().map(|urls| client.fetch(urls, REQUEST_TIMEOUT))).await;
-        if settings.joins_existing {
-            return waiting.serve_during(join(poll_all, settings, options, waiting));
+        if settings.cluster.joins_existing {
+            return waiting.serve_during(Box::pin(join(poll_all, settings, options, waiting)));
         }
         check_may_found(options, async_io::block_on(poll_all()))?;
     }
@@ -67,21 +70,20 @@ pub(super) fn start_mode(
 }
 
 /// Returns the peer URLs of each other board in --initial-cluster.
-fn other_boards(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
-    let other_boards = settings.initial_cluster.iter().filter(|(name, _)| **name != settings.name);
+fn other_boards(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, UrlError> {
+    let other_boards =
+        settings.peers.initial_cluster.iter().filter(|(name, _)| **name != settings.name);
     other_boards.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
 }
 
 /// Fails if a response shows that this board must not found the cluster.
 fn check_may_found(
     options: &Options,
-    responses: Vec<Result<MemberList, String>>,
+    responses: Vec<Result<MemberList, ExchangeError>>,
 ) -> Result<(), ServeError> {
     for response in responses {
         match response {
-            Ok(list) => {
-                member::check_founding(options, &list).map_err(ServeError::unknown_member)?
-            }
+            Ok(list) => check_founding(options, &list)?,
             Err(error) => log::debug!("a member did not respond before the first start: {error}"),
         }
     }
@@ -90,42 +92,42 @@ fn check_may_found(
 
 /// Polls the other boards until one of them lists this board as a member.
 async fn join(
-    poll_all: impl AsyncFn() -> Vec<Result<MemberList, String>>,
+    poll_all: impl AsyncFn() -> Vec<Result<MemberList, ExchangeError>>,
     settings: &Settings,
     options: &Options,
     waiting: &WaitingServer<'_>,
 ) -> Result<Bootstrap, ServeError> {
     let started_at = Instant::now();
-    let (mut rejected_at, mut logged_at) = (None, None::<Instant>);
+    let mut rejected_at = None;
+    let mut log_limit = RateLimit::every(LOG_INTERVAL);
+
     loop {
         let mut errors = Vec::new();
         let mut rejection = None;
         for response in poll_all().await {
             // The outer result says whether the board responded. The inner result says whether its
             // list admits this board, and `None` means that the responding member has no list yet.
-            match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
+            match response
+                .map(|list| find_own_member(options, &settings.peers.initial_cluster, &list))
+            {
                 Ok(Ok(Some(start_mode))) => return Ok(start_mode),
-                Ok(Ok(None)) => {
-                    errors.push("a member has not received the member list yet".to_owned())
-                }
-                Ok(Err(reason)) => rejection = Some(reason),
-                Err(error) => errors.push(error),
+                Ok(Ok(None)) => errors.push(MemberListError::NotReceived),
+                Ok(Err(error)) => rejection = Some(error),
+                Err(error) => errors.push(MemberListError::Request(error)),
             }
         }
-        let errors = errors.join("; ");
-        waiting.set_reason(&errors);
-        if let Some(reason) = rejection {
+
+        let reason = MemberListError::join(&errors);
+        waiting.set_reason(&reason);
+
+        if let Some(error) = rejection {
             if rejected_at.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
-                return Err(ServeError::unknown_member(reason));
+                return Err(ServeError::Bootstrap(error));
             }
         } else if started_at.elapsed() >= JOIN_TIMEOUT {
-            let advice = "Check that a member is running, and that the URLs in --initial-cluster are correct";
-            return Err(
-                format!("cannot fetch cluster info from peer urls: {errors}. {advice}").into()
-            );
-        } else if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            logged_at = Some(Instant::now());
-            log::warn!("waiting for a member of the cluster to send the list of members: {errors}");
+            return Err(ServeError::NoMemberList(errors));
+        } else if log_limit.try_acquire(Instant::now()).is_some() {
+            log::warn!("waiting for a member of the cluster to send the list of members: {reason}");
         }
         Timer::after(RETRY_DELAY).await;
     }

@@ -12,6 +12,7 @@ use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
+use super::error::ServeError;
 use crate::api::Api;
 use crate::config::Settings;
 
@@ -71,8 +72,9 @@ pub(super) struct DeviceTasks {
 
 impl DeviceTasks {
     /// Binds the pigpio addresses. Nothing runs until `start`.
-    pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, String> {
-        let pigpio = settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address));
+    pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, ServeError> {
+        let pigpio =
+            settings.integrations.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address));
         let history = HistoryRecorder::new(&settings.data_dir);
         Ok(DeviceTasks {
             pigpio: pigpio.collect::<Result<_, _>>()?,
@@ -95,7 +97,7 @@ impl DeviceTasks {
             let (handle, requests) = AgentHandle::new(devices.report_bytes_per_day);
             let serving =
                 devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
-            tasks.push(executor.spawn(serving));
+            tasks.push(executor.spawn(Box::pin(serving)));
             handle
         });
         match &self.agent {
@@ -104,7 +106,9 @@ impl DeviceTasks {
         }
         let view = View::new(cluster.clone(), self.agent.clone(), self.history.clone());
         tasks.push(executor.spawn(view.clone().run()));
-        for (listener, (_, board)) in self.pigpio.drain(..).zip(&settings.pigpio.listen) {
+        for (listener, (_, board)) in
+            self.pigpio.drain(..).zip(&settings.integrations.pigpio.listen)
+        {
             let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent)
             {
                 (Some(board), _) => {
@@ -115,13 +119,18 @@ impl DeviceTasks {
                 (None, Some(handle)) => PinBackend::Local(handle.clone()),
                 (None, None) => continue,
             };
-            let serving = pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone());
-            tasks.push(executor.spawn(serving));
+            let serving = pigpio::serve(
+                listener,
+                pins,
+                settings.integrations.pigpio.clone(),
+                executor.clone(),
+            );
+            tasks.push(executor.spawn(Box::pin(serving)));
         }
-        if let Some(broker) = settings.mqtt.clone() {
+        if let Some(broker) = settings.integrations.mqtt.clone() {
             let publishing =
                 mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
-            tasks.push(executor.spawn(publishing));
+            tasks.push(executor.spawn(Box::pin(publishing)));
         }
         api.with_devices(view)
     }

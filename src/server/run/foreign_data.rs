@@ -8,10 +8,13 @@
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DISCOVERY_IGNORED;
-use solder_node::member::join::{JoinUrl, KeyOrigin};
-use solder_node::member::{DataDir, StoreUse, find_store_use};
+use solder_edge::DeviceKeyLayout;
+use solder_node::board::DataDir;
+use solder_node::join::{JoinUrl, KeyOrigin};
 use solder_node::peer::TlsIdentity;
+use solder_node::startup::{StoreUse, find_store_use};
 
+use super::error::ServeError;
 use crate::config::Settings;
 
 /// What a board with existing data does about the join URL.
@@ -28,11 +31,11 @@ pub(super) fn decide(
     settings: &Settings,
     url: &JoinUrl,
     dir_lock: &DataDir,
-) -> Result<DataDecision, String> {
+) -> Result<DataDecision, ServeError> {
     let tls_dir = &dir_lock.tls_dir();
     let tls = TlsIdentity::open(tls_dir)?;
     let token = KeyOrigin::token(tls_dir);
-    if is_own_cluster(url, tls.as_ref(), &token) || settings.force_new_cluster {
+    if is_own_cluster(url, tls.as_ref(), &token) || settings.cluster.force_new_cluster {
         return Ok(DataDecision::Serve);
     }
     let dir = settings.data_dir.display();
@@ -41,14 +44,14 @@ pub(super) fn decide(
     let has_joined = tls.is_some_and(|tls| tls.has_certificate() && !tls.has_ca_key());
     // `None` means that the store is unused. A store that cannot be read counts as used, so it is
     // never deleted.
-    let store_use = match find_store_use(&settings.data_dir, &url.token) {
+    let store_use = match find_store_use(&settings.data_dir, &url.token, &DeviceKeyLayout) {
         Ok(None) if has_joined => Some(StoreUse::OtherMembers),
         Ok(store_use) => store_use,
         Err(error) => Some(StoreUse::Standalone(error.to_string())),
     };
     let reason = match store_use {
         None => {
-            dir_lock.clear().map_err(|error| error.to_string())?;
+            dir_lock.clear()?;
             log::warn!(
                 "deleted the single-board store in {dir}, because no client had written to it. Joining the \
                  cluster given by --discovery"

@@ -16,8 +16,10 @@ use rustls::ServerConfig;
 use solder_base::signal::within;
 use solder_base::tls::{self, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings};
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
-use solder_node::member::{Member, addresses};
+use solder_node::board::addresses;
+use solder_node::member::Member;
 
+use super::error::ServeError;
 use super::until_ready;
 use crate::api::Api;
 use crate::config::{ClientTls, Settings};
@@ -37,8 +39,11 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct ProvidedCert(Reloadable<Arc<ServerConfig>>);
 
 impl ProvidedCert {
-    /// Loads the certificate files. An error is one line that names the file and the problem.
-    pub(super) fn load(files: &ClientTls, policy: ClientPolicy) -> Result<ProvidedCert, String> {
+    /// Loads the certificate files.
+    pub(super) fn load(
+        files: &ClientTls,
+        policy: ClientPolicy,
+    ) -> Result<ProvidedCert, ServeError> {
         let files = files.clone();
         let paths = [Some(&files.cert), Some(&files.key), files.trusted_ca.as_ref()];
         let paths = paths.into_iter().flatten().cloned().collect();
@@ -69,26 +74,24 @@ fn load_config(
     files: &ClientTls,
     policy: ClientPolicy,
     clock: Clock,
-) -> Result<(Arc<ServerConfig>, Expiry), String> {
+) -> Result<(Arc<ServerConfig>, Expiry), ServeError> {
     let chain = tls::read_certificates(&files.cert)?;
     let expiry = tls::expiries(&files.cert, &chain).min();
     let client_authorities =
         files.trusted_ca.as_deref().map(tls::read_certificates).transpose()?.unwrap_or_default();
     let key = tls::read_private_key(&files.key)?;
     let settings = ServerTlsSettings { chain, key, client_authorities, policy };
-    let config = settings.config(clock).map_err(|error| {
-        format!(
-            "{} and {} cannot be used together: {error}",
-            files.cert.display(),
-            files.key.display()
-        )
+    let config = settings.config(clock).map_err(|error| ServeError::HttpsKeyMismatch {
+        cert: files.cert.clone(),
+        key: files.key.clone(),
+        source: Box::new(error),
     })?;
     Ok((config, expiry))
 }
 
 /// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the
 /// CA's if it is included.
-pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], String> {
+pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], ServeError> {
     let chain = tls::read_certificates(&files.cert)?;
     Ok(tls::sha256(chain.last().expect("a certificate file has at least one certificate")))
 }
@@ -110,7 +113,11 @@ pub(super) async fn serve<T>(
     match provided {
         Some(provided) => or(provided.keep_installed(slot), listening).await,
         None => {
-            or(keep_cluster_cert(&member, &slot, !settings.https_only.is_empty()), listening).await
+            or(
+                keep_cluster_cert(&member, &slot, !settings.clients.https_only.is_empty()),
+                listening,
+            )
+            .await
         }
     }
 }
@@ -166,7 +173,7 @@ fn sync_listeners(
     settings: &Settings,
     opened: &mut BTreeMap<IpAddr, SocketAddr>,
 ) {
-    let port = settings.https_port();
+    let port = settings.clients.https_port();
     let current = addresses();
     for lost in
         opened.keys().copied().filter(|address| !current.contains(address)).collect::<Vec<_>>()
@@ -175,7 +182,7 @@ fn sync_listeners(
     }
     let is_open = |address: &IpAddr| {
         let covers = |at: &SocketAddr| at.ip().is_unspecified() || at.ip() == *address;
-        opened.contains_key(address) || settings.listen_client.iter().any(covers)
+        opened.contains_key(address) || settings.clients.listen_client.iter().any(covers)
     };
     member.health().clear(HTTPS_NOT_LISTENING);
     let fix = "free the port. Solder retries every few seconds";
@@ -190,7 +197,7 @@ fn sync_listeners(
                 opened.insert(address, listener.address());
                 server.open(listener);
             }
-            Err(error) => member.health().report(HTTPS_NOT_LISTENING.with(error, fix)),
+            Err(error) => member.health().report(HTTPS_NOT_LISTENING.with(error.to_string(), fix)),
         }
     }
 }

@@ -18,8 +18,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use solder_base::signal::within;
-use solder_node::member::FatalError;
 
+use super::error::ServeError;
 use super::waiting::WaitingServer;
 use super::{Listeners, notify, signals};
 use crate::config::Settings;
@@ -28,59 +28,21 @@ use crate::config::Settings;
 /// the reason.
 const REASON_VARIABLE: &str = "SOLDER_HELD_FOR";
 
-/// The default pause. It is long, because most problems need a manual fix on this board.
-const RETRY_DELAY: Duration = Duration::from_secs(1800);
-
-/// The pause if the cluster does not know this board. The operator may be about to run
-/// `solder member add` elsewhere.
-const UNKNOWN_MEMBER_RETRY_DELAY: Duration = Duration::from_secs(60);
-
-/// An error that keeps the board from serving.
-pub(super) struct ServeError {
-    /// One line that includes the fix.
-    message: String,
-    /// How long to wait before the next attempt. With `None`, the process exits immediately.
-    retry_delay: Option<Duration>,
-}
-
-impl ServeError {
-    /// An error that only an operator can fix.
-    pub(super) fn needs_operator(message: String) -> ServeError {
-        ServeError { message, retry_delay: Some(RETRY_DELAY) }
+/// Re-executes the process to wait for the operator. Returns if the error calls for no pause, or if
+/// there is no service manager.
+pub(super) fn reexec_to_wait(error: &ServeError) {
+    let Some(pause) = error.retry_delay() else { return };
+    if !notify::has_service_manager() {
+        return;
     }
 
-    /// The error for a board that the cluster's members do not know.
-    pub(super) fn unknown_member(message: String) -> ServeError {
-        ServeError { message, retry_delay: Some(UNKNOWN_MEMBER_RETRY_DELAY) }
-    }
-
-    /// Re-executes the process to wait, if there is a pause and a service manager. Otherwise
-    /// returns the error message.
-    pub(super) fn reexec_or_message(self) -> String {
-        let Some(pause) = self.retry_delay.filter(|_| notify::has_service_manager()) else {
-            return self.message;
-        };
-        // An upgrade may have replaced the executable.
-        let program = env::current_exe().ok().filter(|program| program.exists());
-        let error = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
-            .args(env::args_os().skip(1))
-            .env(REASON_VARIABLE, format!("{} {}", pause.as_secs(), self.message))
-            .exec();
-        log::debug!("cannot restart the process: {error}");
-        self.message
-    }
-}
-
-impl From<FatalError> for ServeError {
-    fn from(FatalError { message, is_permanent }: FatalError) -> ServeError {
-        ServeError { message, retry_delay: is_permanent.then_some(RETRY_DELAY) }
-    }
-}
-
-impl From<String> for ServeError {
-    fn from(message: String) -> ServeError {
-        ServeError { message, retry_delay: None }
-    }
+    // An upgrade may have replaced the executable.
+    let program = env::current_exe().ok().filter(|program| program.exists());
+    let exec_error = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
+        .args(env::args_os().skip(1))
+        .env(REASON_VARIABLE, format!("{} {error}", pause.as_secs()))
+        .exec();
+    log::debug!("cannot restart the process: {exec_error}");
 }
 
 /// Returns the pause and the reason if this process was re-executed to wait, or `None` if it should
@@ -96,7 +58,7 @@ pub(super) fn report_and_wait(
     settings: &Settings,
     pause: Duration,
     message: &str,
-) -> Result<(), String> {
+) -> Result<(), ServeError> {
     let sockets = Listeners::bind(settings)?;
     let waiting = WaitingServer::new(&sockets, settings);
     waiting.set_reason(message);

@@ -4,6 +4,7 @@
 use solder_node::member::Member;
 
 use super::Executor;
+use super::error::ServeError;
 use crate::api::Api;
 use crate::config::Settings;
 
@@ -24,7 +25,7 @@ pub(super) async fn set_rejected(_: &Settings, _: bool) {}
 pub(super) struct DeviceTasks;
 
 impl DeviceTasks {
-    pub(super) fn bind(_: &Settings) -> Result<DeviceTasks, String> {
+    pub(super) fn bind(_: &Settings) -> Result<DeviceTasks, ServeError> {
         Ok(DeviceTasks)
     }
 

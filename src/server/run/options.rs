@@ -2,9 +2,11 @@
 //! the API.
 
 use solder_core::store;
-use solder_node::member::join::KeyOrigin;
-use solder_node::member::{self, AutoCompaction};
-use solder_node::peer;
+use solder_edge::DeviceKeyLayout;
+use solder_node::board::{self, AutoCompaction};
+use solder_node::join::KeyOrigin;
+use solder_node::startup::MemberIds;
+use solder_node::{member, peer};
 
 use super::{devices, storage};
 use crate::config::Settings;
@@ -19,44 +21,81 @@ const INITIAL_MAP_BYTES: u64 = 64 << 20;
 
 /// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its
 /// WAL and database.
-pub fn member_options(settings: &Settings) -> member::Options {
-    let resources = &settings.resources;
-    let timeouts_ms =
-        [settings.heartbeat_interval, settings.election_timeout].map(|t| t.as_millis() as u32);
-    member::Options {
+pub fn member_options(settings: &Settings) -> board::Options {
+    board::Options {
         // The hash of a provided certificate is filled in later, once its file has been read.
-        https: member::HttpsOptions {
-            port: settings.https_port(),
+        https: board::HttpsOptions {
+            port: settings.clients.https_port(),
             pin: None,
-            policy: settings.tls_policy,
+            policy: settings.clients.tls_policy,
         },
         name: settings.name.clone(),
-        is_default_name: settings.is_default_name,
-        host_name: host_name(settings),
-        has_devices: devices::has_devices(settings),
-        cluster_token: settings.cluster_token.clone(),
-        peer_urls: settings.advertise_peer_urls.clone(),
-        client_urls: settings.advertise_client_urls.clone(),
+        naming: board::NamingOptions {
+            is_default_name: settings.is_default_name,
+            host_name: host_name(settings),
+            has_devices: devices::has_devices(settings),
+        },
+        cluster_token: settings.cluster.cluster_token.clone(),
+        peer_urls: settings.peers.advertise_peer_urls.clone(),
+        client_urls: settings.clients.advertise_client_urls.clone(),
         // How a board without data forms its first cluster. Joining an existing cluster overrides
         // this later.
-        start: match settings.initial_cluster.len() {
-            0 | 1 => member::Bootstrap::Alone,
-            _ => member::Bootstrap::Static(settings.initial_cluster.clone()),
+        start: match settings.peers.initial_cluster.len() {
+            0 | 1 => board::Bootstrap::Alone,
+            _ => board::Bootstrap::Static(settings.peers.initial_cluster.clone()),
         },
-        force_new_cluster: settings.force_new_cluster,
-        // Unlike a flag, a config file or an environment variable still sets force-new-cluster at
-        // the next start.
-        is_force_persistent: settings.force_new_cluster_source.is_some(),
-        learners_max: settings.learners_max,
-        autopilot: settings.starts_with_autopilot.then(|| settings.autopilot.change()),
-        strict_reconfig: settings.strict_reconfig_check,
-        heartbeat: settings.heartbeat_interval,
-        election: settings.election_timeout,
-        profile_timeouts_ms: (!settings.has_explicit_timeouts).then_some(timeouts_ms.into()),
-        request_timeout: member::REQUEST_TIMEOUT + 2 * settings.election_timeout,
-        quota_bytes: settings.quota_bytes.unwrap_or(u64::MAX),
-        auto_compaction: match settings.auto_compaction {
-            None if settings.is_retention_explicit => Some(AutoCompaction::Revisions(0)),
+        recovery: board::RecoveryOptions {
+            force_new_cluster: settings.cluster.force_new_cluster,
+            // Unlike a flag, a config file or an environment variable still sets force-new-cluster at
+            // the next start.
+            is_force_persistent: settings.cluster.force_new_cluster_source.is_some(),
+            device_keys: Some(&DeviceKeyLayout),
+        },
+        membership: membership_options(settings),
+        timing: timing_options(settings),
+        storage: storage_options(settings),
+        ..board::Options::new(&settings.data_dir)
+    }
+}
+
+fn membership_options(settings: &Settings) -> board::MembershipOptions {
+    let cluster = &settings.cluster;
+    board::MembershipOptions {
+        learners_max: cluster.learners_max,
+        autopilot: cluster.starts_with_autopilot.then(|| cluster.autopilot.change()),
+        strict_reconfig: cluster.strict_reconfig_check,
+        // The peer addresses and autopilot settings that take effect once boards join by URL.
+        peer_network: settings.peers.network.clone(),
+        join_autopilot: cluster.autopilot,
+        // Once the member has generated TLS keys, record which board they belong to, to detect a
+        // copied SD card.
+        on_keys_created: Some(|folder, hardware| {
+            drop(KeyOrigin::check_member_data(folder, hardware))
+        }),
+        ..board::MembershipOptions::default()
+    }
+}
+
+fn timing_options(settings: &Settings) -> board::TimingOptions {
+    let heartbeat = settings.peers.heartbeat_interval;
+    let election = settings.peers.election_timeout;
+    let timeouts_ms = (heartbeat.as_millis() as u32, election.as_millis() as u32);
+
+    board::TimingOptions {
+        heartbeat,
+        election,
+        profile_timeouts_ms: (!settings.peers.has_explicit_timeouts).then_some(timeouts_ms),
+        request_timeout: board::REQUEST_TIMEOUT + 2 * election,
+        slow_request: settings.api.slow_request,
+    }
+}
+
+fn storage_options(settings: &Settings) -> board::StorageOptions {
+    let resources = &settings.resources;
+    board::StorageOptions {
+        quota_bytes: settings.store.quota_bytes.unwrap_or(u64::MAX),
+        auto_compaction: match settings.store.auto_compaction {
+            None if settings.store.is_retention_explicit => Some(AutoCompaction::Revisions(0)),
             mode => mode,
         },
         flush_interval: resources.flush_interval,
@@ -73,16 +112,6 @@ pub fn member_options(settings: &Settings) -> member::Options {
             // still fit.
             headroom_bytes: HEADROOM_BYTES_MIN.max(2 * resources.pending_bytes_max),
         },
-        slow_request: settings.slow_request,
-        // The peer addresses and autopilot settings that take effect once boards join by URL.
-        peer_network: settings.network.clone(),
-        join_autopilot: settings.autopilot,
-        // Once the member has generated TLS keys, record which board they belong to, to detect a
-        // copied SD card.
-        on_keys_created: Some(|folder, hardware| {
-            drop(KeyOrigin::check_member_data(folder, hardware))
-        }),
-        ..member::Options::new(&settings.data_dir)
     }
 }
 
@@ -95,7 +124,7 @@ fn host_name(settings: &Settings) -> Option<String> {
 
 /// The options for connections to peers.
 pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember) -> peer::Options {
-    let (cluster, member, incarnation) = opened.ids();
+    let MemberIds { cluster, member, incarnation } = opened.ids();
     let start = opened.start_mark();
     let former_incarnations = opened.former_incarnations();
     peer::Options {
@@ -114,8 +143,8 @@ pub(super) fn http_options(
     let connections_max = settings.resources.connections_max;
     http::Options {
         limits: http::Limits { connections_max, ..http::Limits::default() },
-        host_whitelist: settings.host_whitelist.clone(),
-        cors: settings.cors.clone(),
+        host_whitelist: settings.api.host_whitelist.clone(),
+        cors: settings.api.cors.clone(),
         certificate,
         ..http::Options::default()
     }
@@ -125,16 +154,16 @@ pub(super) fn http_options(
 /// card wear.
 pub(super) fn api_options(settings: &Settings) -> api::Options {
     api::Options {
-        request_bytes_max: settings.request_bytes_max,
-        txn_ops_max: settings.txn_ops_max,
-        watch_progress_interval: settings.watch_progress_interval,
+        request_bytes_max: settings.api.request_bytes_max,
+        txn_ops_max: settings.api.txn_ops_max,
+        watch_progress_interval: settings.api.watch_progress_interval,
         discovery: api::DiscoveryOptions {
-            public: settings.discovery_public,
-            standalone: settings.discovery_only,
-            url: member::client_urls(&settings.advertise_client_urls).swap_remove(0),
+            public: settings.api.discovery_public,
+            standalone: settings.api.discovery_only,
+            url: member::client_urls(&settings.clients.advertise_client_urls).swap_remove(0),
             ..api::DiscoveryOptions::default()
         },
-        auth: settings.auth.clone(),
+        auth: settings.api.auth.clone(),
         wear: wear_options(settings),
     }
 }
@@ -143,7 +172,7 @@ pub(super) fn api_options(settings: &Settings) -> api::Options {
 fn wear_options(settings: &Settings) -> api::WearOptions {
     let is_in_memory = storage::is_in_memory(&settings.data_dir);
     api::WearOptions {
-        card_endurance_bytes: settings.card_endurance_bytes,
+        card_endurance_bytes: settings.board.card_endurance_bytes,
         // The function that reads how many bytes have been written to the disk.
         sample: if is_in_memory { || None } else { api::WearOptions::default().sample },
     }

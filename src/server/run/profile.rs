@@ -11,7 +11,7 @@ use crate::config::Settings;
 const REASON_FILE: &str = "/etc/solder/no-profile";
 
 pub(super) fn warning(settings: &Settings) -> Option<Condition> {
-    if settings.has_explicit_board || !super::notify::has_service_manager() {
+    if settings.board.is_explicit || !super::notify::has_service_manager() {
         return None;
     }
 

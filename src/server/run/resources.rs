@@ -43,29 +43,6 @@ pub(super) fn return_free_pages() {
     let _ = unsafe { libc::malloc_trim(0) };
 }
 
-/// Returns the unused part of the main thread's stack to the system. Argument parsing and startup
-/// use several hundred kB of it, and serving needs far less.
-#[allow(unsafe_code)]
-#[inline(never)]
-pub(super) fn return_unused_stack() {
-    const UNUSED_BYTES: usize = 768 << 10;
-    let page = rustix::param::page_size();
-    let end = (std::ptr::from_ref(&page).addr() / page - 2) * page;
-    if std::thread::current().name() == Some("main") {
-        // SAFETY: the range ends two pages below this small frame, so no live frame is in it. Linux
-        // maps nothing else within 1 MiB of the main thread's stack, and skips the unmapped part of
-        // the range.
-        unsafe { libc::madvise((end - UNUSED_BYTES) as _, UNUSED_BYTES, libc::MADV_DONTNEED) };
-    }
-}
-
-/// Calls `work` in a stack frame of its own. If it were inlined, its temporaries would use memory
-/// for as long as the caller runs.
-#[inline(never)]
-pub(super) fn in_own_frame<T>(work: impl FnOnce() -> T) -> T {
-    work()
-}
-
 /// Raises the limit on open files, because each connection needs a descriptor. The soft limit is
 /// usually only 1024.
 pub(super) fn raise_open_file_limit(connections_max: usize) {

@@ -9,12 +9,13 @@ use solder_edge::services::{self, Catalogue, HealthyNames, ServicesHandle};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
+use super::error::ServeError;
 use crate::api::Api;
 use crate::config::Settings;
 
 /// Binds the DNS addresses. Failing to bind the default is not an error: another member on this
 /// machine may have it.
-pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, String> {
+pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, ServeError> {
     let mut bound = Vec::new();
     for address in &settings.services.dns {
         match dns::bind(*address) {
@@ -22,7 +23,7 @@ pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, String> {
             Err(error) if settings.services.dns_is_optional => {
                 log::info!("{error}. DNS is disabled on this board")
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(bound)
@@ -41,10 +42,11 @@ pub(super) fn start(
     let names = Rc::new(HealthyNames::default());
     let (data_dir, config) = (settings.data_dir.clone(), settings.services.clone());
     let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
-    let mut tasks = vec![executor.spawn(serving)];
+    let mut tasks = vec![executor.spawn(Box::pin(serving))];
     if settings.services.mdns_enabled {
         let cluster = cluster.clone();
-        tasks.push(executor.spawn(async move { services::announce(cluster, &names).await }));
+        let announcing = async move { services::announce(cluster, &names).await };
+        tasks.push(executor.spawn(Box::pin(announcing)));
     }
     if !listeners.is_empty() {
         let catalogue = Rc::new(Catalogue::new(cluster.clone()));
@@ -53,7 +55,7 @@ pub(super) fn start(
         for listener in listeners {
             let serving =
                 dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
-            tasks.push(executor.spawn(serving));
+            tasks.push(executor.spawn(Box::pin(serving)));
         }
     }
     (api.with_services(handle), tasks)

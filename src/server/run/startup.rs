@@ -10,14 +10,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use solder_client::rpc::Condition;
-use solder_node::member::join::{
+use solder_node::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
+use solder_node::join::{
     self, Discovery, FounderState, JoinOptions, JoinOutcome, JoinUrl, KeyOrigin,
 };
-use solder_node::member::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
 use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
 
+use super::error::ServeError;
 use super::foreign_data::{self, DataDecision};
-use super::needs_operator::ServeError;
 use super::waiting::WaitingServer;
 use super::{bootstrap, options};
 use crate::config::Settings;
@@ -25,7 +25,7 @@ use crate::config::Settings;
 /// Everything that the member needs to run.
 pub(super) struct StartupPlan {
     pub(super) dir_lock: DataDir,
-    pub(super) options: member::Options,
+    pub(super) options: board::Options,
     /// This board's own keys, if it has joined by a URL or admits others.
     pub(super) trust: Option<TlsIdentity>,
     pub(super) tls: Option<Tls>,
@@ -37,8 +37,7 @@ pub(super) struct StartupPlan {
     pub(super) ignored_url: Option<Condition>,
 }
 
-/// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that
-/// includes the fix.
+/// Prepares the member's startup. Blocks while it waits for other boards.
 ///
 /// A board without a network configuration or without a certificate uses `prepare_static`. For
 /// boards that generate their own keys:
@@ -55,8 +54,8 @@ pub(super) fn prepare(
     settings: &Settings,
     waiting: &WaitingServer<'_>,
 ) -> Result<StartupPlan, ServeError> {
-    member::swap::settle_interrupted(&settings.data_dir).map_err(|error| error.to_string())?;
-    if let Some(path) = member::swap::abandoned_scratch(&settings.data_dir) {
+    board::swap::settle_interrupted(&settings.data_dir)?;
+    if let Some(path) = board::swap::abandoned_scratch(&settings.data_dir) {
         log::warn!(
             "an interrupted command left {} behind. Delete it to free its space",
             path.display()
@@ -64,17 +63,18 @@ pub(super) fn prepare(
     }
 
     let mut options = options::member_options(settings);
-    let Some(network) = &settings.network else {
+    let Some(network) = &settings.peers.network else {
         return prepare_static(settings, options, waiting);
     };
-    let tls_dir = member::tls_dir(&settings.data_dir);
+    let tls_dir = board::tls_dir(&settings.data_dir);
     // `--discovery mdns` only announces this board. It names no cluster to join.
-    let url = settings.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
+    let url =
+        settings.cluster.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
     if url.is_none() && !tls_dir.exists() {
         return prepare_static(settings, options, waiting);
     }
-    let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
-    let mut has_data = member::has_data(&settings.data_dir);
+    let dir_lock = board::lock_data_dir(&settings.data_dir)?;
+    let mut has_data = board::has_data(&settings.data_dir);
     TlsIdentity::recover_renewal(&tls_dir)?;
     let mut ignored_url = None;
     if let Some(url) = url.filter(|_| has_data) {
@@ -90,13 +90,12 @@ pub(super) fn prepare(
         false => KeyOrigin::discard_if_cloned(&tls_dir, &options.hardware).map(|()| Vec::new())?,
     };
     // Hints are addresses at which to look for members whose known URLs do not work.
-    options
-        .peer_network
-        .iter_mut()
-        .for_each(|network| network.hints.extend(known_peers.iter().cloned()));
+    if let Some(network) = &mut options.membership.peer_network {
+        network.hints.extend(known_peers);
+    }
     if has_data {
-        dir_lock.force_new_cluster(&options).map_err(|error| error.to_string())?;
-        options.force_new_cluster = false;
+        dir_lock.force_new_cluster(&options)?;
+        options.recovery.force_new_cluster = false;
     }
     let mut trust = TlsIdentity::open(&tls_dir)?;
     let read_founding = |tls: &Option<TlsIdentity>| match tls {
@@ -106,15 +105,15 @@ pub(super) fn prepare(
     let mut founding = read_founding(&trust)?;
     if let Some(url) = url.filter(|_| !has_data && founding.is_none()) {
         let mut tls = TlsIdentity::open_or_create(&tls_dir)?;
-        let joined = join_by_url((settings, waiting), url, network, &options, &tls_dir, &mut tls)
-            .map_err(ServeError::needs_operator)?;
-        options.replaces.clone_from(&settings.replaces);
-        (options.name, options.peer_urls, options.start) =
-            (joined.name, joined.peer_urls, joined.start);
-        options
-            .peer_network
-            .iter_mut()
-            .for_each(|network| network.hints.extend(joined.hints.iter().cloned()));
+        let joined = join_by_url(settings, waiting, url, network, &options, &tls_dir, &mut tls)?;
+
+        options.membership.replaces.clone_from(&settings.cluster.replaces);
+        options.name = joined.name;
+        options.peer_urls = joined.peer_urls;
+        options.start = joined.start;
+        if let Some(network) = &mut options.membership.peer_network {
+            network.hints.extend(joined.hints);
+        }
         trust = Some(tls);
         founding = read_founding(&trust)?;
     }
@@ -129,7 +128,7 @@ pub(super) fn prepare(
         drop(dir_lock);
         return Ok(StartupPlan { ignored_url, ..prepare_static(settings, options, waiting)? });
     }
-    options.uses_board_keys = true;
+    options.membership.uses_board_keys = true;
     let (tls, listen) = (Some(Tls::Board(tls_dir)), network.listen.clone());
     Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
 }
@@ -137,14 +136,14 @@ pub(super) fn prepare(
 /// For members of --initial-cluster, which use certificate files or no TLS.
 fn prepare_static(
     settings: &Settings,
-    mut options: member::Options,
+    mut options: board::Options,
     waiting: &WaitingServer<'_>,
 ) -> Result<StartupPlan, ServeError> {
     options.start = bootstrap::start_mode(settings, &options, waiting)?;
-    let tls = settings.peer_tls.clone().map(Tls::Files);
+    let tls = settings.peers.peer_tls.clone().map(Tls::Files);
     // Lock the data directory only now, so that a rejected board leaves no directory behind.
-    let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
-    let listen = settings.listen_peer.clone();
+    let dir_lock = board::lock_data_dir(&settings.data_dir)?;
+    let listen = settings.peers.listen_peer.clone();
     Ok(StartupPlan {
         dir_lock,
         options,
@@ -159,13 +158,14 @@ fn prepare_static(
 /// Blocks until the cluster admits this board or makes it the founder. Tells clients why it is
 /// waiting.
 fn join_by_url(
-    (settings, waiting): (&Settings, &WaitingServer<'_>),
+    settings: &Settings,
+    waiting: &WaitingServer<'_>,
     url: &JoinUrl,
     network: &PeerNetwork,
-    options: &member::Options,
+    options: &board::Options,
     tls_dir: &Path,
     tls: &mut TlsIdentity,
-) -> Result<JoinOutcome, String> {
+) -> Result<JoinOutcome, ServeError> {
     if url.token_is_secret {
         log::warn!(
             "the --discovery URL has no secret after a #, so anyone who has seen it on the network can join \
@@ -174,14 +174,13 @@ fn join_by_url(
     }
     // With --replace, the old member keeps its name until it is replaced. Until then, this board
     // adds a suffix.
-    let (name, is_default_name) = match &settings.replaces {
+    let (name, is_default_name) = match &settings.cluster.replaces {
         Some(name) if settings.is_default_name || settings.name == *name => (name, true),
         Some(name) => {
-            return Err(format!(
-                "--name={} conflicts with --replace={name}. A replacement board inherits the old board's \
-                 name, so remove --name",
-                settings.name
-            ));
+            return Err(ServeError::ReplacementHasName {
+                name: settings.name.clone(),
+                replaces: name.clone(),
+            });
         }
         None => (&settings.name, settings.is_default_name),
     };
@@ -190,10 +189,11 @@ fn join_by_url(
         name,
         is_default_name,
         network,
-        client_urls: &settings.advertise_client_urls,
+        client_urls: &settings.clients.advertise_client_urls,
         hardware: &options.hardware,
         key_dir: tls_dir,
         on_wait: &|reason| waiting.set_reason(reason),
     };
-    waiting.serve_during(join::join_cluster(join_options, tls))
+    let joining = Box::pin(join::join_cluster(join_options, tls));
+    Ok(waiting.serve_during(joining)?)
 }

@@ -6,7 +6,9 @@ use std::{env, fs};
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OTHER_DATA_DIR;
-use solder_node::member;
+use solder_edge::DeviceKeyLayout;
+use solder_node::board;
+use solder_node::startup::find_store_use;
 
 use crate::config::Settings;
 
@@ -27,7 +29,7 @@ const REPORTED_MAX: usize = 3;
 pub(super) fn warning(settings: &Settings) -> Option<Condition> {
     let dir = &settings.data_dir;
     let others = other_data_dirs(dir);
-    if others.is_empty() || (member::has_data(dir) && !is_unused(dir)) {
+    if others.is_empty() || (board::has_data(dir) && !is_unused(dir)) {
         return None;
     }
     let hints = others.iter().take(REPORTED_MAX).map(|(path, name)| {
@@ -40,7 +42,7 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
 
 fn is_unused(dir: &Path) -> bool {
     let no_discovery_token = "";
-    matches!(member::find_store_use(dir, no_discovery_token), Ok(None))
+    matches!(find_store_use(dir, no_discovery_token, &DeviceKeyLayout), Ok(None))
 }
 
 /// Used data directories that no process has open, with the names of their members.
@@ -53,8 +55,8 @@ fn other_data_dirs(dir: &Path) -> Vec<(PathBuf, String)> {
     for path in candidates.filter_map(|path| fs::canonicalize(path).ok()) {
         let is_duplicate =
             Some(&path) == own.as_ref() || found.iter().any(|(seen, _)| *seen == path);
-        let Some(name) = member::member_name(&path).filter(|_| !is_duplicate) else { continue };
-        if !member::is_in_use(&path) && !is_unused(&path) {
+        let Some(name) = board::member_name(&path).filter(|_| !is_duplicate) else { continue };
+        if !board::is_in_use(&path) && !is_unused(&path) {
             found.push((path, name));
         }
     }

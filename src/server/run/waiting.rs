@@ -38,7 +38,7 @@ impl<'a> WaitingServer<'a> {
     pub(super) fn new(sockets: &'a Listeners, settings: &'a Settings) -> WaitingServer<'a> {
         let names = [settings.name.clone()]
             .into_iter()
-            .chain(settings.advertise_client_urls.iter().cloned());
+            .chain(settings.clients.advertise_client_urls.iter().cloned());
         let handler = Rc::new(api::WaitingHandler::new(names.collect()));
         let reason = RefCell::new("contacting the other boards".to_owned());
         WaitingServer { sockets, settings, handler, reason }
@@ -77,7 +77,7 @@ impl<'a> WaitingServer<'a> {
             executor.clone(),
             stop.clone().triggered(),
         );
-        let serving = executor.spawn(serving);
+        let serving = executor.spawn(Box::pin(serving));
         let watchdog = executor.spawn(watchdog::run_while_waiting());
 
         let work = async {

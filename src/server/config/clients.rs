@@ -1,0 +1,183 @@
+//! Resolves where clients connect, and what the API allows them to do.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use solder_base::input::Url;
+use solder_base::tls::ClientPolicy;
+use solder_base::types::limits;
+
+use super::error::{ConfigError, ConflictError, ValueError};
+use super::reader::SettingsReader;
+use super::{ApiSettings, ClientSettings, ClientTls, authentication};
+
+pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<ClientSettings, ConfigError> {
+    const KEY: &str = "listen-client-urls";
+    let urls = reader.urls(KEY)?;
+    let listen_client = reader.bind_addresses(KEY, &urls)?;
+    let (client_tls, tls_policy) = client_tls(reader)?;
+    if listen_client.is_empty() {
+        return Err(reader.error(KEY, ValueError::NoClientUrl));
+    }
+
+    let https_only = urls
+        .iter()
+        .zip(&listen_client)
+        .filter(|(url, _)| url.is_tls)
+        .map(|(_, address)| *address)
+        .collect();
+
+    Ok(ClientSettings {
+        listen_client,
+        https_only,
+        client_tls,
+        tls_policy,
+        listen_metrics: listen_metrics(reader)?,
+        advertise_client_urls: advertise_client_urls(reader, urls)?,
+    })
+}
+
+pub(super) fn api_settings(reader: &mut SettingsReader<'_>) -> Result<ApiSettings, ConfigError> {
+    warn_about_patterns(reader);
+
+    let request_bytes = reader.bytes("max-request-bytes", 1..=limits::COMMAND_BYTES_MAX as i64)?;
+    let txn_ops = reader.number("max-txn-ops", 1..=limits::TXN_OPS_MAX as i64)?;
+
+    Ok(ApiSettings {
+        request_bytes_max: request_bytes as usize,
+        txn_ops_max: txn_ops as usize,
+        auth: authentication::settings(reader)?,
+        cors: cors_origins(reader)?,
+        host_whitelist: reader.list("host-whitelist"),
+        watch_progress_interval: watch_progress_interval(reader)?,
+        discovery_public: reader.parse_bool("discovery-public")?,
+        discovery_only: reader.raw.discovery_only,
+        slow_request: reader.duration("warning-unary-request-duration", Duration::ZERO)?,
+    })
+}
+
+fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, ConfigError> {
+    const KEY: &str = "listen-metrics-urls";
+    let urls = reader.urls(KEY)?;
+    if let Some(url) = urls.iter().find(|url| url.is_tls) {
+        return Err(reader.error(KEY, ValueError::MetricsOverTls { url: url.clone() }));
+    }
+    reader.bind_addresses(KEY, &urls)
+}
+
+/// Defaults to the listen addresses, whereas etcd requires --advertise-client-urls for non-default
+/// listen addresses. `http://0.0.0.0:2379` is kept as is. The member replaces it with its current
+/// address, which may change.
+fn advertise_client_urls(
+    reader: &mut SettingsReader<'_>,
+    listen: Vec<Url>,
+) -> Result<Vec<String>, ConfigError> {
+    const KEY: &str = "advertise-client-urls";
+    let urls = reader.urls(KEY)?;
+    if !urls.is_empty() {
+        return Ok(urls.into_iter().map(format_wildcard_url).collect());
+    }
+    // With the default listen address, a member advertises etcd's default.
+    if !reader.is_explicit("listen-client-urls") && !reader.raw.discovery_only {
+        let urls = vec!["http://localhost:2379".to_string()];
+        reader.record_derived(KEY, urls.clone(), "default");
+        return Ok(urls);
+    }
+    // Other boards cannot use a loopback address.
+    let has_external = listen.iter().any(|url| !url.is_loopback());
+    let urls = listen.into_iter().filter(|url| !has_external || !url.is_loopback());
+    let urls: Vec<String> = urls.map(format_wildcard_url).collect();
+    reader.record_derived(KEY, urls.clone(), "listen-client-urls");
+    Ok(urls)
+}
+
+/// Formats a URL, and rewrites `http://:2379` as `http://0.0.0.0:2379`. Both mean all IPv4
+/// addresses.
+fn format_wildcard_url(url: Url) -> String {
+    if url.host.is_empty() {
+        Url { host: "0.0.0.0".into(), ..url }.to_string()
+    } else {
+        url.to_string()
+    }
+}
+
+/// Requires both the certificate and its key, or neither. Without them, a board that joined by URL
+/// generates its own.
+fn client_tls(
+    reader: &mut SettingsReader<'_>,
+) -> Result<(Option<ClientTls>, ClientPolicy), ConfigError> {
+    let requested = reader.parse_bool("client-cert-auth")?;
+    let (cert, key) = (reader.optional_path("cert-file")?, reader.optional_path("key-file")?);
+    let trusted_ca = reader.optional_path("trusted-ca-file")?;
+    let requires_tls13 =
+        reader.parse("tls-min-version", |text| match &*text.to_ascii_uppercase() {
+            "" | "TLS1.2" | "1.2" => Ok(false),
+            "TLS1.3" | "1.3" => Ok(true),
+            _ => Err(ValueError::InvalidTlsVersion { text: text.into() }),
+        })?;
+    reader.record("tls-min-version", if requires_tls13 { "TLS1.3" } else { "TLS1.2" });
+    if cert.is_none() && trusted_ca.is_some() {
+        reader
+            .warnings
+            .push("--trusted-ca-file is ignored without --cert-file and --key-file".to_owned());
+    }
+
+    let missing = |key, required_by| Err(ConflictError::Missing { key, required_by });
+    let files = match (cert, key) {
+        (None, None) if requested => missing("cert-file", "client-cert-auth"),
+        (None, None) => Ok(None),
+        (None, Some(_)) => missing("cert-file", "key-file"),
+        (Some(_), None) => missing("key-file", "cert-file"),
+        (Some(_), Some(_)) if requested && trusted_ca.is_none() => {
+            missing("trusted-ca-file", "client-cert-auth")
+        }
+        (Some(cert), Some(key)) => Ok(Some(ClientTls { cert, key, trusted_ca })),
+    };
+    Ok((files?, ClientPolicy { requires_certificate: requested, requires_tls13 }))
+}
+
+fn cors_origins(reader: &mut SettingsReader<'_>) -> Result<Vec<String>, ConfigError> {
+    let cors_origins = reader.list("cors");
+    for origin in &cors_origins {
+        let normalized = origin.trim_end_matches('/').to_ascii_lowercase();
+        let host =
+            normalized.strip_prefix("http://").or_else(|| normalized.strip_prefix("https://"));
+        if origin != "*" && host.is_none_or(|host| host.is_empty() || host.contains('/')) {
+            return Err(
+                reader.error("cors", ValueError::InvalidCorsOrigin { text: origin.clone() })
+            );
+        }
+    }
+    Ok(cors_origins)
+}
+
+/// Warns about patterns such as `*.local` and `10.0.0.0/24`, which match no host. They are not
+/// errors, because version 0.1 accepted them.
+fn warn_about_patterns(reader: &mut SettingsReader<'_>) {
+    for key in ["cors", "host-whitelist"] {
+        let is_pattern = |entry: &String| {
+            let host =
+                entry.split_once("://").map_or(&**entry, |(_, host)| host).trim_end_matches('/');
+            entry != "*" && host.contains(['*', '/'])
+        };
+        let location = reader.location(key);
+        let patterns = reader.list(key).into_iter().filter(is_pattern);
+        reader.warnings.extend(patterns.map(|entry| {
+            format!(
+                "{location}: {entry:?} matches no host, because patterns are not supported. List each name, \
+                 or use * for all"
+            )
+        }));
+    }
+}
+
+/// As in etcd, 0 selects the default.
+fn watch_progress_interval(reader: &mut SettingsReader<'_>) -> Result<Duration, ConfigError> {
+    const KEY: &str = "watch-progress-notify-interval";
+    let interval = reader.duration(KEY, Duration::ZERO)?;
+    if !interval.is_zero() {
+        return Ok(interval);
+    }
+    reader.record_derived(KEY, "10m", "default");
+    Ok(Duration::from_secs(600))
+}
