@@ -5,6 +5,8 @@
 //! - `output` formats responses, and writes to standard output and standard error.
 //! - `support` has the code that commands share, such as the client session, prompts and systemd.
 //!
+//! `output` and `support` do not import from `commands`.
+//!
 //! ```text
 //!   arguments --clap--> Command --+--> client commands (get, put, ..) --> Session --> output
 //!                                 +--> local commands (serve, join, wal, ..)
@@ -31,14 +33,14 @@ use solder_base::logging::hide_secrets;
 use solder_server::config;
 
 use self::commands::client;
-// The other modules import the most common of these items from here, as in
-// `use crate::{Output, Session, go}`.
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
 #[cfg(feature = "gpio")]
 use self::commands::edge::gpio::{fail_safe, run_device};
-pub use self::commands::keys::txn::parse as parse_txn;
+pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 use self::commands::server::{check_config, copy_config, serve, wal};
 use self::commands::tools::demo;
+// The other modules import the most common of these items from here, as in
+// `use crate::{Output, Session, go}`.
 use self::output::print::{Format, Response};
 use self::output::progress::Progress;
 use self::output::{Output, go, help, print_line, progress};
@@ -141,11 +143,12 @@ struct EtcdctlCli {
 
 pub fn main(commit: Option<&'static str>) -> ExitCode {
     COMMIT.get_or_init(|| commit);
+
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            if let Some(line) = &error.message {
-                errln!("{}", hide_secrets(line));
+            if !error.is_silent() {
+                errln!("{}", hide_secrets(&error.line()));
             }
             ExitCode::from(error.status as u8)
         }
@@ -155,46 +158,67 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
 fn parse_and_run() -> CliResult {
     let name = std::env::args_os().next().unwrap_or_default();
     let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
+
     let command = values::use_config_parsers(command(as_etcdctl));
     let args = argument_file::expand(std::env::args_os().collect())?;
     let args = flags::normalize_dashes(args.into_iter(), &command);
     let args = config::normalize_args(args).into_iter().skip(1);
     let args = flags::normalize_switches(args, &command);
     let command = values::allow_dashes(command, &args);
+
     if as_etcdctl {
-        parse::<EtcdctlCli>(command, args, Status::Error)
-            .and_then(|parsed| client::run(parsed.command, parsed.globals, true))
+        let parsed: EtcdctlCli = parse(command, args, Status::Error)?;
+        client::run(parsed.command, parsed.globals, as_etcdctl)
     } else {
         // `BadConnection` is used only for its value, exit status 2.
-        parse::<Cli>(command, args, Status::BadConnection).and_then(run)
+        run(parse(command, args, Status::BadConnection)?)
     }
 }
 
 fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
-        help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "")
-    } else {
-        let command = hide_global_flags(Cli::command()).mut_subcommands(verbs::add_aliases);
-        #[cfg(feature = "gpio")]
-        let command = command.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
-        let examples = Vec::from_iter(help::EXAMPLES.lines());
-        help::grouped(help::with_examples("solder", command, &examples), help::GET_STARTED)
+        return help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "");
     }
+
+    let command = hide_global_flags(Cli::command()).mut_subcommands(verbs::add_aliases);
+    #[cfg(feature = "gpio")]
+    let command = command.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
+
+    let examples: Vec<&str> = help::EXAMPLES.lines().collect();
+    let command = help::with_examples("solder", command, &examples);
+    help::grouped(command, help::GET_STARTED)
 }
 
+/// The commands that ignore the client options, such as `--endpoints`.
+const LOCAL_COMMANDS: &[&str] = &[
+    "serve",
+    "join",
+    "restore",
+    "recover",
+    "login",
+    "logout",
+    "check-config",
+    "copy-config",
+    "demo",
+    "wal",
+    "completion",
+    "man",
+    #[cfg(feature = "gpio")]
+    "run-device",
+    #[cfg(feature = "gpio")]
+    "fail-safe",
+];
+
 /// Hides the flags for endpoints in the help of commands that do not connect to a server.
-fn hide_global_flags(command: clap::Command) -> clap::Command {
+fn hide_global_flags(mut command: clap::Command) -> clap::Command {
     let globals = command.get_arguments().filter(|argument| argument.is_global_set());
     let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
     let hide = |command: clap::Command| command.args(&hidden);
-    let setup =
-        ["serve", "join", "restore", "recover", "login", "logout", "check-config", "copy-config"];
-    let tools = ["demo", "wal", "completion", "man"];
-    let devices = ["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio"));
-    let names = setup.into_iter().chain(tools).chain(devices);
-    names
-        .fold(command, |command, name| command.mut_subcommand(name, hide))
-        .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
+
+    for name in LOCAL_COMMANDS {
+        command = command.mut_subcommand(name, hide);
+    }
+    command.mut_subcommand("discovery", |discovery| discovery.mut_subcommand("serve", hide))
 }
 
 fn run(args: Cli) -> CliResult {
@@ -234,25 +258,33 @@ fn parse<T: clap::FromArgMatches>(
 ) -> CliResult<T> {
     let name = OsString::from(command.get_name());
     let matches = command.try_get_matches_from(std::iter::once(name).chain(args));
-    let parsed = matches.and_then(|matches| T::from_arg_matches(&matches));
-    parsed.map_err(|error| {
-        if !error.use_stderr() {
+
+    match matches.and_then(|matches| T::from_arg_matches(&matches)) {
+        Ok(parsed) => Ok(parsed),
+        Err(error) if error.use_stderr() => Err(report_usage_error(error, status)),
+        Err(help) => {
             // If standard output is closed, there is nothing to do.
-            let _ = error.print();
+            let _ = help.print();
             std::process::exit(0)
         }
-        let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-        let (flag, command) =
-            (context(ContextKind::InvalidArg), context(ContextKind::InvalidSubcommand));
-        if let Some(reason) = flags::unsupported_command(&command) {
-            return CliError::new(status, format_args!("unknown command {command:?}. {reason}"));
-        }
-        match flags::unsupported_flag(&flag) {
-            Some(reason) => CliError::new(status, format_args!("unknown flag {flag}. {reason}")),
-            None => {
-                eprint!("{}", hide_secrets(&verbs::with_tip(error).render().to_string()));
-                CliError::silent(status)
-            }
-        }
-    })
+    }
+}
+
+/// Explains a command or flag that only etcdctl has. Prints clap's message for any other mistake.
+fn report_usage_error(error: clap::Error, status: Status) -> CliError {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+
+    let command = context(ContextKind::InvalidSubcommand);
+    if let Some(advice) = flags::unsupported_command(&command) {
+        return CliError::new(status, format_args!("unknown command {command:?}. {advice}"));
+    }
+
+    let flag = context(ContextKind::InvalidArg);
+    if let Some(advice) = flags::unsupported_flag(&flag) {
+        return CliError::new(status, format_args!("unknown flag {flag}. {advice}"));
+    }
+
+    let message = verbs::with_tip(error).render().to_string();
+    eprint!("{}", hide_secrets(&message));
+    CliError::silent(status)
 }

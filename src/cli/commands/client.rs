@@ -141,53 +141,50 @@ impl ClientCommand {
 
 pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool) -> CliResult {
     let session = Session::new(globals, command.needs_server(), as_etcdctl)?;
+
     async_io::block_on(async {
-        let done = session.run_diagnosed(dispatch(command, &session)).await;
+        // The future is as large as the largest command, so keep it off the stack.
+        let done = session.run_diagnosed(Box::pin(dispatch(command, &session))).await;
         done.map_err(|error| session.add_login_hint(error))?;
         session.refresh_login().await;
         Ok(())
     })
 }
 
-type BoxedCommand<'a> = std::pin::Pin<Box<dyn Future<Output = CliResult> + 'a>>;
-
-/// Each command is boxed. A single future for all commands would have a huge stack frame, which
-/// makes the code larger.
-fn dispatch<'a>(command: ClientCommand, session: &'a Session) -> BoxedCommand<'a> {
+async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
     let advise = |error| if session.as_etcdctl { error } else { users::with_advice(error) };
-    let with_advice =
-        |command: BoxedCommand<'a>| Box::pin(async move { command.await.map_err(advise) });
+
     match command {
-        ClientCommand::Status => Box::pin(status::run(session)),
-        ClientCommand::Get(args) => Box::pin(get::run(args.start(session), session)),
-        ClientCommand::Put(args) => Box::pin(put::run(args.start(session), session)),
-        ClientCommand::Del(args) => Box::pin(del::run(args, session)),
-        ClientCommand::Ls(args) => Box::pin(ls::run(args, session)),
-        ClientCommand::Txn(args) => Box::pin(txn::run(args.start(session), session)),
-        ClientCommand::Watch(args) => Box::pin(watch::run(args, session)),
-        ClientCommand::Lease(command) => Box::pin(lease::run(command, session)),
-        ClientCommand::Lock(args) => Box::pin(lock::run(args, session)),
-        ClientCommand::Elect(args) => Box::pin(elect::run(args, session)),
-        ClientCommand::Queue(command) => Box::pin(queue::run(command, session)),
-        ClientCommand::Render(args) => Box::pin(render::run(args, session)),
-        ClientCommand::Mirror(args) => Box::pin(mirror::run(args, session)),
-        ClientCommand::Compaction(args) => Box::pin(admin::compaction(args, session)),
-        ClientCommand::Defrag(args) => Box::pin(endpoint::defrag(args, session)),
-        ClientCommand::Endpoint(args) => Box::pin(endpoint::run(args, session)),
-        ClientCommand::Check(command) => Box::pin(check::run(command, session)),
-        ClientCommand::Alarm(command) => Box::pin(admin::alarm(command, session)),
-        ClientCommand::Member(command) => Box::pin(member::run(command, session)),
-        ClientCommand::Cluster(command) => Box::pin(admin::cluster(command, session)),
-        ClientCommand::Invite(args) => Box::pin(invite::run(args, session)),
-        ClientCommand::Access(command) => Box::pin(access::run(command, session)),
-        ClientCommand::Auth(command) => with_advice(Box::pin(users::auth(command, session))),
-        ClientCommand::User(command) => with_advice(Box::pin(users::user(command, session))),
-        ClientCommand::Role(command) => with_advice(Box::pin(users::role(command, session))),
+        ClientCommand::Status => status::run(session).await,
+        ClientCommand::Get(args) => get::run(args.start(session), session).await,
+        ClientCommand::Put(args) => put::run(args.start(session), session).await,
+        ClientCommand::Del(args) => del::run(args, session).await,
+        ClientCommand::Ls(args) => ls::run(args, session).await,
+        ClientCommand::Txn(args) => txn::run(args.start(session), session).await,
+        ClientCommand::Watch(args) => watch::run(args, session).await,
+        ClientCommand::Lease(command) => lease::run(command, session).await,
+        ClientCommand::Lock(args) => lock::run(args, session).await,
+        ClientCommand::Elect(args) => elect::run(args, session).await,
+        ClientCommand::Queue(command) => queue::run(command, session).await,
+        ClientCommand::Render(args) => render::run(args, session).await,
+        ClientCommand::Mirror(args) => mirror::run(args, session).await,
+        ClientCommand::Compaction(args) => admin::compaction(args, session).await,
+        ClientCommand::Defrag(args) => endpoint::defrag(args, session).await,
+        ClientCommand::Endpoint(args) => endpoint::run(args, session).await,
+        ClientCommand::Check(command) => check::run(command, session).await,
+        ClientCommand::Alarm(command) => admin::alarm(command, session).await,
+        ClientCommand::Member(command) => member::run(command, session).await,
+        ClientCommand::Cluster(command) => admin::cluster(command, session).await,
+        ClientCommand::Invite(args) => invite::run(args, session).await,
+        ClientCommand::Access(command) => access::run(command, session).await,
+        ClientCommand::Auth(command) => users::auth(command, session).await.map_err(advise),
+        ClientCommand::User(command) => users::user(command, session).await.map_err(advise),
+        ClientCommand::Role(command) => users::role(command, session).await.map_err(advise),
         #[cfg(feature = "gpio")]
-        ClientCommand::Gpio(command) => Box::pin(super::edge::gpio::run(command, session)),
-        ClientCommand::Service(command) => Box::pin(service::run(command, session)),
-        ClientCommand::MoveLeader(args) => Box::pin(admin::move_leader(args, session)),
-        ClientCommand::Snapshot(command) => Box::pin(snapshot::run(command, session)),
-        ClientCommand::Version => Box::pin(async { admin::version(session.as_etcdctl) }),
+        ClientCommand::Gpio(command) => super::edge::gpio::run(command, session).await,
+        ClientCommand::Service(command) => service::run(command, session).await,
+        ClientCommand::MoveLeader(args) => admin::move_leader(args, session).await,
+        ClientCommand::Snapshot(command) => snapshot::run(command, session).await,
+        ClientCommand::Version => admin::version(session.as_etcdctl),
     }
 }

@@ -1,4 +1,4 @@
-//! Go's formats for quoted text, durations, sizes and numbers, which users of etcdctl know.
+//! Go's formats for quoted text, durations and numbers, which users of etcdctl know.
 
 use std::fmt::Write as _;
 use std::num::IntErrorKind;
@@ -15,7 +15,9 @@ const ESCAPED_BYTES: &[u8; 9] = b"\x07\x08\x0c\n\r\t\x0b\\\"";
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut out = String::from('"');
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|char| quote_char(&mut out, char));
+        for char in chunk.valid().chars() {
+            quote_char(&mut out, char);
+        }
         for byte in chunk.invalid() {
             let _ = write!(out, "\\x{byte:02x}");
         }
@@ -26,8 +28,10 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
 
 fn quote_char(out: &mut String, char: char) {
     if let Some(index) = ESCAPED_BYTES.iter().position(|byte| char::from(*byte) == char) {
-        return out.extend(['\\', ESCAPE_LETTERS[index].into()]);
+        out.extend(['\\', ESCAPE_LETTERS[index].into()]);
+        return;
     }
+
     let _ = match char {
         '\0'..' ' | '\x7f' => write!(out, "\\x{:02x}", u32::from(char)),
         _ if is_printable(char) => write!(out, "{char}"),
@@ -51,6 +55,7 @@ pub(crate) fn unquote(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
         let end = raw.iter().position(|byte| *byte == b'`')?;
         return Some((raw[..end].to_vec(), &raw[end + 1..]));
     }
+
     let mut rest = input.strip_prefix(b"\"")?;
     let mut text = Vec::new();
     loop {
@@ -73,23 +78,31 @@ fn unescape<'a>(escape: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
         b'x' => digits(rest, 2, 16)?,
         b'0'..=b'7' => digits(escape, 3, 8)?,
         b'u' | b'U' => {
-            let (code, rest) = digits(rest, if *first == b'u' { 4 } else { 8 }, 16)?;
-            text.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
+            let count = if *first == b'u' { 4 } else { 8 };
+            let (code, rest) = digits(rest, count, 16)?;
+            let char = char::from_u32(code)?;
+            text.extend_from_slice(char.encode_utf8(&mut [0; 4]).as_bytes());
             return Some(rest);
         }
         _ => {
-            (ESCAPED_BYTES[ESCAPE_LETTERS.iter().position(|letter| letter == first)?].into(), rest)
+            let index = ESCAPE_LETTERS.iter().position(|letter| letter == first)?;
+            (ESCAPED_BYTES[index].into(), rest)
         }
     };
+
     text.push(u8::try_from(byte).ok()?);
     Some(rest)
 }
 
+/// Parses a number of exactly `count` digits. Returns it with the rest of the input.
 fn digits(input: &[u8], count: usize, radix: u32) -> Option<(u32, &[u8])> {
     let (digits, rest) = input.split_at_checked(count)?;
-    let append =
-        |number: u32, digit: &u8| Some(number * radix + char::from(*digit).to_digit(radix)?);
-    Some((digits.iter().try_fold(0, append)?, rest))
+
+    let mut number = 0;
+    for &digit in digits {
+        number = number * radix + char::from(digit).to_digit(radix)?;
+    }
+    Some((number, rest))
 }
 
 /// `--hex`: every byte as `\x6b`.
@@ -101,13 +114,15 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 pub(crate) fn duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let small = |unit: u128, name| format!("{}{name}", fraction(nanos, unit));
+
     match nanos {
         0 => "0s".into(),
         1..1_000 => format!("{nanos}ns"),
         1_000..1_000_000 => small(1_000, "µs"),
         1_000_000..1_000_000_000 => small(1_000_000, "ms"),
         _ => {
-            let (hours, minutes) = (duration.as_secs() / 3600, duration.as_secs() / 60);
+            let minutes = duration.as_secs() / 60;
+            let hours = minutes / 60;
             let seconds = fraction(nanos % 60_000_000_000, 1_000_000_000);
             match (hours, minutes) {
                 (0, 0) => format!("{seconds}s"),
@@ -125,46 +140,48 @@ fn fraction(nanos: u128, unit: u128) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 
-/// `20 kB`, `1.5 MB`: units of 1000, with one decimal below ten.
-pub(crate) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    let power = bytes.ilog(1000);
-    let unit_bytes = 1000u128.pow(power);
-    let tenths = (u128::from(bytes) * 10 + unit_bytes / 2) / unit_bytes;
-    let unit = UNITS[power as usize];
-    match tenths {
-        0..100 => format!("{}.{} {unit}", tenths / 10, tenths % 10),
-        // Halves are rounded to even.
-        _ => format!("{} {unit}", (tenths + 4 + tenths / 10 % 2) / 10),
-    }
-}
-
 /// Describes how a process exited.
 pub(crate) fn exit_status(status: ExitStatus) -> String {
-    status.code().map_or_else(|| status.to_string(), |code| format!("exit status {code}"))
-}
-
-/// Parses an integer. The error has etcdctl's wording.
-pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
-    i64::from_str_radix(text, radix).map_err(|error| parse_error("ParseInt", text, error.kind()))
-}
-
-pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
-    match u64::from_str_radix(text, radix) {
-        Ok(_) if text.starts_with('+') => {
-            Err(parse_error("ParseUint", text, &IntErrorKind::InvalidDigit))
-        }
-        parsed => parsed.map_err(|error| parse_error("ParseUint", text, error.kind())),
+    match status.code() {
+        Some(code) => format!("exit status {code}"),
+        None => status.to_string(),
     }
 }
 
-fn parse_error(function: &str, text: &str, kind: &IntErrorKind) -> String {
-    let is_overflow = matches!(kind, IntErrorKind::PosOverflow | IntErrorKind::NegOverflow);
-    let what = if is_overflow { "value out of range" } else { "invalid syntax" };
-    format!("strconv.{function}: parsing {}: {what}", quote(text.as_bytes()))
+/// An invalid integer. The message has the wording of Go's `strconv` package, as in etcdctl.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("strconv.{function}: parsing {}: {}", quote(text.as_bytes()), self.problem())]
+pub(crate) struct ParseIntError {
+    function: &'static str,
+    text: String,
+    is_out_of_range: bool,
+}
+
+impl ParseIntError {
+    fn new(function: &'static str, text: &str, kind: &IntErrorKind) -> ParseIntError {
+        let is_out_of_range = matches!(kind, IntErrorKind::PosOverflow | IntErrorKind::NegOverflow);
+        ParseIntError { function, text: text.to_owned(), is_out_of_range }
+    }
+
+    fn problem(&self) -> &'static str {
+        if self.is_out_of_range { "value out of range" } else { "invalid syntax" }
+    }
+}
+
+pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, ParseIntError> {
+    i64::from_str_radix(text, radix)
+        .map_err(|error| ParseIntError::new("ParseInt", text, error.kind()))
+}
+
+pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, ParseIntError> {
+    let number = u64::from_str_radix(text, radix)
+        .map_err(|error| ParseIntError::new("ParseUint", text, error.kind()))?;
+
+    // Unlike Rust, Go rejects a sign before an unsigned number.
+    if text.starts_with('+') {
+        return Err(ParseIntError::new("ParseUint", text, &IntErrorKind::InvalidDigit));
+    }
+    Ok(number)
 }
 
 #[cfg(test)]
@@ -236,43 +253,20 @@ mod tests {
     }
 
     #[test]
-    fn sizes_as_etcdctl_prints_them() {
-        let cases = [
-            (0, "0 B"),
-            (9, "9 B"),
-            (10, "10 B"),
-            (999, "999 B"),
-            (1000, "1.0 kB"),
-            (9949, "9.9 kB"),
-            (9950, "10 kB"),
-            (20480, "20 kB"),
-            (20_500, "20 kB"),
-            (21_500, "22 kB"),
-            (21_449, "21 kB"),
-            (36864, "37 kB"),
-            (1_500_000, "1.5 MB"),
-            (u64::MAX, "18 EB"),
-        ];
-        for (bytes, text) in cases {
-            assert_eq!(size(bytes), text);
-        }
-    }
-
-    #[test]
-    fn complaints_about_numbers() {
+    fn integer_errors_have_go_wording() {
         assert_eq!(parse_int("-7f", 16), Ok(-127));
         assert_eq!(
-            parse_int("zz", 16).unwrap_err(),
+            parse_int("zz", 16).unwrap_err().to_string(),
             r#"strconv.ParseInt: parsing "zz": invalid syntax"#
         );
         let large = "9223372036854775808";
         assert_eq!(
-            parse_int(large, 10).unwrap_err(),
+            parse_int(large, 10).unwrap_err().to_string(),
             format!("strconv.ParseInt: parsing \"{large}\": value out of range")
         );
         assert_eq!(parse_uint("ffffffffffffffff", 16), Ok(u64::MAX));
         assert_eq!(
-            parse_uint("+1", 16).unwrap_err(),
+            parse_uint("+1", 16).unwrap_err().to_string(),
             r#"strconv.ParseUint: parsing "+1": invalid syntax"#
         );
     }

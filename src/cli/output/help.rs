@@ -6,7 +6,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, Args, Command, ValueHint};
 use solder_server::config::Profile;
 
-use crate::{CliResult, Output};
+use crate::{CliError, CliResult, Output};
 
 /// The first lines of `solder --help`.
 pub(crate) const GET_STARTED: &str = "Get started:
@@ -59,7 +59,6 @@ pub(crate) struct ManArgs {
 
 /// Lists the commands in groups, below `introduction` and the usage line.
 pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
-    let known = |name: &str| GROUPS.iter().any(|(_, names)| names.contains(&name));
     let mut text = String::new();
     for (title, names) in GROUPS {
         let lines: Vec<String> =
@@ -68,12 +67,19 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
             text += &format!("{title}:\n{}\n", lines.concat());
         }
     }
-    let others = command.get_subcommands().filter(|other| !known(other.get_name()));
-    text.extend(others.filter_map(|other| command_line(&command, other.get_name())));
+
+    for name in command.get_subcommands().map(Command::get_name) {
+        let is_grouped = GROUPS.iter().any(|(_, names)| names.contains(&name));
+        if !is_grouped {
+            text.extend(command_line(&command, name));
+        }
+    }
+
     // clap prints the headings of flags only together with its own list of commands, so render the
     // flags separately.
     let flags = Command::new("flags").version("any").args(command.get_arguments());
     let flags = flags.help_template("{all-args}").render_help();
+
     let template =
         format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}{flags}");
     command.help_template(template).subcommand_help_heading("Commands")
@@ -83,19 +89,23 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
 /// `solder member`. A group shows the first example of each of its commands.
 pub(crate) fn with_examples(path: &str, command: Command, lines: &[&str]) -> Command {
     // Every run of the program comes here, so each command searches only the lines of its parent.
-    let lines = Vec::from_iter(examples_of(path, lines));
+    let lines: Vec<&str> = examples_of(path, lines).collect();
     let full_name = |inner: &Command| format!("{path} {}", inner.get_name());
     let command = command.mut_subcommands(|inner| with_examples(&full_name(&inner), inner, &lines));
+
     let examples = if command.is_subcommand_required_set() {
         let first = |inner: &Command| examples_of(&full_name(inner), &lines).next();
-        Vec::from_iter(command.get_subcommands().filter_map(first)).join("\n  ")
+        let firsts: Vec<&str> = command.get_subcommands().filter_map(first).collect();
+        firsts.join("\n  ")
     } else {
         lines.join("\n  ")
     };
+
     let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
     command.after_help(format!("{notes}Examples:\n  {examples}"))
 }
 
+/// Selects the examples that run the command `path` or one of its subcommands.
 fn examples_of<'a>(path: &str, lines: &[&'a str]) -> impl Iterator<Item = &'a str> {
     lines.iter().copied().filter(move |line| {
         let args = line.strip_prefix("sudo ").unwrap_or(line).strip_prefix(path);
@@ -103,6 +113,7 @@ fn examples_of<'a>(path: &str, lines: &[&'a str]) -> impl Iterator<Item = &'a st
     })
 }
 
+/// Formats the subcommand `name` as a line of the list of commands.
 fn command_line(command: &Command, name: &str) -> Option<String> {
     let command = command.find_subcommand(name)?;
     let aliases: String =
@@ -115,6 +126,7 @@ pub(crate) fn completion(args: &CompletionArgs, command: Command) -> CliResult {
     let name = command.get_name().to_string();
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, name, &mut script);
+
     Output::new().bytes(&script);
     Ok(())
 }
@@ -130,11 +142,13 @@ fn add_candidates(arg: Arg) -> Arg {
     let has_value_name = |wanted: &str| {
         arg.get_value_names().is_some_and(|names| names.iter().any(|name| name == wanted))
     };
+
     match known {
         Some((_, values)) => arg.value_parser(PossibleValuesParser::new(*values)),
-        None if arg.get_id() == "board" => arg.value_parser(PossibleValuesParser::new(
-            ["auto", "none"].into_iter().chain(Profile::names()),
-        )),
+        None if arg.get_id() == "board" => {
+            let profiles = ["auto", "none"].into_iter().chain(Profile::names());
+            arg.value_parser(PossibleValuesParser::new(profiles))
+        }
         None if has_value_name("FILE") => arg.value_hint(ValueHint::FilePath),
         None if has_value_name("DIR") => arg.value_hint(ValueHint::DirPath),
         None => arg,
@@ -143,9 +157,12 @@ fn add_candidates(arg: Arg) -> Arg {
 
 pub(crate) fn man(args: &ManArgs, command: Command) -> CliResult {
     let dir = &args.directory;
-    let result = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
-    result
-        .map_err(|error| format!("cannot write the man pages to {}: {error}", dir.display()).into())
+    let write_error = |error| {
+        CliError::other(format!("cannot write the man pages to {}: {error}", dir.display()))
+    };
+
+    std::fs::create_dir_all(dir).map_err(write_error)?;
+    clap_mangen::generate_to(command, dir).map_err(write_error)
 }
 
 #[cfg(all(test, feature = "gpio"))]

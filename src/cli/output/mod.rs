@@ -51,20 +51,23 @@ impl Output {
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         let bytes = if self.is_terminal { escape_controls(bytes) } else { Cow::Borrowed(bytes) };
-        let written = self.out.write_all(&bytes);
-        written.unwrap_or_else(|error| exit_on_write_error(&error));
+        if let Err(error) = self.out.write_all(&bytes) {
+            exit_on_write_error(&error);
+        }
     }
 
     /// Prints aligned columns, with one line for each row. The `table` format adds borders, and
     /// needs a first row with the headings.
     pub(crate) fn list(&mut self, rows: &[impl AsRef<[String]>], format: Format) {
-        let rows = Vec::from_iter(
-            rows.iter()
-                .map(|row| Vec::from_iter(row.as_ref().iter().map(|cell| escape_line(cell)))),
-        );
+        let rows: Vec<Vec<String>> = rows
+            .iter()
+            .map(|row| row.as_ref().iter().map(|cell| escape_line(cell)).collect())
+            .collect();
         if format == Format::Table {
-            return self.bytes(&print::table::draw(&rows));
+            self.bytes(&print::table::draw(&rows));
+            return;
         }
+
         let widths = widths(&rows);
         for row in &rows {
             let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
@@ -74,7 +77,9 @@ impl Output {
 
     /// When this returns, everything is written.
     pub(crate) fn flush(&mut self) {
-        self.out.flush().unwrap_or_else(|error| exit_on_write_error(&error));
+        if let Err(error) = self.out.flush() {
+            exit_on_write_error(&error);
+        }
     }
 }
 
@@ -89,9 +94,9 @@ pub(crate) fn widths(rows: &[impl AsRef<[String]>]) -> Vec<usize> {
     let mut widths: Vec<usize> = Vec::new();
     for row in rows.iter().map(AsRef::as_ref) {
         widths.resize(widths.len().max(row.len()), 0);
-        row.iter()
-            .zip(&mut widths)
-            .for_each(|(cell, width)| *width = cell.chars().count().max(*width));
+        for (cell, width) in row.iter().zip(&mut widths) {
+            *width = cell.chars().count().max(*width);
+        }
     }
     widths
 }
@@ -115,6 +120,7 @@ fn escape_controls(bytes: &[u8]) -> Cow<'_, [u8]> {
     if bytes.iter().all(is_plain) {
         return Cow::Borrowed(bytes);
     }
+
     let mut text = String::with_capacity(bytes.len() + 16);
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {

@@ -25,10 +25,10 @@ pub(super) struct ProgressLine {
 
 impl ProgressLine {
     fn draw(&mut self) {
-        let amount = self
-            .amount
-            .clone()
-            .unwrap_or_else(|| format!("{} s", self.started.elapsed().as_secs()));
+        let amount = match &self.amount {
+            Some(amount) => amount.clone(),
+            None => format!("{} s", self.started.elapsed().as_secs()),
+        };
         let text = format!("{}: {amount} ", self.label);
         self.show(text);
     }
@@ -50,13 +50,17 @@ pub(crate) struct Progress(());
 impl Progress {
     pub(crate) fn start(label: impl Display) -> Progress {
         static REDRAW: Once = Once::new();
+
         if io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb") {
             let label = super::escape_line(&label.to_string());
             let line =
                 ProgressLine { label, started: Instant::now(), amount: None, shown: String::new() };
             lock().insert(line).draw();
+
             // Without the thread, the line is merely not updated.
-            REDRAW.call_once(|| drop(thread::Builder::new().name("progress".into()).spawn(redraw)));
+            REDRAW.call_once(|| {
+                let _ = thread::Builder::new().name("progress".into()).spawn(redraw);
+            });
         }
         Progress(())
     }
@@ -64,9 +68,12 @@ impl Progress {
     /// Shows "`done` of `total`". The first amount appears immediately, and later amounts with the
     /// next redraw.
     pub(crate) fn set_amount(&self, done: impl Display, total: impl Display) {
-        if let Some(line) = lock().as_mut()
-            && line.amount.replace(format!("{done} of {total}")).is_none()
-        {
+        let mut line = lock();
+        let Some(line) = line.as_mut() else { return };
+
+        let is_first = line.amount.is_none();
+        line.amount = Some(format!("{done} of {total}"));
+        if is_first {
             line.draw();
         }
     }
@@ -87,7 +94,9 @@ pub(crate) fn during<T>(label: impl Display, work: impl FnOnce() -> T) -> T {
 /// Erases the line. It is not redrawn until the result is dropped.
 pub(super) fn erase() -> MutexGuard<'static, Option<ProgressLine>> {
     let mut line = lock();
-    line.iter_mut().for_each(|line| line.show(String::new()));
+    if let Some(line) = line.as_mut() {
+        line.show(String::new());
+    }
     line
 }
 
@@ -98,6 +107,8 @@ fn lock() -> MutexGuard<'static, Option<ProgressLine>> {
 fn redraw() {
     loop {
         thread::sleep(REDRAW_INTERVAL);
-        lock().iter_mut().for_each(ProgressLine::draw);
+        if let Some(line) = lock().as_mut() {
+            line.draw();
+        }
     }
 }

@@ -9,6 +9,7 @@ const RESET_COLOURS: &str = "\x1b[0m";
 /// Draws two QR modules per character. Returns `None` if the text is too long for a QR code.
 pub(crate) fn render(text: &str) -> Option<String> {
     let qr = QrCode::with_error_correction_level(text, EcLevel::L).ok()?;
+
     // Many scanners need dark modules on a light background. The glyphs draw the light modules, so
     // set the colours explicitly instead of relying on the terminal's theme.
     let qr =
@@ -41,6 +42,7 @@ mod tests {
             light(row.expect("its colours are set, because a terminal may have any"))
         });
         let rows: Vec<Vec<bool>> = rows.collect();
+
         let wanted = QrCode::with_error_correction_level(text, EcLevel::L).expect("it is short");
         let width = wanted.width() + 2 * QUIET;
         for (y, x) in (0..width).flat_map(|y| (0..width).map(move |x| (y, x))) {

@@ -2,83 +2,116 @@
 //! packaged systemd units pass their arguments this way.
 
 use std::ffi::OsString;
-use std::fs;
+use std::{fs, io};
 
-use solder_base::input;
+use solder_base::input::{self, TextError};
 
 use crate::{CliError, CliResult, go};
+
+#[derive(Debug, thiserror::Error)]
+enum ArgumentFileError {
+    #[error("{}", go::reason(.0))]
+    Read(#[from] io::Error),
+    #[error(transparent)]
+    Encoding(#[from] TextError),
+    #[error("line {line}: a quotation mark is not closed")]
+    UnclosedQuote { line: usize },
+    #[error(
+        "line {line}: {word:?} before `solder` is not supported. Remove it, and use flags such as \
+         --endpoints instead of variables"
+    )]
+    WordBeforeProgram { line: usize, word: String },
+}
 
 /// Replaces an `@FILE` that follows the command name with the words in that file. `args[0]` is the
 /// program name.
 pub(crate) fn expand(mut args: Vec<OsString>) -> CliResult<Vec<OsString>> {
     let [_, command, file, ..] = &args[..] else { return Ok(args) };
-    let path = file.to_str().and_then(|file| file.strip_prefix('@'));
-    let Some(path) = path.filter(|_| command == "render" || command == "mirror") else {
+    let Some(command @ ("render" | "mirror")) = command.to_str() else { return Ok(args) };
+    let Some(path) = file.to_str().and_then(|file| file.strip_prefix('@')) else {
         return Ok(args);
     };
-    let words = fs::read(path)
-        .map_err(|error| go::reason(&error))
-        .and_then(|bytes| parse(&bytes, &command.to_string_lossy()));
-    let words = words.map_err(|reason| {
-        CliError::usage(format!("cannot read the arguments in {path}: {reason}"))
+
+    let words = read(path, command).map_err(|error| {
+        CliError::usage(format!("cannot read the arguments in {path}: {error}"))
     })?;
     args.splice(2..3, words.into_iter().map(OsString::from));
     Ok(args)
 }
 
+fn read(path: &str, command: &str) -> Result<Vec<String>, ArgumentFileError> {
+    parse(&fs::read(path)?, command)
+}
+
 /// Quotes, comments and continued lines work as in a shell. Nothing is expanded, and a line break
 /// separates words.
-fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
-    let text = input::decode_text(bytes)?;
-    let mut lines: Vec<String> = Vec::new();
-    for line in text.lines().map(input::straighten_quotes) {
-        // Editors leave spaces after the backslash of a continued line.
-        let continued = line.trim_end().strip_suffix('\\');
-        lines.push(continued.unwrap_or(&line).to_owned());
-        // Between words, the line break alone is enough. shlex would make an empty word of the
-        // backslash.
-        let ends_word =
-            continued.is_some_and(|start| start.is_empty() || start.ends_with([' ', '\t']));
-        if continued.is_some() && !(ends_word && shlex::split(&lines.join("\n")).is_some()) {
-            lines.last_mut().expect("a line was just pushed").push('\\');
-        }
-    }
+fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, ArgumentFileError> {
+    let lines = normalize_lines(&input::decode_text(bytes)?);
     let words_until = |line: usize| shlex::split(&(lines[..line].join("\n") + "\n"));
     let Some(mut words) = words_until(lines.len()) else {
         let complete = (0..lines.len()).rfind(|line| words_until(*line).is_some()).unwrap_or(0);
-        return Err(format!("line {}: a quotation mark is not closed", complete + 1));
+        return Err(ArgumentFileError::UnclosedQuote { line: complete + 1 });
     };
+
     // People paste a whole command that they have tried in a shell.
     let is_program = |word: &String| word.rsplit('/').next() == Some("solder");
     let is_command_line =
         |program: &usize| command_index(&words[program + 1..], command, true).is_some();
     let program = words.iter().position(is_program).filter(is_command_line);
-    if let Some(index) = words[..program.unwrap_or(0)].iter().position(|word| word != "sudo") {
-        let line = (1..=lines.len())
-            .find(|line| words_until(*line).is_some_and(|words| words.len() > index));
-        return Err(format!(
-            "line {}: {:?} before `solder` is not supported. Remove it, and use flags such as --endpoints instead of variables",
-            line.unwrap_or(1),
-            words[index]
-        ));
+    if let Some(program) = program {
+        if let Some(index) = words[..program].iter().position(|word| word != "sudo") {
+            let has_word =
+                |line: &usize| words_until(*line).is_some_and(|words| words.len() > index);
+            let line = (1..=lines.len()).find(has_word).unwrap_or(1);
+            return Err(ArgumentFileError::WordBeforeProgram { line, word: words.remove(index) });
+        }
+        words.drain(..=program);
     }
-    words.drain(..program.map_or(0, |program| program + 1));
+
     if let Some(index) = command_index(&words, command, program.is_some()) {
         words.remove(index);
     }
     Ok(words)
 }
 
+/// Splits the text into lines, with quotes and continuations in the form that shlex expects.
+fn normalize_lines(text: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    for line in text.lines().map(input::straighten_quotes) {
+        // Editors leave spaces after the backslash of a continued line.
+        let Some(start) = line.trim_end().strip_suffix('\\') else {
+            lines.push(line.to_string());
+            continue;
+        };
+        lines.push(start.to_owned());
+
+        // Between words, the line break alone is enough. shlex would make an empty word of the
+        // backslash.
+        let ends_word = start.is_empty() || start.ends_with([' ', '\t']);
+        let is_quoted = shlex::split(&lines.join("\n")).is_none();
+        if !ends_word || is_quoted {
+            lines.last_mut().expect("a line was just pushed").push('\\');
+        }
+    }
+    lines
+}
+
 /// Finds the name of the command after the leading flags. Unless `is_expected`, a word that may be
 /// a flag's value does not count.
 fn command_index(words: &[String], command: &str, is_expected: bool) -> Option<usize> {
-    let may_be_value = |index: usize| {
-        index > 0 && words[index - 1].starts_with('-') && !words[index - 1].contains('=')
-    };
-    let is_name = |index: usize| words[index] == command && (is_expected || !may_be_value(index));
-    (0..words.len())
-        .find(|index| is_name(*index) || !words[*index].starts_with('-') && !may_be_value(*index))
-        .filter(|index| is_name(*index))
+    let mut may_be_value = false;
+    for (index, word) in words.iter().enumerate() {
+        if word == command && (is_expected || !may_be_value) {
+            return Some(index);
+        }
+
+        let is_flag = word.starts_with('-');
+        if !is_flag && !may_be_value {
+            return None;
+        }
+        may_be_value = is_flag && !word.contains('=');
+    }
+    None
 }
 
 #[cfg(test)]
@@ -126,7 +159,8 @@ mod tests {
                 "line 2: \"SOLDER_ENDPOINTS=a\" before `solder`",
             ),
         ] {
-            assert!(parse(text.as_bytes(), "render").expect_err(text).starts_with(error), "{text}");
+            let message = parse(text.as_bytes(), "render").expect_err(text).to_string();
+            assert!(message.starts_with(error), "{text}");
         }
     }
 }

@@ -18,10 +18,11 @@ pub(crate) fn spawn<'a>(
     command: &mut Command,
     signals: &'a mut Signals,
 ) -> CliResult<(Pid, impl Future<Output = io::Result<ExitStatus>> + use<'a>)> {
-    let spawned = command.spawn();
-    let mut child = spawned
-        .map_err(|error| format!("{}: {}", command.get_program().display(), go::reason(&error)))?;
+    let mut child = command.spawn().map_err(|error| {
+        CliError::other(format!("{}: {}", command.get_program().display(), go::reason(&error)))
+    })?;
     let pid = Pid::from_child(&child);
+
     let waiting = smol::unblock(move || child.wait());
     let forwarding = async move {
         while let Some(signal) = signals.next().await {
@@ -42,11 +43,9 @@ pub(crate) fn terminate(pid: Pid) {
 
 /// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup`
 /// does, stays ignored, also in children.
-pub(crate) fn stop_signals() -> CliResult<Signals> {
-    Signals::new(
-        [Signal::Int, Signal::Term, Signal::Hup].into_iter().filter(|signal| !is_ignored(*signal)),
-    )
-    .map_err(CliError::other)
+pub(crate) fn stop_signals() -> io::Result<Signals> {
+    let signals = [Signal::Int, Signal::Term, Signal::Hup];
+    Signals::new(signals.into_iter().filter(|signal| !is_ignored(*signal)))
 }
 
 /// Waits for a stop signal.

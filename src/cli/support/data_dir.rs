@@ -8,7 +8,7 @@
 //! ```
 //!
 //! That is impossible for a mount point, in a read-only parent, and on a file system without an
-//! atomic exchange. `member::swap` then replaces the contents of DIR, and the backup is inside DIR.
+//! atomic exchange. `board::swap` then replaces the contents of DIR, and the backup is inside DIR.
 //!
 //! This runs as root while the service is stopped. The service's user may have left links in DIR,
 //! so a link is followed only to files that this user owns anyway.
@@ -23,10 +23,25 @@ use rustix::io::Errno;
 use solder_base::system::{if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
 use solder_edge::services::SERVICES_FILE;
-use solder_node::member::swap::ContentSwap;
-use solder_node::member::{self, swap};
+use solder_node::board::swap;
+use solder_node::board::swap::ContentSwap;
+use solder_node::startup;
 
 use crate::{CliError, CliResult, Progress};
+
+/// The user and group that own a data directory.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+}
+
+impl Owner {
+    pub(crate) fn of(path: &Path) -> io::Result<Owner> {
+        let metadata = fs::metadata(path)?;
+        Ok(Owner { uid: metadata.uid(), gid: metadata.gid() })
+    }
+}
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(crate) struct Replacement {
@@ -39,7 +54,7 @@ pub(crate) struct Replacement {
 /// populate a directory at the path that it is given. After an error, the old data still applies.
 pub(crate) fn replace(
     dir: &Path,
-    owner: (u32, u32),
+    owner: Owner,
     fill: impl FnOnce(&Path) -> CliResult,
 ) -> CliResult<Replacement> {
     let _progress = Progress::start("preparing the data directory");
@@ -71,10 +86,14 @@ impl Replacement {
     /// Accepts the new data and returns the path of the backup. Deletes the backup if no client
     /// ever used that store.
     pub(crate) fn commit(self) -> Option<PathBuf> {
-        match member::find_store_use(&self.backup, "") {
-            Ok(None) if fs::remove_dir_all(&self.backup).is_ok() => None,
-            _ => Some(self.backup),
+        let is_unused = matches!(
+            startup::find_store_use(&self.backup, "", &solder_edge::DeviceKeyLayout),
+            Ok(None)
+        );
+        if is_unused && fs::remove_dir_all(&self.backup).is_ok() {
+            return None;
         }
+        Some(self.backup)
     }
 
     /// Restores the old data and deletes the new data.
@@ -83,11 +102,11 @@ impl Replacement {
         let rejected = ContentSwap::lock(dir)
             .and_then(|swap| install(&swap, backup, dir))
             .map_err(|error| {
-                format!(
+                CliError::other(format!(
                     "cannot move the old data from {} back to {}: {error}",
                     backup.display(),
                     dir.display()
-                )
+                ))
             })?;
 
         let _ = fs::remove_dir_all(rejected);
@@ -96,7 +115,7 @@ impl Replacement {
 }
 
 /// Returns the real path of the data directory, and creates the directory if it is missing.
-fn resolve(dir: &Path, owner: (u32, u32)) -> io::Result<PathBuf> {
+fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
     // A trailing slash would hide a link.
     let dir: PathBuf = dir.components().collect();
     for path in dir.ancestors().filter(|path| path.is_symlink()) {
@@ -166,13 +185,14 @@ fn keep_as_backup(old: &Path, dir: &Path) -> PathBuf {
 }
 
 /// Gives a newly created tree to `owner`, and syncs it. The owner can enter it only at the end.
-fn hand_over(path: &Path, owner: (u32, u32)) -> io::Result<()> {
+fn hand_over(path: &Path, owner: Owner) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in fs::read_dir(path)? {
             hand_over(&entry?.path(), owner)?;
         }
     }
-    lchown(path, Some(owner.0), Some(owner.1))?;
+
+    lchown(path, Some(owner.uid), Some(owner.gid))?;
     File::open(path)?.sync_all()
 }
 
@@ -190,8 +210,9 @@ fn with_space_advice(error: CliError, dir: &Path) -> CliError {
 
     error.map_message(|message| {
         format!(
-            "{message}\nThe disk of {} must hold both the old and the new data, but has only {} KiB free. \
-             Free some space, for example by moving earlier backups (*.old-DATE) to another disk",
+            "{message}\nThe disk of {} must hold both the old and the new data, but has only {} \
+             KiB free. Free some space, for example by moving earlier backups (*.old-DATE) to \
+             another disk",
             dir.display(),
             free_bytes >> 10
         )
@@ -286,9 +307,8 @@ mod tests {
         names
     }
 
-    fn owner_of(path: &Path) -> (u32, u32) {
-        let metadata = fs::metadata(path).unwrap();
-        (metadata.uid(), metadata.gid())
+    fn owner_of(path: &Path) -> Owner {
+        Owner::of(path).unwrap()
     }
 
     #[test]

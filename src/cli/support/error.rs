@@ -1,11 +1,12 @@
 //! The error type of the CLI: a message and an etcdctl-compatible exit status.
 
+use std::any::Any;
 use std::path::Path;
 use std::{fmt, io};
 
 use solder_base::logging::with_member_names;
-use solder_base::types::{AuthError, Error, append_reason, lacks_voters};
-use solder_client::client::ClientError;
+use solder_base::types::{AuthError, append_reason};
+use solder_client::client::{ClientError, ErrorKind};
 
 use super::store::DEADLINE_EXCEEDED;
 use super::systemd::server_down;
@@ -21,18 +22,19 @@ pub(crate) enum Status {
     BadArguments = 128,
 }
 
-/// A failed command: a message for standard error and an exit status. `message` is `None` if the
-/// error was already printed. It is boxed, because a large error type adds code for copying it to
-/// every `?`.
-#[derive(Clone, Debug, derive_more::Deref, derive_more::DerefMut)]
-#[deref(forward)]
-#[deref_mut(forward)]
-pub(crate) struct CliError(Box<Details>);
-
-#[derive(Clone, Debug)]
-pub(crate) struct Details {
+/// A failed command: a message for standard error and an exit status.
+///
+/// `?` converts any error to this type, which is why it cannot implement `std::error::Error`
+/// itself. `Display` gives the message without its prefix, for use inside another message.
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{message}")]
+pub(crate) struct CliError {
     pub(crate) status: Status,
-    pub(crate) message: Option<String>,
+    /// `None` if the error was already printed.
+    prefix: Option<&'static str>,
+    message: String,
+    /// The failed request that led to this error. Advice is chosen by this cause.
+    cause: Option<ClientError>,
     /// A request was sent, and the state of the cluster may explain why it failed. `Client::why`
     /// can diagnose that.
     pub(crate) needs_diagnosis: bool,
@@ -42,26 +44,24 @@ pub(crate) type CliResult<T = ()> = Result<T, CliError>;
 
 impl CliError {
     pub(crate) fn new(status: Status, message: impl fmt::Display) -> CliError {
-        CliError::printing(status, Some(format!("Error: {message}")))
+        CliError {
+            status,
+            prefix: Some("Error: "),
+            message: message.to_string(),
+            cause: None,
+            needs_diagnosis: false,
+        }
     }
 
-    fn printing(status: Status, message: Option<String>) -> CliError {
-        CliError(Box::new(Details { status, message, needs_diagnosis: false }))
-    }
-
-    pub(crate) fn diagnose_if(mut self, needs_diagnosis: bool) -> CliError {
-        self.needs_diagnosis = needs_diagnosis;
-        self
-    }
-
-    pub(crate) fn map_message(mut self, change: impl FnOnce(&str) -> String) -> CliError {
-        self.message = self.message.as_deref().map(change);
-        self
+    /// Exits with `status` without printing anything.
+    pub(crate) fn silent(status: Status) -> CliError {
+        CliError { prefix: None, ..CliError::new(status, "") }
     }
 
     /// An error from a non-client command. It has the same `solder:` prefix as the server's errors.
-    pub(crate) fn daemon(message: String) -> CliError {
-        CliError::printing(Status::Error, Some(with_member_names(format!("solder: {message}"))))
+    pub(crate) fn daemon(error: impl fmt::Display) -> CliError {
+        let message = with_member_names(error.to_string());
+        CliError { prefix: Some("solder: "), ..CliError::other(message) }
     }
 
     pub(crate) fn other(message: impl fmt::Display) -> CliError {
@@ -88,125 +88,140 @@ impl CliError {
         error: &ClientError,
         describe: impl FnOnce(&ClientError) -> String,
     ) -> CliError {
-        let advice = match error {
-            // A server responded, and the certificate error already explains the problem.
-            ClientError::Unreachable(tried)
-                if tried.iter().any(|(_, why)| why.contains("certificate")) =>
-            {
-                return CliError::new(status, error);
-            }
-            ClientError::Unreachable(tried) => {
-                &server_down(tried.iter().map(|(at, _)| &**at)).to_string()
-            }
-            ClientError::Broken { what, .. }
-                if ["UnknownCA", "Certificate", "DecryptError"]
-                    .iter()
-                    .any(|alert| what.contains(alert)) =>
-            {
-                "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key"
-            }
-            ClientError::Broken { unknown: false, .. } => {
-                "check that this is a client address. The peer port (2380 by default) does not accept \
-                 commands"
-            }
-            _ => return CliError::new(status, describe(error)).diagnose_if(needs_diagnosis(error)),
-        };
-        CliError::new(status, format_args!("{error}: {advice}"))
+        let message = explain_connection_failure(error).unwrap_or_else(|| describe(error));
+        CliError::new(status, message).caused_by(error.clone()).diagnose_if(needs_diagnosis(error))
     }
 
-    pub(crate) fn into_message(self) -> String {
-        self.0.message.unwrap_or_default()
+    /// Records the failed request that the message describes.
+    pub(crate) fn caused_by(self, error: ClientError) -> CliError {
+        CliError { cause: Some(error), ..self }
     }
 
-    /// Returns the message without its `Error: ` prefix, for use inside another message.
-    pub(crate) fn reason(self) -> String {
-        let message = self.into_message();
-        message.strip_prefix("Error: ").map_or(message.clone(), str::to_owned)
+    pub(crate) fn diagnose_if(self, needs_diagnosis: bool) -> CliError {
+        CliError { needs_diagnosis, ..self }
     }
 
-    /// Appends the reason why the cluster did not respond.
-    pub(crate) fn with_cause(self, reason: &str) -> CliError {
-        self.map_message(|message| append_reason(message, reason))
+    pub(crate) fn map_message(self, change: impl FnOnce(&str) -> String) -> CliError {
+        CliError { message: change(&self.message), ..self }
     }
 
-    pub(crate) fn lacks_voters(&self) -> bool {
-        self.message.as_deref().is_some_and(lacks_voters)
+    /// Appends a diagnosis or advice, without repeating text that the message already has.
+    pub(crate) fn with_explanation(self, explanation: &str) -> CliError {
+        self.map_message(|message| append_reason(message, explanation))
     }
 
-    /// Explains an "unhealthy cluster" error when no voter is missing. etcd rejects membership
-    /// changes until all voters have been connected for 5 seconds.
-    pub(crate) fn too_early_hint(&self) -> Option<String> {
-        let is_early = self.message.as_ref()?.ends_with(&Error::UnhealthyCluster.to_string());
-        is_early.then(|| "the voters connected only a few seconds ago. Try again in 5 s".to_owned())
+    pub(crate) fn cause(&self) -> Option<&ClientError> {
+        self.cause.as_ref()
     }
 
-    /// Exits with `status` without printing anything.
-    pub(crate) fn silent(status: Status) -> CliError {
-        CliError::printing(status, None)
+    /// The kind of the failed request, or `Other` if no request has failed.
+    pub(crate) fn kind(&self) -> ErrorKind {
+        self.cause().map_or(ErrorKind::Other, ClientError::kind)
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.prefix.is_none()
+    }
+
+    /// The message with its prefix, as it is printed.
+    pub(crate) fn line(&self) -> String {
+        format!("{}{}", self.prefix.unwrap_or_default(), self.message)
+    }
+}
+
+impl<E: std::error::Error + 'static> From<E> for CliError {
+    fn from(error: E) -> CliError {
+        // A failed request also gets advice and a diagnosis.
+        match (&error as &dyn Any).downcast_ref::<ClientError>() {
+            Some(error) => CliError::request(Status::Error, error, ToString::to_string),
+            None => CliError::other(error),
+        }
+    }
+}
+
+/// Returns the error with troubleshooting advice, if the connection itself has failed.
+fn explain_connection_failure(error: &ClientError) -> Option<String> {
+    match error {
+        // A server responded, and the certificate error already explains the problem.
+        ClientError::Unreachable(_) if error.kind().is_server_certificate() => {
+            Some(error.to_string())
+        }
+        ClientError::Unreachable(tried) => {
+            let endpoints = tried.iter().map(|(endpoint, _)| endpoint.as_str());
+            Some(format!("{error}: {}", server_down(endpoints)))
+        }
+        ClientError::Broken { .. } if error.kind().is_client_certificate() => Some(format!(
+            "{error}: the server needs a valid client certificate from its --trusted-ca-file. \
+             Check --cert and --key"
+        )),
+        ClientError::Broken { unknown: false, .. } => Some(format!(
+            "{error}: check that this is a client address. The peer port (2380 by default) does \
+             not accept commands"
+        )),
+        _ => None,
     }
 }
 
 /// Whether the server rejected a request because authentication is enabled and the client sent no
 /// credentials.
 pub(crate) fn needs_login(error: &ClientError) -> bool {
-    error.to_string().starts_with(&AuthError::UserNameEmpty.to_string())
+    error.kind() == ErrorKind::Auth(AuthError::UserNameEmpty)
 }
 
 /// Whether a diagnostic request to the cluster could explain this error.
 pub(crate) fn needs_diagnosis(error: &ClientError) -> bool {
-    match error {
+    let ClientError::Refused { code, .. } = error else {
+        return *error == ClientError::DeadlineExceeded;
+    };
+
+    match error.kind() {
         // A learner's rejection needs no further explanation.
-        ClientError::Refused { message, .. } if *message == Error::IsLearner.to_string() => false,
-        // The error of a member that had to wait for a leader or for other members. These errors
-        // have etcd's wording. Any other text with the same code is a definite result, such as a
-        // board that ignored a device command.
-        ClientError::Refused { code, message } => {
-            let is_etcd_error =
-                ["etcdserver:", "context deadline"].iter().any(|text| message.contains(text));
-            is_etcd_error && [ClientError::UNAVAILABLE, DEADLINE_EXCEEDED].contains(code)
-                || *message == Error::NotLeader.to_string()
-                || lacks_voters(message)
+        ErrorKind::IsLearner => false,
+        ErrorKind::NotLeader => true,
+        kind if kind.lacks_voters() => true,
+        // A member that had to wait for a leader or for other members returns one of etcd's errors.
+        // Any other error with the same code is a definite result, such as a board that ignored a
+        // device command.
+        kind => {
+            kind.is_etcd_error() && matches!(*code, ClientError::UNAVAILABLE | DEADLINE_EXCEEDED)
         }
-        ClientError::DeadlineExceeded => true,
-        ClientError::Unreachable(_) | ClientError::Broken { .. } | ClientError::TooLarge { .. } => {
-            false
-        }
-    }
-}
-
-impl From<String> for CliError {
-    fn from(message: String) -> CliError {
-        CliError::other(message)
-    }
-}
-
-impl From<&str> for CliError {
-    fn from(message: &str) -> CliError {
-        CliError::other(message)
-    }
-}
-
-impl From<ClientError> for CliError {
-    fn from(error: ClientError) -> CliError {
-        CliError::request(Status::Error, &error, ToString::to_string)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use solder_base::types::Error;
+
     use super::*;
 
+    fn unavailable(message: impl ToString) -> CliError {
+        ClientError::Refused { code: ClientError::UNAVAILABLE, message: message.to_string() }.into()
+    }
+
     #[test]
-    fn members_are_changed_too_early() {
-        let refused = |error: Error| {
-            let refusal =
-                ClientError::Refused { code: ClientError::UNAVAILABLE, message: error.to_string() };
-            CliError::from(refusal)
-        };
-        let early = refused(Error::UnhealthyCluster);
-        assert!(early.needs_diagnosis && early.lacks_voters() && early.too_early_hint().is_some());
-        let late = refused(Error::TransferTimeout);
-        assert!(late.needs_diagnosis && late.lacks_voters() && late.too_early_hint().is_none());
-        assert!(!refused(Error::Timeout).lacks_voters());
+    fn a_failed_request_keeps_its_kind() {
+        let early = unavailable(Error::UnhealthyCluster).map_message(|_| "reworded".to_owned());
+        assert!(early.needs_diagnosis && early.kind().lacks_voters());
+        assert_eq!(early.kind(), ErrorKind::UnhealthyCluster);
+
+        let late = unavailable(Error::TransferTimeout);
+        assert!(late.needs_diagnosis && late.kind().lacks_voters());
+        assert_eq!(late.kind(), ErrorKind::TransferTimeout);
+
+        assert!(!unavailable(Error::Timeout).kind().lacks_voters());
+        assert_eq!(CliError::other(Error::UnhealthyCluster).kind(), ErrorKind::Other);
+    }
+
+    #[test]
+    fn definite_results_need_no_diagnosis() {
+        assert!(!unavailable(Error::IsLearner).needs_diagnosis);
+        assert!(!unavailable("hall ignored the command").needs_diagnosis);
+    }
+
+    #[test]
+    fn a_wrapped_error_has_one_prefix() {
+        let error = CliError::from(io::Error::other("disk full"));
+        assert_eq!(error.line(), "Error: disk full");
+        assert_eq!(CliError::daemon(error).line(), "solder: disk full");
     }
 }

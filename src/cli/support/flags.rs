@@ -3,7 +3,7 @@
 //! commands that Solder does not have.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::{Arg, ArgAction, Command};
@@ -14,8 +14,8 @@ pub(crate) fn unsupported_command(name: &str) -> Option<&'static str> {
     Some(match name {
         "datascale" => "To see each board's memory use, run `solder check perf`",
         "make-mirror" => {
-            "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after an \
-             interruption"
+            "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after \
+             an interruption"
         }
         "downgrade" => "Solder needs no preparation for a downgrade",
         _ => return None,
@@ -49,20 +49,29 @@ pub(crate) fn normalize_dashes(
 ) -> Vec<OsString> {
     let mut names = BTreeSet::new();
     collect_names(command, &mut names, |_| true);
+
+    let mut normalized = Vec::new();
     let mut after_separator = false;
-    let plain = |argument: OsString| {
+    for argument in args {
         after_separator |= argument == "--";
-        let flag = argument.to_str().filter(|_| !after_separator).and_then(input::typographic_flag);
-        let name =
-            flag.and_then(|flag| flag.split('=').next()).filter(|name| names.contains(*name));
-        match (flag, name) {
-            (Some(flag), Some(name)) => {
-                format!("{}{flag}", if name.len() == 1 { "-" } else { "--" }).into()
-            }
-            _ => argument,
+        match with_plain_dashes(&argument, &names) {
+            Some(flag) if !after_separator => normalized.push(flag.into()),
+            _ => normalized.push(argument),
         }
-    };
-    args.map(plain).collect()
+    }
+    normalized
+}
+
+/// Returns the corrected flag if `argument` is one of `names` after a typographic dash.
+fn with_plain_dashes(argument: &OsStr, names: &BTreeSet<String>) -> Option<String> {
+    let flag = input::typographic_flag(argument.to_str()?)?;
+    let name = flag.split('=').next()?;
+    if !names.contains(name) {
+        return None;
+    }
+
+    let dashes = if name.len() == 1 { "-" } else { "--" };
+    Some(format!("{dashes}{flag}"))
 }
 
 /// etcdctl's switches can have a value: `--prefix=true` becomes `--prefix`, and `--prefix=false` is
@@ -110,7 +119,10 @@ fn collect_names(command: &Command, names: &mut BTreeSet<String>, is_wanted: fn(
         names.extend(argument.get_long().map(str::to_string));
         names.extend(argument.get_short().map(String::from));
     }
-    command.get_subcommands().for_each(|inner| collect_names(inner, names, is_wanted));
+
+    for subcommand in command.get_subcommands() {
+        collect_names(subcommand, names, is_wanted);
+    }
 }
 
 /// Makes the flags read `ETCDCTL_*` environment variables instead of `SOLDER_*`.

@@ -7,6 +7,7 @@ pub(crate) mod child;
 pub(crate) mod data_dir;
 pub(crate) mod error;
 pub(crate) mod flags;
+pub(crate) mod login;
 pub(crate) mod problem;
 pub(crate) mod prompt;
 pub(crate) mod session;

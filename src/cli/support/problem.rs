@@ -46,7 +46,11 @@ impl ProblemReporter {
 
     /// Clears the problem. Returns false if there was none.
     pub(crate) fn clear(&self) -> bool {
-        self.reason.take().inspect(|_| self.changed.notify()).is_some()
+        let had_problem = self.reason.take().is_some();
+        if had_problem {
+            self.changed.notify();
+        }
+        had_problem
     }
 
     /// Keeps the key up to date. Never returns.
@@ -55,14 +59,20 @@ impl ProblemReporter {
         loop {
             match self.publish_once(client, &mut lease).await {
                 Ok(()) => {}
-                Err(error) if error.is_transient() => drop(Timer::after(RETRY_AFTER).await),
+                Err(error) if error.is_transient() => {
+                    Timer::after(RETRY_AFTER).await;
+                }
+                // The lease has expired, so the next attempt grants a new one.
                 Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. })
-                    if lease.take().is_some() => {}
+                    if lease.is_some() =>
+                {
+                    lease = None
+                }
                 Err(error) => {
                     let key = self.key.escape_ascii();
                     errln!(
-                        "Warning: cannot write {key}: {error}. `solder status` will not show this command's \
-                         error"
+                        "Warning: cannot write {key}: {error}. `solder status` will not show this \
+                         command's error"
                     );
                     self.changed.notified().await;
                 }
@@ -83,12 +93,14 @@ impl ProblemReporter {
             }
             return changed.await;
         };
+
         let id = match *lease {
             Some(id) => id,
             None => *lease.insert(store::grant(client, TTL_S).await?),
         };
         let put = store::put_request(self.key.clone(), reason.into_bytes());
         client.put(&PutRequest { lease: id, ..put }).await?;
+
         let expired = async {
             let mut keep_alive = client.keep_alive(id);
             while keep_alive.next().await?.is_some() {}

@@ -30,8 +30,10 @@ pub(crate) fn read_reply(question: &str) -> Option<String> {
     if !io::stderr().is_terminal() {
         return None;
     }
+
     let mut terminal = File::options().read(true).write(true).open("/dev/tty").ok()?;
     terminal.write_all(format!("{question} ").as_bytes()).ok()?;
+
     let mut line = String::new();
     BufReader::new(&terminal).take(INPUT_BYTES_MAX).read_line(&mut line).ok()?;
     Some(line.trim().to_owned())
@@ -39,8 +41,8 @@ pub(crate) fn read_reply(question: &str) -> Option<String> {
 
 /// Asks a yes/no question. Only "y" and "yes" confirm. Returns `None` if there is no terminal.
 pub(crate) fn confirm(question: &str) -> Option<bool> {
-    read_reply(&format!("{question} [y/N]"))
-        .map(|reply| ["y", "yes"].contains(&&*reply.to_lowercase()))
+    let reply = read_reply(&format!("{question} [y/N]"))?;
+    Some(matches!(reply.to_lowercase().as_str(), "y" | "yes"))
 }
 
 /// Returns the URL given as an argument. If it is missing or `-`, reads the URL from standard
@@ -50,8 +52,10 @@ pub(crate) fn secret_url(
     prompt: &str,
     is_complete: fn(&str) -> bool,
 ) -> CliResult<String> {
-    let text =
-        argument.filter(|text| text != "-").map_or_else(|| read_url(prompt, is_complete), Ok)?;
+    let text = match argument {
+        Some(text) if text != "-" => text,
+        _ => read_url(prompt, is_complete)?,
+    };
     Ok(input::clean_url(&text))
 }
 
@@ -60,26 +64,43 @@ pub(crate) fn secret_url(
 fn read_url(prompt: &str, is_complete: impl Fn(&str) -> bool) -> CliResult<String> {
     let stdin = io::stdin();
     let read_error = |error: io::Error| CliError::other(format!("cannot read the URL: {error}"));
+
     let mut text = String::new();
     if !stdin.is_terminal() {
         stdin.lock().take(INPUT_BYTES_MAX).read_to_string(&mut text).map_err(read_error)?;
         return Ok(text);
     }
+
     eprint!("{prompt}: ");
     let mut lines = stdin.lock().take(INPUT_BYTES_MAX);
-    while lines.read_line(&mut text).map_err(read_error)? > 0
-        && !is_complete(&text)
-        && has_more_input()
-    {}
-    Ok(text)
+    loop {
+        let bytes_read = lines.read_line(&mut text).map_err(read_error)?;
+        if bytes_read == 0 || is_complete(&text) || !has_more_input() {
+            return Ok(text);
+        }
+    }
 }
 
 /// Whether more pasted input is waiting. A URL copied from an email or a narrow window can span
 /// several lines.
 fn has_more_input() -> bool {
     let pause = Timespec::try_from(PASTE_PAUSE).ok();
-    poll(&mut [PollFd::from_borrowed_fd(io::stdin().as_fd(), PollFlags::IN)], pause.as_ref())
-        .is_ok_and(|ready| ready > 0)
+    let stdin = io::stdin();
+    let mut fds = [PollFd::from_borrowed_fd(stdin.as_fd(), PollFlags::IN)];
+    poll(&mut fds, pause.as_ref()).is_ok_and(|ready| ready > 0)
+}
+
+/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for
+/// it.
+pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
+    match (user.contains(':'), password) {
+        (true, None) => Ok(user.to_owned()),
+        (false, Some(password)) => Ok(format!("{user}:{password}")),
+        (false, None) => Ok(format!("{user}:{}", read_password("Password: ")?)),
+        (true, Some(_)) => Err(CliError::usage(
+            "the password was given twice. With --password, pass only the name to --user",
+        )),
+    }
 }
 
 /// Prompts twice for a new password. If `is_interactive` is false or standard input is not a
@@ -88,12 +109,13 @@ pub(crate) fn new_password(name: &str, is_interactive: bool) -> CliResult<String
     if !is_interactive || !io::stdin().is_terminal() {
         return first_line(io::stdin().lock()).and_then(require_nonempty);
     }
+
     let password = require_nonempty(read_password(&format!("Password of {name}: "))?)?;
-    if read_password(&format!("Type password of {name} again for confirmation: "))? == password {
-        Ok(password)
-    } else {
-        Err(CliError::usage("the passwords do not match. Try again"))
+    let repeated = read_password(&format!("Type password of {name} again for confirmation: "))?;
+    if repeated != password {
+        return Err(CliError::usage("the passwords do not match. Try again"));
     }
+    Ok(password)
 }
 
 /// Rejects an empty password, which would let anyone log in. It nearly always comes from an empty
@@ -108,10 +130,11 @@ pub(crate) fn require_nonempty(password: String) -> CliResult<String> {
 
 /// Prompts on the terminal even if standard input is redirected, because the command may read its
 /// value from there.
-pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
+fn read_password(prompt: &str) -> CliResult<String> {
     let Ok(terminal) = File::options().read(true).write(true).open("/dev/tty") else {
         return first_line(io::stdin().lock());
     };
+
     let original = tcgetattr(&terminal).map_err(password_error)?;
     let mut quiet = original.clone();
     quiet.local_modes.remove(LocalModes::ECHO);
@@ -120,6 +143,7 @@ pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
     tcsetattr(&terminal, OptionalActions::Flush, &quiet).map_err(password_error)?;
     let prompted = (&terminal).write_all(prompt.as_bytes()).map_err(password_error);
     let line = prompted.and_then(|()| first_line(BufReader::new(&terminal)));
+
     // If this fails, `stty echo` shows typed text again.
     let _ = tcsetattr(&terminal, OptionalActions::Now, &original);
     let _ = (&terminal).write_all(b"\n");

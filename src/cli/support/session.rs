@@ -15,13 +15,15 @@ use solder_base::input;
 use solder_base::system::{is_own_address, local_server};
 use solder_base::tls::{self, Trust};
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::client::{Client, ClientError, Endpoint, Keepalive, Options, Security};
+use solder_client::client::{
+    Client, ClientError, Endpoint, ErrorKind, Keepalive, Options, Security,
+};
 use solder_client::rpc::{MemberListResponse, RangeRequest, RangeResponse};
-use solder_node::member::AccessUrl;
+use solder_node::access::AccessUrl;
 
 use super::error::needs_diagnosis;
-use crate::commands::cluster::login::{self, Login};
-use crate::commands::cluster::users;
+use super::login::{self, Login, LoginError};
+use super::prompt;
 use crate::output::print::Style;
 use crate::{CliError, CliResult, Format, Output, Response, Status, store, values};
 
@@ -109,22 +111,34 @@ pub(crate) struct GlobalArgs {
 /// The value of one endpoints flag or variable: a list of addresses, or an access token's URL.
 /// Errors in a URL are reported later, because clap would print the value, which contains a secret.
 #[derive(Clone)]
-pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, String>);
+pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, LoginError>);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EndpointsError {
+    #[error("no endpoint given. Use host:port or http://host:port")]
+    Empty,
+    /// Holds the client library's message.
+    #[error("{0}")]
+    Invalid(String),
+}
 
 impl FromStr for Endpoints {
-    type Err = String;
+    type Err = EndpointsError;
 
-    fn from_str(list: &str) -> Result<Endpoints, String> {
+    fn from_str(list: &str) -> Result<Endpoints, EndpointsError> {
         if list.contains("/access/") || list.contains('#') {
-            return Ok(Endpoints(AccessUrl::parse(list).and_then(|url| login::endpoints(&url))));
+            let url = AccessUrl::parse(list).map_err(LoginError::Url);
+            return Ok(Endpoints(url.and_then(|url| login::endpoints(&url))));
         }
-        let endpoints: Vec<Endpoint> =
-            input::split_words(list).map(str::parse).collect::<Result<_, _>>()?;
+
+        let endpoints: Vec<Endpoint> = input::split_words(list)
+            .map(str::parse)
+            .collect::<Result<_, _>>()
+            .map_err(EndpointsError::Invalid)?;
         if endpoints.is_empty() {
-            Err("no endpoint given. Use host:port or http://host:port".to_owned())
-        } else {
-            Ok(Endpoints(Ok(endpoints)))
+            return Err(EndpointsError::Empty);
         }
+        Ok(Endpoints(Ok(endpoints)))
     }
 }
 
@@ -142,17 +156,21 @@ impl GlobalArgs {
     /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the
     /// saved login.
     fn resolve_endpoints(&self, login: Option<Login>) -> CliResult<Vec<Endpoint>> {
-        let given: Result<Vec<_>, _> = self.endpoints.iter().map(|list| list.0.clone()).collect();
-        let endpoints = given.map_err(CliError::usage)?.concat();
+        let mut endpoints = Vec::new();
+        for Endpoints(list) in &self.endpoints {
+            endpoints.extend_from_slice(list.as_ref().map_err(CliError::usage)?);
+        }
         if !endpoints.iter().any(Endpoint::lacks_security) {
             return Ok(endpoints);
         }
+
         let security = match (self.trust()?, login) {
-            (Some(trust), _) => self.security(&trust, None),
-            (None, Some(login)) => login.security(),
+            (Some(trust), _) => self.security(&trust, None)?,
+            (None, Some(login)) => login.security()?,
             (None, None) => return Ok(endpoints),
         };
-        let security = Arc::new(security?);
+
+        let security = Arc::new(security);
         let secured = |endpoint: Endpoint| {
             if endpoint.lacks_security() { endpoint.secured(&security) } else { endpoint }
         };
@@ -161,11 +179,9 @@ impl GlobalArgs {
 
     /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
     fn authorization(&self) -> CliResult<Option<String>> {
-        let user = self
-            .credential
-            .as_deref()
-            .map(|user| users::credential(user, self.password.as_deref()));
-        Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
+        let Some(user) = &self.credential else { return Ok(None) };
+        let credential = prompt::credential(user, self.password.as_deref())?;
+        Ok(Some(format!("Basic {}", BASE64_STANDARD.encode(credential))))
     }
 
     /// Builds the TLS settings. `identity` is a client certificate and key that override `--cert`
@@ -174,22 +190,24 @@ impl GlobalArgs {
         &self,
         trust: &Trust,
         identity: Option<(&Path, &Path)>,
-    ) -> Result<Security, String> {
-        let identity = identity.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
-        let identity = identity.map(|(cert, key)| {
-            Ok::<_, String>((tls::read_certificates(cert)?, tls::read_private_key(key)?))
-        });
-        Security::new(trust, identity.transpose()?, None)
+    ) -> CliResult<Security> {
+        let from_flags = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
+        let identity = match identity.or(from_flags) {
+            Some((cert, key)) => Some((tls::read_certificates(cert)?, tls::read_private_key(key)?)),
+            None => None,
+        };
+        Security::new(trust, identity, None).map_err(CliError::other)
     }
 
     /// Which servers the TLS flags trust. `--insecure-skip-tls-verify` wins over `--cacert`.
     /// `None`: neither is given.
     pub(crate) fn trust(&self) -> CliResult<Option<Trust>> {
-        match &self.cacert {
-            _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
-            Some(path) => Ok(Some(Trust::Authorities(tls::read_certificates(path)?))),
-            None => Ok(None),
+        if self.insecure_skip_tls_verify {
+            return Ok(Some(Trust::Any));
         }
+
+        let Some(path) = &self.cacert else { return Ok(None) };
+        Ok(Some(Trust::Authorities(tls::read_certificates(path)?)))
     }
 }
 
@@ -221,6 +239,7 @@ impl Session {
             let what = "unsupported output format. Use simple, json, table or fields";
             CliError::new(Status::BadFeature, what)
         })?;
+
         let found = if needs_server { Login::load()? } else { None };
         let (endpoints, login) = match found {
             found if !globals.endpoints.is_empty() => (globals.resolve_endpoints(found)?, None),
@@ -229,6 +248,7 @@ impl Session {
             None => (vec![endpoint(local_server::DEFAULT_ADDRESS)?], None),
         };
         let authorization = if needs_server { globals.authorization()? } else { None };
+
         Ok(Session {
             login,
             client: Client::new(Options { authorization, ..globals.options(endpoints) }),
@@ -244,13 +264,15 @@ impl Session {
         if !endpoints.iter().any(Endpoint::is_tls) {
             return endpoints;
         }
+
         let mut security = self.endpoints().iter().find_map(Endpoint::shared_security);
         if security.is_none()
             && let Ok(own) = self.client.access_own().await
+            && let Ok(url) = AccessUrl::parse(&own.url)
         {
-            security =
-                AccessUrl::parse(&own.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
+            security = login::security(&url).ok().map(Arc::new);
         }
+
         let Some(security) = security else { return endpoints };
         endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect()
     }
@@ -281,18 +303,18 @@ impl Session {
 
     /// Adds a hint to a connection error if the endpoints come from `solder login`. The login may
     /// be long forgotten, or this machine may itself be a board.
-    pub(crate) fn add_login_hint(&self, mut error: CliError) -> CliError {
-        if let Some(line) = error
-            .message
-            .as_mut()
-            .filter(|line| self.has_login() && line.contains("cannot connect"))
-        {
-            line.push_str(
-                " (these boards were saved by `solder login`. Run `solder logout` to forget them, or pass \
-                 --endpoints to use other boards)",
-            );
+    pub(crate) fn add_login_hint(&self, error: CliError) -> CliError {
+        let is_unreachable = matches!(error.cause(), Some(ClientError::Unreachable(_)));
+        if !is_unreachable || !self.has_login() {
+            return error;
         }
-        error
+
+        error.map_message(|message| {
+            format!(
+                "{message} (these boards were saved by `solder login`. Run `solder logout` to \
+                 forget them, or pass --endpoints to use other boards)"
+            )
+        })
     }
 
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
@@ -301,9 +323,8 @@ impl Session {
         let request = store::range_at(range, 0);
         match self.client.range(&request).await {
             Err(error) if needs_diagnosis(&error) => {
-                let last_known =
-                    self.client.range(&RangeRequest { serializable: true, ..request }).await;
-                let last_known = last_known.map_err(|_| error)?;
+                let local = RangeRequest { serializable: true, ..request };
+                let last_known = self.client.range(&local).await.map_err(|_| error)?;
                 self.warn_local_view(what).await;
                 Ok(last_known)
             }
@@ -328,24 +349,37 @@ impl Session {
             Err(error) if error.needs_diagnosis => error,
             done => return done,
         };
-        let mut reason =
-            if error.lacks_voters() { self.client.missing_voters().await } else { None };
-        if reason.is_none() {
-            reason = self.client.why().await.or_else(|| error.too_early_hint());
+
+        match self.diagnose(error.kind()).await {
+            Some(diagnosis) => Err(error.with_explanation(&diagnosis)),
+            None => Err(error),
         }
-        let Some(reason) = reason else { return Err(error) };
-        Err(error.with_cause(&reason))
+    }
+
+    /// Asks the endpoints why a request has failed with an error of this kind.
+    async fn diagnose(&self, kind: ErrorKind) -> Option<String> {
+        if kind.lacks_voters()
+            && let Some(missing) = self.client.missing_voters().await
+        {
+            return Some(missing);
+        }
+        if let Some(reason) = self.client.why().await {
+            return Some(reason);
+        }
+
+        // No voter is missing, but etcd rejects membership changes until all voters have been
+        // connected for 5 seconds.
+        let is_early = kind == ErrorKind::UnhealthyCluster;
+        is_early.then(|| "the voters connected only a few seconds ago. Try again in 5 s".to_owned())
     }
 
     /// Warns that the output is only one board's view, and why.
     pub(crate) async fn warn_local_view(&self, what: &str) {
-        let reason = self
-            .client
-            .why()
-            .await
-            .unwrap_or_else(|| "the cluster did not respond in time".to_owned());
+        let reason = self.client.why().await;
+        let reason = reason.as_deref().unwrap_or("the cluster did not respond in time");
         errln!(
-            "Warning: showing this board's local view of the {what}, which may be out of date: {reason}"
+            "Warning: showing this board's local view of the {what}, which may be out of date: \
+             {reason}"
         );
     }
 
@@ -354,6 +388,7 @@ impl Session {
         if self.as_etcdctl && self.style.format == Format::Table && response.lacks_etcdctl_table() {
             return Err(Format::Table.unsupported());
         }
+
         Output::new().bytes(&self.style.render(response)?);
         Ok(())
     }
@@ -361,10 +396,8 @@ impl Session {
     /// Prints a hint about an empty list to standard error, unless the output format is meant for
     /// programs.
     pub(crate) fn hint_if(&self, is_empty: bool, hint: &str) {
-        if is_empty
-            && !self.as_etcdctl
-            && matches!(self.style.format, Format::Simple | Format::Table)
-        {
+        let is_for_people = matches!(self.style.format, Format::Simple | Format::Table);
+        if is_empty && is_for_people && !self.as_etcdctl {
             errln!("{hint}");
         }
     }
@@ -376,23 +409,25 @@ impl Session {
 /// Otherwise there must be exactly one announced address.
 fn local_server() -> CliResult<Endpoint> {
     const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
     // Any user of this machine can announce an address, so only addresses of this machine count.
     let is_local = |address: &SocketAddr| is_own_address(address.ip());
     let others: Vec<SocketAddr> = local_server::find().into_iter().filter(is_local).collect();
     let use_default = others.is_empty()
         || TcpStream::connect_timeout(&local_server::DEFAULT_ADDRESS, CONNECT_TIMEOUT).is_ok();
-    let address = match &others[..] {
-        _ if use_default => local_server::DEFAULT_ADDRESS,
-        [one] => *one,
-        several => {
-            let several = Vec::from_iter(several.iter().map(ToString::to_string)).join(" or ");
-            let message = format!(
-                "several servers are running on this board. Choose one with --endpoints: {several}"
-            );
-            return Err(CliError::usage(message));
-        }
-    };
-    endpoint(address)
+
+    if use_default {
+        return endpoint(local_server::DEFAULT_ADDRESS);
+    }
+    if let [only] = others[..] {
+        return endpoint(only);
+    }
+
+    let addresses: Vec<String> = others.iter().map(ToString::to_string).collect();
+    Err(CliError::usage(format!(
+        "several servers are running on this board. Choose one with --endpoints: {}",
+        addresses.join(" or ")
+    )))
 }
 
 fn endpoint(address: SocketAddr) -> CliResult<Endpoint> {

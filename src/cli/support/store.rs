@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::client::{Client, ClientError, Stream, equal};
+use solder_client::client::{Client, ClientError, ErrorKind, Stream, equal};
 use solder_client::rpc::{
     self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest,
     RangeRequest, RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest,
@@ -19,6 +19,7 @@ const PAGE_KEYS_MAX: i64 = 2048;
 
 /// gRPC status codes that `ClientError` has no constant for. `RESOURCE_EXHAUSTED` is a full store
 /// or too many requests.
+pub(crate) const UNKNOWN: u32 = 2;
 pub(crate) const DEADLINE_EXCEEDED: u32 = 4;
 pub(crate) const PERMISSION_DENIED: u32 = 7;
 pub(crate) const RESOURCE_EXHAUSTED: u32 = 8;
@@ -57,7 +58,9 @@ pub(crate) async fn get(
     key: &Bytes,
     revision: i64,
 ) -> Result<Option<KeyValue>, ClientError> {
-    Ok(client.range(&range_at(KeyRange::single(key.clone()), revision)).await?.kvs.pop())
+    let request = range_at(KeyRange::single(key.clone()), revision);
+    let mut response = client.range(&request).await?;
+    Ok(response.kvs.pop())
 }
 
 /// Grants a lease, and returns its ID.
@@ -84,6 +87,14 @@ pub(crate) fn mod_revision_is(key: &Bytes, revision: i64) -> Compare {
 
 pub(crate) fn has_code(error: &ClientError, wanted: u32) -> bool {
     matches!(error, ClientError::Refused { code, .. } if *code == wanted)
+}
+
+/// Like `ClientError::kind`, but also classifies why a server has canceled a `ChangeStream`.
+pub(crate) fn error_kind(error: &ClientError) -> ErrorKind {
+    match (error.kind(), error) {
+        (ErrorKind::Other, ClientError::Broken { what, .. }) => ErrorKind::of_message(what),
+        (kind, _) => kind,
+    }
 }
 
 /// Whether a retry can succeed, on another member or at a newer revision.
@@ -135,16 +146,18 @@ impl<'a> RangeCursor<'a> {
                 read => read?,
             }
         }
-        Ok(if self.page.front().is_some_and(|kv| is_wanted(&kv.key)) {
-            self.page.pop_front()
-        } else {
-            None
-        })
+
+        match self.page.front() {
+            Some(kv) if is_wanted(&kv.key) => Ok(self.page.pop_front()),
+            _ => Ok(None),
+        }
     }
 
     async fn read_page(&mut self) -> Result<(), ClientError> {
         let page = self.client.range(&self.request).await?;
         self.total.get_or_insert(page.count);
+
+        // The next page continues after this one, at the same revision.
         let request = &mut self.request;
         if request.revision == 0 {
             request.revision = revision_of(&page.header);
@@ -152,9 +165,11 @@ impl<'a> RangeCursor<'a> {
         if let Some(last) = page.kvs.last() {
             request.key = KeyRange::key_after(&last.key);
         }
+
         let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-        request.limit = if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 }
-            .clamp(1, PAGE_KEYS_MAX);
+        let limit = if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
+        request.limit = limit.clamp(1, PAGE_KEYS_MAX);
+
         self.has_more = page.more && !page.kvs.is_empty();
         self.page = page.kvs.into();
         Ok(())
@@ -184,6 +199,7 @@ impl ChangeStream {
             };
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
+
         let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
         Ok(ChangeStream { stream, is_mid_revision: false })
     }
@@ -203,6 +219,7 @@ impl ChangeStream {
                 None => break "the watch ended".to_owned(),
             }
         };
+
         let endpoint = self.stream.endpoint().to_string();
         Err(ClientError::Broken { endpoint, what: reason, unknown: false })
     }

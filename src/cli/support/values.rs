@@ -3,63 +3,82 @@
 
 use std::any::TypeId;
 use std::env;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, Command};
-use solder_base::input;
+use solder_base::input::{self, DurationError, IntegerError};
+
+/// An invalid value of a flag. clap adds the flag and the value to the message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error(transparent)]
+    Integer(#[from] IntegerError),
+    #[error("must be greater than zero, for example 10s, 5min or 1 day")]
+    ZeroDuration,
+    #[error("must be true or false")]
+    NotBoolean,
+    #[error("{0} is too large")]
+    TooLarge(i64),
+}
 
 /// A number without a unit is in seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, DurationError> {
     input::parse_duration(text, input::SECOND)
 }
 
 /// A duration that is not zero.
-pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, ValueError> {
     match duration(text)? {
-        Duration::ZERO => {
-            Err("must be greater than zero, for example 10s, 5min or 1 day".to_owned())
-        }
+        Duration::ZERO => Err(ValueError::ZeroDuration),
         time => Ok(time),
     }
 }
 
-pub(crate) fn boolean(text: &str) -> Result<bool, String> {
-    input::parse_bool(text).ok_or_else(|| "must be true or false".to_owned())
+pub(crate) fn boolean(text: &str) -> Result<bool, ValueError> {
+    input::parse_bool(text).ok_or(ValueError::NotBoolean)
 }
 
 /// A whole number of a type that `range` fits into.
 pub(crate) fn integer<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
-) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static {
+) -> impl Fn(&str) -> Result<T, ValueError> + Clone + Send + Sync + 'static {
     move |text| {
         let number = input::parse_integer(text, range.clone())?;
-        T::try_from(number).map_err(|_| format!("{number} is too large"))
+        T::try_from(number).map_err(|_| ValueError::TooLarge(number))
     }
 }
 
 /// Parses paths and numbers of `command` in the same way as settings, and ignores empty variables
 /// as they do.
 pub(crate) fn use_config_parsers(command: Command) -> Command {
-    let path = |text: OsString| input::expand_home(text, input::home().as_deref());
-    let is_blank = |text: OsString| input::unquote(&text.to_string_lossy()).is_empty();
-    let is_empty = |name: &OsStr| env::var_os(name).is_some_and(is_blank);
-    let variable = |arg: Arg| {
-        if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg }
-    };
-    let reader = |arg: Arg| match arg.get_value_parser().type_id() {
-        kind if kind == TypeId::of::<PathBuf>() => {
-            arg.value_parser(OsStringValueParser::new().try_map(path))
-        }
-        kind if kind == TypeId::of::<i64>() => {
-            arg.value_parser(integer::<i64>(i64::MIN..=i64::MAX))
-        }
-        _ => arg,
-    };
-    command.mut_args(variable).mut_args(reader).mut_subcommands(use_config_parsers)
+    command
+        .mut_args(ignore_empty_variable)
+        .mut_args(use_config_parser)
+        .mut_subcommands(use_config_parsers)
+}
+
+fn ignore_empty_variable(arg: Arg) -> Arg {
+    let value = arg.get_env().and_then(env::var_os);
+    let is_empty = value.is_some_and(|value| input::unquote(&value.to_string_lossy()).is_empty());
+    if is_empty { arg.env(Resettable::Reset) } else { arg }
+}
+
+fn use_config_parser(arg: Arg) -> Arg {
+    let value_type = arg.get_value_parser().type_id();
+    if value_type == TypeId::of::<PathBuf>() {
+        let expand_home = |text: OsString| input::expand_home(text, input::home().as_deref());
+        arg.value_parser(OsStringValueParser::new().try_map(expand_home))
+    } else if value_type == TypeId::of::<i64>() {
+        arg.value_parser(integer::<i64>(i64::MIN..=i64::MAX))
+    } else {
+        arg
+    }
 }
 
 /// Allows values that start with a dash, but only if some argument cannot be a flag, as in
@@ -89,6 +108,7 @@ fn is_dashed_value(argument: &str) -> bool {
     let Some(rest) = argument.strip_prefix('-') else { return false };
     let name = rest.strip_prefix('-').unwrap_or(rest);
     let name = name.split('=').next().unwrap_or_default();
+
     !name.starts_with(|first: char| first.is_ascii_alphabetic())
         || name.contains(char::is_whitespace)
 }

@@ -8,28 +8,43 @@
 use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
-/// Tips for commands that do not exist: the start of the group's usage line, the mistaken verbs,
-/// and the tip.
-const TIPS: [(&str, &[&str], &str); 4] = [
-    ("solder [", &["rm", "remove", "delete"], "to delete keys, use 'solder del'"),
-    ("solder [", &["list"], "to list keys, use 'solder ls'"),
-    ("solder check [", &["config"], "to validate the settings, use 'solder check-config'"),
-    (
-        "solder gpio [",
-        &["add", "rm", "remove"],
-        "add and remove devices in the board's config file",
-    ),
+/// A tip for commands that users expect, but that do not exist.
+struct Tip {
+    /// The start of the group's usage line, which is all that clap reports about the group.
+    usage: &'static str,
+    verbs: &'static [&'static str],
+    text: &'static str,
+}
+
+const TIPS: [Tip; 4] = [
+    Tip {
+        usage: "solder [",
+        verbs: &["rm", "remove", "delete"],
+        text: "to delete keys, use 'solder del'",
+    },
+    Tip { usage: "solder [", verbs: &["list"], text: "to list keys, use 'solder ls'" },
+    Tip {
+        usage: "solder check [",
+        verbs: &["config"],
+        text: "to validate the settings, use 'solder check-config'",
+    },
+    Tip {
+        usage: "solder gpio [",
+        verbs: &["add", "rm", "remove"],
+        text: "add and remove devices in the board's config file",
+    },
 ];
 
 /// Replaces clap's list of similar names with a tip, if the unknown command is a common mistake.
 pub(crate) fn with_tip(mut error: clap::Error) -> clap::Error {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (usage, verb) = (context(ContextKind::Usage), context(ContextKind::InvalidSubcommand));
-    let found =
-        TIPS.iter().find(|(group, verbs, _)| usage.contains(group) && verbs.contains(&&*verb));
-    if let Some(&(_, _, tip)) = found {
+    let usage = context(ContextKind::Usage);
+    let verb = context(ContextKind::InvalidSubcommand);
+
+    let tip = TIPS.iter().find(|tip| usage.contains(tip.usage) && tip.verbs.contains(&&*verb));
+    if let Some(tip) = tip {
         error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.text.into()]));
     }
     error
 }

@@ -6,12 +6,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use solder_base::input;
-use solder_client::rpc::{
-    AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessStatus, WireEnds,
-};
+use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, WireEnds};
 
-use super::invite::time_left;
-use crate::output::print::Row;
 use crate::output::qr;
 use crate::{CliError, CliResult, Response, Session, values};
 
@@ -58,12 +54,16 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
             // An empty prefix is probably an unset variable in a script.
             if prefix.as_ref().is_some_and(String::is_empty) {
                 return Err(CliError::usage(
-                    "--prefix is empty, so the token could access all keys. To allow that, omit --prefix",
+                    "--prefix is empty, so the token could access all keys. To allow that, omit \
+                     --prefix",
                 ));
             }
-            let (ttl, prefix) = (input::ceil_seconds(ttl), prefix.unwrap_or_default());
+
+            let ttl = input::ceil_seconds(ttl);
+            let prefix = prefix.unwrap_or_default();
             let request =
                 AccessNewRequest { name, read_only, prefix: prefix.into_bytes().into(), ttl };
+
             let response = session.client.access_new(&request).await?;
             session.print(&Response::AccessCreated(&response))?;
             print_instructions(&request.name, &response.page);
@@ -78,8 +78,10 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
             let request = AccessEndRequest { name: name.clone(), wires };
             let revoked = session.client.access_end(&request).await?;
             outln!("access token {name} revoked");
-            for WireEnds { input, output } in revoked.wires.iter().filter(|_| wires) {
-                outln!("{input} no longer switches {output}");
+            if wires {
+                for WireEnds { input, output } in &revoked.wires {
+                    outln!("{input} no longer switches {output}");
+                }
             }
             warn_after_revoke(&revoked, wires);
         }
@@ -94,15 +96,20 @@ fn print_instructions(name: &str, web_ui_url: &str) {
     if !web_ui_url.is_empty() {
         let code = if std::io::stderr().is_terminal() { qr::render(web_ui_url) } else { None };
         let scan = if code.is_some() { "scan this code, or " } else { "" };
-        eprint!("{}", code.map_or_else(String::new, |code| format!("\n{code}\n")));
+        if let Some(code) = code {
+            eprintln!("\n{code}");
+        }
         errln!(
-            "on a phone: {scan}open {web_ui_url}\n  The link works once and expires in 10 minutes. On the \
-             first visit, the browser warns about an unknown certificate. Choose to continue"
+            "on a phone: {scan}open {web_ui_url}\n  The link works once and expires in 10 \
+             minutes. On the first visit, the browser warns about an unknown certificate. Choose \
+             to continue"
         );
     }
+
     errln!(
-        "on a laptop: run `solder login` and paste the https:// URL that contains /access/. The URL \
-         includes the secret and is shown only once\nto revoke the token, run\n  solder access revoke {name}"
+        "on a laptop: run `solder login` and paste the https:// URL that contains /access/. The \
+         URL includes the secret and is shown only once\nto revoke the token, run\n  solder \
+         access revoke {name}"
     );
 }
 
@@ -114,26 +121,17 @@ fn warn_after_revoke(revoked: &AccessEndResponse, are_wires_removed: bool) {
         let wires: Vec<String> =
             wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();
         errln!(
-            "these wires switch outputs that the token could control, and they keep working:\n{}\nto remove \
-             a wire, run\n  solder gpio wire INPUT OUTPUT --remove",
+            "these wires switch outputs that the token could control, and they keep \
+             working:\n{}\nto remove a wire, run\n  solder gpio wire INPUT OUTPUT --remove",
             wires.join("\n")
         );
     }
+
     if !revoked.unaware.is_empty() {
         errln!(
-            "Warning: these boards are offline or out of date, and accept the token until they catch up: {}",
+            "Warning: these boards are offline or out of date, and accept the token until they \
+             catch up: {}",
             revoked.unaware.join(", ")
         );
     }
-}
-
-/// Formats a token as a row of `solder access list`.
-pub(crate) fn row(access: &AccessStatus) -> Row {
-    let prefix = String::from_utf8_lossy(&access.prefix);
-    vec![
-        ("Name", access.name.clone()),
-        ("Rights", if access.read_only { "read" } else { "read and write" }.into()),
-        ("Keys", if prefix.is_empty() { "all keys".into() } else { prefix.into() }),
-        ("Valid For", time_left(access.ttl, "until revoked")),
-    ]
 }

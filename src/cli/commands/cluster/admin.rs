@@ -1,10 +1,8 @@
 //! Small cluster-wide commands: `alarm`, `move-leader`, `compaction`, `version`, and `cluster` for
 //! the cluster settings.
 
-use std::ops::RangeInclusive;
-
 use clap::{Args, Subcommand};
-use solder_base::input;
+use solder_base::input::{self, DurationError};
 use solder_base::types::limits;
 use solder_client::rpc::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest,
@@ -108,9 +106,8 @@ fn parse_alarm(error: &str) -> Option<AlarmMember> {
 /// Clears the alarms one by one, as etcd's client does.
 async fn disarm(session: &Session) -> CliResult<AlarmResponse> {
     let mut disarmed = AlarmResponse::default();
-    for AlarmMember { member_id, alarm } in
-        session.client.alarm(&AlarmRequest::default()).await?.alarms
-    {
+    let active = session.client.alarm(&AlarmRequest::default()).await?.alarms;
+    for AlarmMember { member_id, alarm } in active {
         let request = AlarmRequest { action: AlarmAction::Deactivate, member_id, alarm };
         disarmed.alarms.extend(session.client.alarm(&request).await?.alarms);
     }
@@ -126,9 +123,11 @@ pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliRe
             let request = ClusterSetRequest {
                 heartbeat_interval: settings.heartbeat_interval.unwrap_or(0),
                 election_timeout: settings.election_timeout.unwrap_or(0),
-                voters: settings
-                    .voters
-                    .map_or(0, |voters| if voters == 0 { -1 } else { voters.into() }),
+                voters: match settings.voters {
+                    None => 0,
+                    Some(0) => -1,
+                    Some(voters) => voters.into(),
+                },
                 replace_after: settings.replace_after.unwrap_or(0),
                 max_learners: settings.max_learners.unwrap_or(0),
                 size: settings.size.unwrap_or(0),
@@ -139,21 +138,36 @@ pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliRe
     session.print(&Response::ClusterSettings(&response))
 }
 
+/// An invalid value for a cluster setting.
+#[derive(Debug, thiserror::Error)]
+enum SettingError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error("must be between 1 and {} ms", limits::ELECTION_MS_MAX)]
+    TimeoutRange,
+    #[error(
+        "must be between {} s and {} days",
+        limits::REPLACE_AFTER_S_MIN,
+        limits::REPLACE_AFTER_S_MAX / 86_400
+    )]
+    ReplaceAfterRange,
+}
+
 /// A number without a unit is in milliseconds, as in the setting of that name.
-fn milliseconds(text: &str) -> Result<u32, String> {
-    let ms = input::parse_duration(text, input::MILLISECOND)?.as_millis();
-    let valid = u32::try_from(ms).ok().filter(|ms| (1..=limits::ELECTION_MS_MAX).contains(ms));
-    valid.ok_or_else(|| format!("must be between 1 and {} ms", limits::ELECTION_MS_MAX))
+fn milliseconds(text: &str) -> Result<u32, SettingError> {
+    let duration = input::parse_duration(text, input::MILLISECOND)?;
+    match u32::try_from(duration.as_millis()) {
+        Ok(ms @ 1..=limits::ELECTION_MS_MAX) => Ok(ms),
+        _ => Err(SettingError::TimeoutRange),
+    }
 }
 
 /// Parses `--replace-after` into whole seconds.
-fn seconds(text: &str) -> Result<u32, String> {
-    const RANGE: RangeInclusive<u32> = limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX;
-    let seconds = values::duration(text)?.as_secs();
-    let valid = u32::try_from(seconds).ok().filter(|seconds| RANGE.contains(seconds));
-    valid.ok_or_else(|| {
-        format!("must be between {} s and {} days", RANGE.start(), RANGE.end() / 86_400)
-    })
+fn seconds(text: &str) -> Result<u32, SettingError> {
+    match u32::try_from(values::duration(text)?.as_secs()) {
+        Ok(seconds @ limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX) => Ok(seconds),
+        _ => Err(SettingError::ReplaceAfterRange),
+    }
 }
 
 /// Finds the leader among the endpoints and sends it the transfer request.
@@ -167,6 +181,7 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
             member_id::resolve(member_id::single(members, MISSING)?, session).await?
         }
     };
+
     let mut first_error = None;
     for endpoint in session.endpoints() {
         let client = session.client.of(endpoint);
@@ -184,6 +199,7 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
             return session.print(&Response::LeaderMoved { from: status.leader, to: target_id });
         }
     }
+
     let endpoints = session.endpoint_list();
     let hint = if as_etcdctl { String::new() } else { leader_hint(session).await };
     if hint.is_empty()
@@ -203,7 +219,8 @@ async fn leader_hint(session: &Session) -> String {
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
     match list.members.iter().find(|member| member.id == status.leader) {
         Some(leader) => format!(
-            ". The leader is {}, at {}. Run this command on the leader, or pass its URL to --endpoints",
+            ". The leader is {}, at {}. Run this command on the leader, or pass its URL to \
+             --endpoints",
             name_and_id(leader),
             leader.client_urls.join(",")
         ),
@@ -227,7 +244,7 @@ pub(crate) fn version(as_etcdctl: bool) -> CliResult {
     }
     output.line(format_args!("solder version: {}", env!("CARGO_PKG_VERSION")));
     output.line("API version: 3.5");
-    if let Some(commit) = crate::COMMIT.get().copied().flatten().filter(|_| !as_etcdctl) {
+    if !as_etcdctl && let Some(Some(commit)) = crate::COMMIT.get() {
         output.line(format_args!("commit: {commit}"));
     }
     Ok(())

@@ -32,8 +32,57 @@ const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
 const COLUMNS: [&str; 8] =
     ["name", "role", "version", "model", "arch", "rss_kb", "sync_ms", "round_trip_ms"];
 
-/// A board's metrics, or its row in the report if they are not available.
-type Scraped = Result<String, Value>;
+/// Why a board's metrics are missing from the report. Each variant holds the explanation to print.
+enum NoMetrics {
+    Failed(String),
+    /// The board cannot be reached from this machine, which does not fail the check.
+    Skipped(String),
+}
+
+struct Report {
+    /// The name of the board that served the requests.
+    via: String,
+    put: Value,
+    get: Value,
+    boards: Vec<Value>,
+}
+
+impl Report {
+    fn has_errors(&self) -> bool {
+        let mut parts = [&self.put, &self.get].into_iter().chain(&self.boards);
+        parts.any(|part| !part["error"].is_null())
+    }
+
+    fn print(&self, format: Format) {
+        let Report { via, put, get, boards } = self;
+        let version = env!("CARGO_PKG_VERSION");
+        let mut out = Output::new();
+
+        if format == Format::Json {
+            out.line(json!({
+                "version": version,
+                "through": via,
+                "put": put,
+                "get": get,
+                "boards": boards,
+            }));
+            return;
+        }
+
+        out.single_line(format_args!("solder {version}, one client through {via}"));
+        out.line(format_args!("put: {}\nget: {}\n", text(put), text(get)));
+
+        let mut rows = vec![COLUMNS.map(str::to_uppercase)];
+        rows.extend(boards.iter().map(|board| COLUMNS.map(|field| text(&board[field]))));
+        out.list(&rows, format);
+
+        for board in boards {
+            if let Some(note) = board["error"].as_str().or(board["skipped"].as_str()) {
+                out.single_line(note);
+            }
+        }
+    }
+}
 
 #[derive(Subcommand)]
 pub(crate) enum CheckCommand {
@@ -53,61 +102,76 @@ pub(crate) async fn run(
     session: &Session,
 ) -> CliResult {
     let list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
-    let (targets, members) = (targets::find(true, session).await?, &list.members);
+    let members = &list.members;
+    let targets = targets::find(true, session).await?;
     let scrape =
         || join_all(members.iter().map(|member| metrics(member, members, &targets, session)));
+
     let before = scrape().await;
+    let (put, get) = measure_puts_and_gets(&prefix, session).await;
+    let after = scrape().await;
+
+    let mut boards = Vec::new();
+    for ((member, before), after) in members.iter().zip(before).zip(after) {
+        let name = name(members, member.id);
+        boards.push(match after {
+            Ok(page) => figures(&before.unwrap_or_default(), &page, member, members),
+            Err(NoMetrics::Failed(reason)) => json!({ "name": name, "error": reason }),
+            Err(NoMetrics::Skipped(reason)) => json!({ "name": name, "skipped": reason }),
+        });
+    }
+
+    let via = name(members, list.header.map_or(0, |header| header.member_id));
+    let report = Report { via, put, get, boards };
+    report.print(session.style.format);
+    if report.has_errors() { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+}
+
+async fn measure_puts_and_gets(prefix: &str, session: &Session) -> (Value, Value) {
     // This client fails immediately without a leader. If it may only read, it still measures gets.
     let client = session.client.impatient();
     let lease = store::grant(&client, LEASE_TTL_S).await;
     let id = lease.clone().unwrap_or(0);
     let key = format!("{prefix}{id:x}").into_bytes();
     let request = PutRequest { lease: id, ..store::put_request(key, &[b'x'; 256]) };
-    let put = measure(async || client.put(lease.clone().map(|_| &request)?).await.map(drop)).await;
+
+    let put = match &lease {
+        Ok(_) => measure(async || client.put(&request).await.map(drop)).await,
+        Err(error) => json!({ "count": 0, "error": error.to_string() }),
+    };
     let get = measure(async || store::get(&client, &request.key, 0).await.map(drop)).await;
+
     if lease.is_ok() && client.lease_revoke(&LeaseRevokeRequest { id }).await.is_err() {
         errln!("Warning: cannot delete the temporary key. It expires with its lease");
     }
-    let pages = members.iter().zip(before).zip(scrape().await);
-    let boards = Vec::from_iter(pages.map(|((member, before), after)| {
-        after.map_or_else(
-            |why| why,
-            |page| figures(&before.unwrap_or_default(), &page, member, members),
-        )
-    }));
-    let (version, via) =
-        (env!("CARGO_PKG_VERSION"), name(members, list.header.map_or(0, |at| at.member_id)));
-    let mut out = Output::new();
-    if session.style.format == Format::Json {
-        out.line(
-            json!({ "version": version, "through": via, "put": put, "get": get, "boards": boards }),
-        );
-    } else {
-        out.single_line(format_args!("solder {version}, one client through {via}"));
-        out.line(format_args!("put: {}\nget: {}\n", text(&put), text(&get)));
-        let mut rows = vec![COLUMNS.map(str::to_uppercase)];
-        rows.extend(boards.iter().map(|board| COLUMNS.map(|field| text(&board[field]))));
-        out.list(&rows, session.style.format);
-        let notes =
-            boards.iter().filter_map(|board| board["error"].as_str().or(board["skipped"].as_str()));
-        notes.for_each(|note| out.single_line(note));
-    }
-    let has_failed = [&put, &get].into_iter().chain(&boards).any(|part| !part["error"].is_null());
-    if has_failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+    (put, get)
 }
 
 /// Sends one request after the other, and stops at the first error.
 async fn measure(request: impl AsyncFn() -> Result<(), ClientError>) -> Value {
-    let (started, mut sorted, mut report) = (Instant::now(), Vec::new(), json!({ "count": 0 }));
-    while sorted.len() < REQUESTS_MAX && (sorted.is_empty() || started.elapsed() < DURATION_MAX) {
+    let started = Instant::now();
+    let mut latencies_ms = Vec::new();
+    let mut error = None;
+
+    while latencies_ms.len() < REQUESTS_MAX && error.is_none() {
         let sent = Instant::now();
-        if let Err(error) = request().await {
-            report["error"] = error.to_string().into();
+        match request().await {
+            Ok(()) => latencies_ms.push(ms(sent.elapsed().as_secs_f64())),
+            Err(failure) => error = Some(failure),
+        }
+        if started.elapsed() >= DURATION_MAX {
             break;
         }
-        let took = ms(sent.elapsed().as_secs_f64());
-        sorted.insert(sorted.partition_point(|other| *other < took), took);
-        report = json!({ "count": sorted.len(), "median_ms": sorted[sorted.len() / 2], "slowest_ms": sorted.last() });
+    }
+
+    latencies_ms.sort_by(f64::total_cmp);
+    let mut report = json!({ "count": latencies_ms.len() });
+    if let Some(&slowest) = latencies_ms.last() {
+        report["median_ms"] = latencies_ms[latencies_ms.len() / 2].into();
+        report["slowest_ms"] = slowest.into();
+    }
+    if let Some(error) = error {
+        report["error"] = error.to_string().into();
     }
     report
 }
@@ -127,7 +191,8 @@ fn text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::Object(fields) => Vec::from_iter(fields.iter().map(field)).join(", "),
-        value => value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+        Value::String(text) => text.clone(),
+        value => value.to_string(),
     }
 }
 
@@ -138,31 +203,32 @@ async fn metrics(
     all: &[Member],
     targets: &[Target],
     session: &Session,
-) -> Scraped {
+) -> Result<String, NoMetrics> {
     let name = name(all, member.id);
-    let (mut field, mut why) =
-        ("error", format!("{name} has no client URL. Check that it has started"));
-    for target in
-        targets.iter().filter(|target| target.member.as_ref().is_some_and(|m| m.id == member.id))
-    {
+    let is_own = |target: &&Target| target.member.as_ref().is_some_and(|own| own.id == member.id);
+    let mut failure =
+        NoMetrics::Failed(format!("{name} has no client URL. Check that it has started"));
+
+    for target in targets.iter().filter(is_own) {
         let client = session.client.of(&target.endpoint);
         let page = client.page("GET", "/metrics").await.map(|page| (responder(&page), page));
-        (field, why) = match target.verify(&client, page, |(header, _)| header).await {
+        failure = match target.verify(&client, page, |(header, _)| header).await {
             Ok((_, page)) => return Ok(page),
             Err(TargetError::Failed(error)) => {
-                ("error", format!("{name}: {}", target.explain(&error)))
+                NoMetrics::Failed(format!("{name}: {}", target.explain(&error)))
             }
-            Err(TargetError::Down(why)) => ("error", why),
-            Err(TargetError::Misrouted(why)) => ("skipped", why),
+            Err(TargetError::Down(reason)) => NoMetrics::Failed(reason),
+            Err(TargetError::Misrouted(reason)) => NoMetrics::Skipped(reason),
         };
     }
-    Err(json!({ "name": name, field: why }))
+    Err(failure)
 }
 
 /// The value of a label in the first sample of a metric. An empty value counts as absent.
 fn label<'a>(page: &'a str, metric: &str, label: &str) -> Option<&'a str> {
     let sample = page.lines().find(|line| line.starts_with(metric))?;
-    sample.split_once(&format!("{label}=\""))?.1.split('"').next().filter(|value| !value.is_empty())
+    let (_, rest) = sample.split_once(&format!("{label}=\""))?;
+    rest.split('"').next().filter(|value| !value.is_empty())
 }
 
 fn responder(page: &str) -> Option<ResponseHeader> {
@@ -182,10 +248,12 @@ fn figures(before: &str, page: &str, member: &Member, members: &[Member]) -> Val
         let count = growth(format!("{name}_count{labels}")).filter(|count| *count > 0.0)?;
         Some(ms(growth(format!("{name}_sum{labels}"))? / count))
     };
+
     // Members measure round trips too rarely for a mean over the test.
     let round_trip = |id| mean_ms("", ROUND_TRIPS, &format!("{{To=\"{id:x}\"}}"));
     let round_trips =
         members.iter().filter_map(|peer| Some((name(members, peer.id), round_trip(peer.id)?)));
+
     let role = if member.is_learner { "learner" } else { "voter" };
     json!({
         "name": name(members, member.id),

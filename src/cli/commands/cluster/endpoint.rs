@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use solder_base::input::{SizeStyle, format_size};
 use solder_base::signal::join_all;
 use solder_base::types::append_reason;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::conditions::FORMING;
 use solder_client::rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader};
-use solder_node::member;
+use solder_node::startup;
 
 use super::targets::{self, Target, TargetError};
-use crate::output::print::EndpointHealth;
+use crate::output::print::{EndpointHealth, HealthFailure};
 use crate::support::error::needs_diagnosis;
 use crate::{
-    CliError, CliResult, Format, Progress, Response, Session, Status, go, print_line, progress,
-    store,
+    CliError, CliResult, Format, Progress, Response, Session, Status, print_line, progress, store,
 };
 
 #[derive(Args)]
@@ -68,9 +68,11 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
     if let Some(dir) = &args.data_dir {
         return defrag_offline(dir);
     }
+
     let mut failed = false;
     for target in targets::find(args.cluster, session).await? {
-        let (client, endpoint) = (session.client.of(&target.endpoint), &target.endpoint);
+        let endpoint = &target.endpoint;
+        let client = session.client.of(endpoint);
         let defragment = async {
             let _progress = Progress::start(format_args!("defragmenting {endpoint}"));
             // A response to `defrag` does not contain the member's id.
@@ -79,23 +81,27 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
             }
             client.defragment().await.map_err(TargetError::Failed)
         };
-        let done = defragment.await;
-        failed |= done.is_err();
-        match done {
+
+        match defragment.await {
             Ok(_) => outln!("Finished defragmenting etcd member[{endpoint}]"),
             Err(reason) => {
-                target.print_error(format_args!("defragment etcd member[{endpoint}]"), &reason)
+                target.print_error(format_args!("defragment etcd member[{endpoint}]"), &reason);
+                failed = true;
             }
         }
     }
+
     if failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
 }
 
 fn defrag_offline(dir: &Path) -> CliResult {
     let path = dir.display();
-    let done = progress::during("defragmenting", || member::defragment(dir))
-        .map_err(|error| format!("failed to defragment etcd data[{path}] ({error})"))?;
-    let (before, after) = (go::size(done.before.file_bytes), go::size(done.after.file_bytes));
+    let done = progress::during("defragmenting", || startup::defragment(dir)).map_err(|error| {
+        CliError::other(format!("failed to defragment etcd data[{path}] ({error})"))
+    })?;
+
+    let before = format_size(done.before.file_bytes, SizeStyle::Etcdctl);
+    let after = format_size(done.after.file_bytes, SizeStyle::Etcdctl);
     print_line(format!("Finished defragmenting etcd data[{path}]: {before} before, {after} now"))
 }
 
@@ -104,27 +110,31 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
     let checks =
         targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target));
     let results = join_all(checks).await;
+
     session.print(&Response::EndpointHealth(&results))?;
-    let is_simple = session.style.format == Format::Simple;
-    for EndpointHealth { endpoint, failure, .. } in results.iter().filter(|_| is_simple) {
-        match failure {
-            Some(TargetError::Failed(error)) => {
-                errln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
+    if session.style.format == Format::Simple {
+        for EndpointHealth { endpoint, failure, .. } in &results {
+            match failure {
+                Some(HealthFailure::Unhealthy(error)) => {
+                    errln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
+                }
+                Some(HealthFailure::Skipped(reason) | HealthFailure::Down(reason)) => {
+                    errln!("{reason}")
+                }
+                None => {}
             }
-            Some(TargetError::Misrouted(reason) | TargetError::Down(reason)) => errln!("{reason}"),
-            None => {}
         }
     }
+
     let failures = results.iter().filter_map(|health| health.failure.as_ref());
     let misrouted =
-        failures.clone().filter(|failure| matches!(failure, TargetError::Misrouted(_))).count();
+        failures.clone().filter(|failure| matches!(failure, HealthFailure::Skipped(_))).count();
     match failures.count() {
         0 => Ok(()),
-        unhealthy if unhealthy == misrouted => Err(format!(
+        unhealthy if unhealthy == misrouted => Err(CliError::other(format!(
             "{unhealthy} of {} endpoints cannot be checked from this machine",
             results.len()
-        )
-        .into()),
+        ))),
         _ => Err(CliError::other("unhealthy cluster")),
     }
 }
@@ -132,17 +142,16 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
 /// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active,
 /// and the cluster no longer waits for its founding boards.
 async fn check_health(client: Client, target: &Target) -> EndpointHealth {
-    let started = Instant::now();
     // A member without a leader is unhealthy now, even if it gets one soon.
-    let read = client
-        .impatient()
-        .range(&RangeRequest { key: b"health".into(), ..RangeRequest::default() })
-        .await;
+    let request = RangeRequest { key: b"health".into(), ..RangeRequest::default() };
+    let started = Instant::now();
+    let read = client.impatient().range(&request).await;
     let took = started.elapsed();
+
     let failure = match target.verify(&client, read, |read| &read.header).await {
         Ok(_) => match alarm_error(&client).await {
-            None => forming_error(&client).await.map(TargetError::Failed),
-            error => error.map(TargetError::Failed),
+            None => forming_error(&client).await,
+            failure => failure,
         },
         // This response required consensus, so it counts as healthy.
         Err(TargetError::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => {
@@ -151,29 +160,37 @@ async fn check_health(client: Client, target: &Target) -> EndpointHealth {
         Err(TargetError::Failed(error)) => {
             let reason = if needs_diagnosis(&error) { client.why().await } else { None };
             let diagnosed = reason.map(|reason| append_reason(&error.to_string(), &reason));
-            Some(TargetError::Failed(diagnosed.unwrap_or_else(|| target.explain(&error))))
+            Some(HealthFailure::Unhealthy(diagnosed.unwrap_or_else(|| target.explain(&error))))
         }
-        Err(TargetError::Misrouted(reason)) => Some(TargetError::Misrouted(reason)),
-        Err(TargetError::Down(reason)) => Some(TargetError::Down(reason)),
+        Err(TargetError::Misrouted(reason)) => Some(HealthFailure::Skipped(reason)),
+        Err(TargetError::Down(reason)) => Some(HealthFailure::Down(reason)),
     };
     EndpointHealth { endpoint: target.endpoint.to_string(), took, failure }
 }
 
 /// Returns the reason if the cluster accepts reads but no writes because it still waits for its
 /// founding boards.
-async fn forming_error(client: &Client) -> Option<String> {
+async fn forming_error(client: &Client) -> Option<HealthFailure> {
     let conditions = client.conditions().await.ok()?;
-    conditions.iter().find(|condition| condition.is(FORMING)).map(ToString::to_string)
+    let forming = conditions.iter().find(|condition| condition.is(FORMING))?;
+    Some(HealthFailure::Unhealthy(forming.to_string()))
 }
 
-/// Returns an error message if an alarm is active, or if the alarms cannot be listed.
-async fn alarm_error(client: &Client) -> Option<String> {
-    let Ok(active) = client.alarm(&AlarmRequest::default()).await.map(|response| response.alarms)
-    else {
-        return Some("Unable to fetch the alarm list".to_owned());
+/// Returns a failure if an alarm is active, or if the alarms cannot be listed.
+async fn alarm_error(client: &Client) -> Option<HealthFailure> {
+    let Ok(response) = client.alarm(&AlarmRequest::default()).await else {
+        return Some(HealthFailure::Unhealthy("Unable to fetch the alarm list".to_owned()));
     };
-    let names = active.iter().map(|alarm| format!("{} ", alarm.alarm.name().unwrap_or("unknown")));
-    (!active.is_empty()).then(|| format!("Active Alarm(s): {}", names.collect::<String>()))
+    if response.alarms.is_empty() {
+        return None;
+    }
+
+    let mut message = "Active Alarm(s): ".to_owned();
+    for active in response.alarms {
+        message += active.alarm.name().unwrap_or("unknown");
+        message.push(' ');
+    }
+    Some(HealthFailure::Unhealthy(message))
 }
 
 /// Queries the targets in turn and prints each failure. Returns the responses, and the last error
@@ -185,7 +202,9 @@ async fn query_each<T>(
     query: impl AsyncFn(&Client) -> Result<T, ClientError>,
     header: impl Fn(&T) -> &Option<ResponseHeader>,
 ) -> (Vec<(String, T)>, Option<ClientError>) {
-    let (mut results, mut failed) = (Vec::new(), None);
+    let mut results = Vec::new();
+    let mut failed = None;
+
     for target in targets {
         let endpoint = &target.endpoint;
         let client = session.client.of(endpoint);
@@ -206,12 +225,18 @@ async fn status(targets: &[Target], session: &Session) -> CliResult {
     let query = async |client: &Client| client.status().await;
     let (results, _) = query_each(targets, session, "status", query, |status| &status.header).await;
     session.print(&Response::Status(&results))?;
+
     let shows_wear =
         !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
     for (endpoint, status) in &results {
-        let wear = status.wear.iter().filter(|_| shows_wear).map(|wear| &wear.text);
-        status.notes.iter().chain(wear).for_each(|note| errln!("{endpoint}: {note}"));
+        for note in &status.notes {
+            errln!("{endpoint}: {note}");
+        }
+        if shows_wear && let Some(wear) = &status.wear {
+            errln!("{endpoint}: {}", wear.text);
+        }
     }
+
     if results.len() == targets.len() { Ok(()) } else { Err(CliError::silent(Status::Error)) }
 }
 
@@ -219,6 +244,7 @@ async fn hash(targets: &[Target], revision: i64, session: &Session) -> CliResult
     let query = async |client: &Client| client.hash_kv(&HashKVRequest { revision }).await;
     let (results, failed) = query_each(targets, session, "hash", query, |hash| &hash.header).await;
     session.print(&Response::Hashes(&results))?;
+
     match failed {
         Some(error) => Err(error.into()),
         None if results.len() < targets.len() => Err(CliError::silent(Status::Error)),

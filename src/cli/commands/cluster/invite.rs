@@ -5,10 +5,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use solder_base::input;
 use solder_base::input::{Rounding, format_duration};
-use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
+use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest};
 
 use super::card::{self, CardArgs};
-use crate::output::print::Row;
 use crate::{CliError, CliResult, Response, Session, print_line, values};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -68,19 +67,21 @@ enum Role {
 pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
     // Ignoring the limit in `invite --uses 1 add` would create an invitation for any number of
     // boards.
-    if args.command.is_some()
-        && (args.list || args.revoke.is_some() || args.add != AddArgs::default())
-    {
+    let has_flags = args.list || args.revoke.is_some() || args.add != AddArgs::default();
+    if args.command.is_some() && has_flags {
         return Err(CliError::usage(
             "flags must follow the command, as in `solder invite add --uses 1`",
         ));
     }
-    let command = args.command.or(args.revoke.map(|id| InviteCommand::Remove { id }));
-    match command.unwrap_or(if args.list {
-        InviteCommand::List
-    } else {
-        InviteCommand::Add(args.add)
-    }) {
+
+    let command = match (args.command, args.revoke) {
+        (Some(command), _) => command,
+        (None, Some(id)) => InviteCommand::Remove { id },
+        (None, None) if args.list => InviteCommand::List,
+        (None, None) => InviteCommand::Add(args.add),
+    };
+
+    match command {
         InviteCommand::Add(args) => add(args, session).await,
         InviteCommand::List => {
             let list = session.client.invites().await?;
@@ -107,6 +108,7 @@ async fn add(args: AddArgs, session: &Session) -> CliResult {
     if card::prepare(&args.card, &request, session).await? {
         return Ok(());
     }
+
     let response = session.client.invite(&request).await?;
     session.print(&Response::Invited(&response))?;
     print_instructions(&request, &response);
@@ -125,26 +127,30 @@ fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
         0 => "and never expires".to_owned(),
         ttl => format!("and expires in {}", format_duration(ttl.unsigned_abs(), Rounding::Exact)),
     };
+
     errln!(
-        "this URL admits {boards} {time}. On each new board, run `sudo solder join` and paste the URL. If \
-         Solder does not run as a service there, run\n  solder serve --discovery '{}'",
+        "this URL admits {boards} {time}. On each new board, run `sudo solder join` and paste the \
+         URL. If Solder does not run as a service there, run\n  solder serve --discovery '{}'",
         response.url
     );
     if !response.near_url.is_empty() {
         errln!(
-            "on this board's network, you can instead use a URL that stays valid when addresses change:\n  \
-             solder serve --discovery '{}'",
+            "on this board's network, you can instead use a URL that stays valid when addresses \
+             change:\n  solder serve --discovery '{}'",
             response.near_url
         );
     }
+
     errln!(
-        "you can also set the URL as this board's `discovery` setting (or --discovery). The board keeps its \
-         data. If it ever loses that data, it rejoins the cluster instead of starting an empty store"
+        "you can also set the URL as this board's `discovery` setting (or --discovery). The board \
+         keeps its data. If it ever loses that data, it rejoins the cluster instead of starting \
+         an empty store"
     );
     if response.ttl == 0 {
         errln!(
-            "this URL does not expire. Anyone with a copy, for example from a lost SD card or an image, can \
-             join the cluster and read all its data. To revoke it, run\n  solder invite remove {}",
+            "this URL does not expire. Anyone with a copy, for example from a lost SD card or an \
+             image, can join the cluster and read all its data. To revoke it, run\n  solder \
+             invite remove {}",
             response.id
         );
     }
@@ -157,32 +163,12 @@ fn parse_id(text: &str) -> String {
     path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase()
 }
 
-/// Formats a remaining TTL. A negative TTL means `unlimited`.
-pub(super) fn time_left(ttl_s: i64, unlimited: &str) -> String {
-    u64::try_from(ttl_s)
-        .map_or(unlimited.to_owned(), |ttl_s| format_duration(ttl_s, Rounding::Nearest))
-}
-
-/// Formats an invitation as a row of `solder invite list`.
-pub(crate) fn row(invite: &InviteStatus) -> Row {
-    let uses = match invite.uses {
-        0 => invite.used.to_string(),
-        max => format!("{} of {max}", invite.used),
-    };
-    vec![
-        ("ID", invite.id.clone()),
-        ("Role", if invite.replica { "replica" } else { "auto" }.into()),
-        ("Boards Joined", uses),
-        ("Valid For", time_left(invite.ttl, "forever")),
-    ]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_people_write() {
+    fn finds_the_id_in_a_url() {
         for text in [
             "89ab",
             "https://10.0.0.1:2380/join/89ab#00.11",
@@ -191,11 +177,5 @@ mod tests {
         ] {
             assert_eq!(parse_id(text), "89ab", "{text}");
         }
-    }
-
-    #[test]
-    fn what_people_read() {
-        let message = [7, 119, 150, 86_399, 604_790].map(|ttl_s| time_left(ttl_s, "forever"));
-        assert_eq!(message, ["7 s", "119 s", "3 min", "24 h", "7 days"]);
     }
 }

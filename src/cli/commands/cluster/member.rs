@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use solder_base::input;
-use solder_base::types::Error;
-use solder_client::client::ClientError;
+use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
     MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
@@ -11,6 +10,7 @@ use solder_client::rpc::{
 
 use super::targets::name_and_id;
 use super::{member_id, peer_url};
+use crate::output::print::MemberListing;
 use crate::{CliError, CliResult, Format, Output, Response, Session, go};
 
 #[derive(Subcommand)]
@@ -78,45 +78,52 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
     match command {
         MemberCommand::List { positions, .. } => list(positions, session).await,
         MemberCommand::Add(args) => add(args, session).await,
-        MemberCommand::Remove { member, stolen } => {
-            // Try the lookup first, because a name may look like an ID.
-            let id = match (
-                resolve_id(&member, session).await,
-                removed_id(&member).filter(|_| stolen),
-            ) {
-                (Err(_), Some(id)) => id,
-                (found, _) => found?,
-            };
-            let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
-            let (header, members) = (&response.header, &response.members);
-            let changed =
-                Response::MemberChanged { id, done: "removed from", added: None, header, members };
-            session.print(&changed)?;
-            if !session.as_etcdctl {
-                warn_about_card(id, stolen, &response);
-            }
-            Ok(())
-        }
+        MemberCommand::Remove { member, stolen } => remove(&member, stolen, session).await,
         MemberCommand::Update { member, peer_urls } => update(&member, peer_urls, session).await,
-        MemberCommand::Promote { member } => {
-            let id = resolve_id(&member, session).await?;
-            let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
-            let (header, members) = (&response.header, &response.members);
-            session.print(&Response::MemberChanged {
-                id,
-                done: "promoted in",
-                added: None,
-                header,
-                members,
-            })
-        }
+        MemberCommand::Promote { member } => promote(&member, session).await,
         MemberCommand::RenewKey { member: None } => renew_key(session).await,
         MemberCommand::RenewKey { member: Some(member) } => {
             // Any member can ask another member to renew its key.
             let id = member_id::resolve(&member, session).await?;
-            session.print(&Response::KeyRenewed(id, &session.client.member_renew_key_of(id).await?))
+            let response = session.client.member_renew_key_of(id).await?;
+            session.print(&Response::KeyRenewed(id, &response))
         }
     }
+}
+
+async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult {
+    // Try the lookup first, because a name may look like an ID.
+    let id = match resolve_id(member, session).await {
+        Err(error) if stolen => removed_id(member).ok_or(error)?,
+        found => found?,
+    };
+
+    let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
+    session.print(&Response::MemberChanged {
+        id,
+        done: "removed from",
+        added: None,
+        header: &response.header,
+        members: &response.members,
+    })?;
+
+    if !session.as_etcdctl {
+        warn_about_card(id, stolen, &response);
+    }
+    Ok(())
+}
+
+async fn promote(member: &[String], session: &Session) -> CliResult {
+    let id = resolve_id(member, session).await?;
+    let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
+
+    session.print(&Response::MemberChanged {
+        id,
+        done: "promoted in",
+        added: None,
+        header: &response.header,
+        members: &response.members,
+    })
 }
 
 /// Renews the key of the member at the endpoint, which must be the only endpoint. This request
@@ -124,11 +131,12 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
 async fn renew_key(session: &Session) -> CliResult {
     if session.endpoints().len() > 1 {
         return Err(CliError::usage(format!(
-            "cannot choose a member from several endpoints [{}]. Name the member whose key to renew, or \
-             pass only its endpoint",
+            "cannot choose a member from several endpoints [{}]. Name the member whose key to \
+             renew, or pass only its endpoint",
             session.endpoint_list()
         )));
     }
+
     let response = session.client.member_renew_key().await?;
     let id = response.header.as_ref().map_or(0, |header| header.member_id);
     session.print(&Response::KeyRenewed(id, &response))
@@ -146,33 +154,35 @@ fn removed_id(member: &[String]) -> Option<u64> {
 /// Tells the user what someone could still do with the removed board's SD card.
 fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
+
     // `is_shut_out`: the server has acted on `stolen`. The response also lists the tokens that
     // depend on the old CA.
     match (stolen, response.is_shut_out) {
         // Version 0.1 does not know `stolen`.
         (true, false) => errln!(
-            "Warning: no invitations were revoked, because this board runs an older version. List them with \
-             `solder invite list`, and revoke each with `solder invite remove ID`"
+            "Warning: no invitations were revoked, because this board runs an older version. List \
+             them with `solder invite list`, and revoke each with `solder invite remove ID`"
         ),
         (true, true) => {
             if !invitations.is_empty() {
                 errln!(
-                    "revoked the invitations {invitations}. To create a new invitation, run `solder invite`"
+                    "revoked the invitations {invitations}. To create a new invitation, run \
+                     `solder invite`"
                 );
             }
             if !response.accesses.is_empty() {
                 errln!(
-                    "a voter's SD card holds the CA key, so the boards will create a new CA for HTTPS once \
-                     they all run a version that supports this. Phones, browsers and curl will then need new \
-                     access tokens: {}. For each token, run\n  solder access revoke NAME\n  solder access \
-                     new NAME",
+                    "a voter's SD card holds the CA key, so the boards will create a new CA for \
+                     HTTPS once they all run a version that supports this. Phones, browsers and \
+                     curl will then need new access tokens: {}. For each token, run\n  solder \
+                     access revoke NAME\n  solder access new NAME",
                     response.accesses.join(", ")
                 );
             }
         }
         (false, _) if !invitations.is_empty() => errln!(
-            "the removed board can still rejoin with the invitations {invitations}. If its SD card is lost \
-             or stolen, run\n  solder member remove {id:x} --stolen"
+            "the removed board can still rejoin with the invitations {invitations}. If its SD \
+             card is lost or stolen, run\n  solder member remove {id:x} --stolen"
         ),
         (false, _) => {}
     }
@@ -180,51 +190,63 @@ fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
 
 async fn list(wants_positions: bool, session: &Session) -> CliResult {
     let members = session.members().await?;
+
     // etcd does not have this call. If it fails, list the members without their roles.
     let roles = if session.as_etcdctl {
         ClusterRolesResponse::default()
     } else {
         session.client.cluster_roles().await.unwrap_or_default()
     };
+
     // Scripts expect WHY to be the last column, so by default they get no position columns after
     // it.
     let is_for_script = session.style.format == Format::Simple
         && !std::io::IsTerminal::is_terminal(&std::io::stdout());
+
     // A position tells how far a member's log is behind, and which member sends it entries.
     // Positions are shown with `--positions`, and by default if the cluster chooses its own voters
     // (only then are there roles).
-    let positions = match wants_positions || !roles.roles.is_empty() && !is_for_script {
-        true => {
-            session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions
-        }
-        false => Vec::new(),
+    let shows_positions = wants_positions || (!roles.roles.is_empty() && !is_for_script);
+    let positions = if shows_positions {
+        session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions
+    } else {
+        Vec::new()
     };
+
     // Version 0.1 does not report positions.
     if wants_positions && positions.is_empty() && members.members.len() > 1 {
         errln!(
-            "Warning: the positions are unknown. Either there is no leader, or the leader or the queried \
-             member runs an older version"
+            "Warning: the positions are unknown. Either there is no leader, or the leader or the \
+             queried member runs an older version"
         );
     }
-    session.print(&Response::Members(&members, &roles, &positions))
+    session.print(&Response::Members(&MemberListing { list: members, roles, positions }))
 }
 
 async fn add(args: MemberAddArgs, session: &Session) -> CliResult {
     let name = single_name(&args.name)?;
     let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let url_list = peer_urls.join(",");
+
     let request = MemberAddRequest { peer_urls, is_learner: args.learner };
     let response = session.client.member_add(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;
+
     let id = response.member.as_ref().map_or(0, |member| member.id);
-    let (header, added, members) = (&response.header, response.member.as_ref(), &response.members);
-    session.print(&Response::MemberChanged { id, done: "added to", added, header, members })?;
+    session.print(&Response::MemberChanged {
+        id,
+        done: "added to",
+        added: response.member.as_ref(),
+        header: &response.header,
+        members: &response.members,
+    })?;
+
     if session.style.format == Format::Simple {
         // List the members again, because the names of the other members may have changed.
         let listed = session.client.member_list(&MemberListRequest { linearizable: true }).await?;
         // The prefix of the variables that the new board's server reads.
         let prefix = if session.as_etcdctl { "ETCD" } else { "SOLDER" };
-        print_environment(prefix, (name, id), &url_list, &listed.members);
+        print_environment(prefix, name, id, &url_list, &listed.members);
     }
     Ok(())
 }
@@ -243,19 +265,19 @@ fn single_name(names: &[String]) -> CliResult<&str> {
 }
 
 /// Prints the settings with which to start the new board.
-fn print_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, members: &[Member]) {
-    let cluster = members.iter().flat_map(|member| {
+fn print_environment(prefix: &str, name: &str, id: u64, peer_urls: &str, members: &[Member]) {
+    let mut cluster = Vec::new();
+    for member in members {
+        // The new member has no name until it starts.
         let name = if member.id == id { name } else { &member.name };
-        member.peer_urls.iter().map(move |url| format!("{name}={url}"))
-    });
+        cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
+    }
+
     let quote = |text: &str| go::quote(text.as_bytes());
     let mut output = Output::new();
     output.line("");
     output.line(format_args!("{prefix}_NAME={}", quote(name)));
-    output.line(format_args!(
-        "{prefix}_INITIAL_CLUSTER={}",
-        quote(&Vec::from_iter(cluster).join(","))
-    ));
+    output.line(format_args!("{prefix}_INITIAL_CLUSTER={}", quote(&cluster.join(","))));
     output.line(format_args!("{prefix}_INITIAL_ADVERTISE_PEER_URLS={}", quote(peer_urls)));
     output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
 }
@@ -263,11 +285,18 @@ fn print_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, mem
 async fn update(member: &[String], peer_urls: Option<String>, session: &Session) -> CliResult {
     let id = resolve_id(member, session).await?;
     let peer_urls = parse_peer_urls(&peer_urls.unwrap_or_default(), session.as_etcdctl)?;
+
     let request = MemberUpdateRequest { id, peer_urls };
     let response = session.client.member_update(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;
-    let (header, members) = (&response.header, &response.members);
-    session.print(&Response::MemberChanged { id, done: "updated in", added: None, header, members })
+
+    session.print(&Response::MemberChanged {
+        id,
+        done: "updated in",
+        added: None,
+        header: &response.header,
+        members: &response.members,
+    })
 }
 
 /// If an add or update failed because another member already has one of the peer URLs, names that
@@ -278,19 +307,20 @@ async fn explain_conflict<T>(
     session: &Session,
 ) -> CliResult<T> {
     let error = match result {
-        Err(error)
-            if !session.as_etcdctl && error.to_string() == Error::PeerUrlExists.to_string() =>
-        {
-            error
-        }
+        Err(error) if !session.as_etcdctl && error.kind() == ErrorKind::PeerUrlExists => error,
         result => return Ok(result?),
     };
+
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
     let has_url = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
     let Some(member) = list.members.iter().find(has_url) else { return Err(error.into()) };
-    let (name, urls, id) = (name_and_id(member), member.peer_urls.join(","), member.id);
+
+    let name = name_and_id(member);
+    let urls = member.peer_urls.join(",");
+    let id = member.id;
     Err(CliError::other(format!(
-        "{error}: {name} is at {urls}. If that board was wiped or replaced, remove it first: `solder member remove {id:x}`"
+        "{error}: {name} is at {urls}. If that board was wiped or replaced, remove it first: \
+         `solder member remove {id:x}`"
     )))
 }
 
@@ -312,13 +342,16 @@ fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> CliResult<Vec<String>> {
     if urls.is_empty() {
         return Err(CliError::usage("member peer urls not provided"));
     }
+
     let urls: Vec<String> = if as_etcdctl {
         urls.split(',').map(str::to_owned).collect()
     } else {
         input::split_words(urls).map(str::to_owned).collect()
     };
+
     let hint = if as_etcdctl { "" } else { ". Use a URL such as http://192.168.1.20:2380" };
-    let invalid = |error| CliError::other(format!("{error}{hint}"));
-    urls.iter().try_for_each(|url| peer_url::check(url)).map_err(invalid)?;
+    for url in &urls {
+        peer_url::check(url).map_err(|error| CliError::other(format!("{error}{hint}")))?;
+    }
     Ok(urls)
 }

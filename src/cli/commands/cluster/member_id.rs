@@ -9,6 +9,22 @@ use crate::{CliError, CliResult, Session, go};
 /// A shorter number is more likely a name that happens to be hexadecimal.
 const ID_DIGITS_MIN: usize = 9;
 
+/// Why a text does not identify one member.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum LookupError {
+    #[error("no member is named {text:?}. The members are {}", describe_all(members))]
+    NotFound { text: String, members: Vec<Member> },
+    #[error("several members are named {text:?}. Use an ID instead: {}", describe_all(named))]
+    SharedName { text: String, named: Vec<Member> },
+    #[error(
+        "{text:?} is both the ID of {} and the name of {}. Use 0x{text} for the first member, or \
+         the ID of the second",
+        name_and_id(with_id),
+        describe_all(named)
+    )]
+    NameAndId { text: String, with_id: Box<Member>, named: Vec<Member> },
+}
+
 /// The id of the member that `text` names.
 pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
     let list =
@@ -40,18 +56,21 @@ fn parse_id(text: &str) -> Option<u64> {
 /// Finds the one member that `text` names. An exact name wins over a name that differs only in
 /// case. `text` is tried both as a name and as a hexadecimal ID. It is an error if that matches
 /// several members.
-fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
+fn match_member(text: &str, members: &[Member]) -> Result<u64, LookupError> {
     // A member that has never served has no name.
     let filter_by = |is_match: &dyn Fn(&str) -> bool| {
         let named = members.iter().filter(|member| !member.name.is_empty());
-        named.filter(|member| is_match(&member.name)).collect::<Vec<_>>()
+        named.filter(|member| is_match(&member.name)).cloned().collect::<Vec<_>>()
     };
     let mut named = filter_by(&|name| name == text);
     if named.is_empty() {
         named = filter_by(&|name| name.to_lowercase() == text.to_lowercase());
     }
+
     let id = parse_id(text);
     let with_id = members.iter().find(|member| Some(member.id) == id);
+    let text = text.to_owned();
+
     match (&named[..], with_id) {
         ([member], None) => Ok(member.id),
         ([member], Some(other)) if other.id == member.id => Ok(member.id),
@@ -59,28 +78,19 @@ fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
         ([], None) => match id.filter(|_| text.len() >= ID_DIGITS_MIN) {
             // It may be the ID of a removed member. Let the server decide.
             Some(id) => Ok(id),
-            None => Err(format!(
-                "no member is named {text:?}. The members are {}",
-                describe_all(members.iter())
-            )),
+            None => Err(LookupError::NotFound { text, members: members.to_vec() }),
         },
-        (named, None) => {
-            let named = describe_all(named.iter().copied());
-            Err(format!("several members are named {text:?}. Use an ID instead: {named}"))
+        (_, None) => Err(LookupError::SharedName { text, named }),
+        (_, Some(other)) => {
+            Err(LookupError::NameAndId { text, with_id: Box::new(other.clone()), named })
         }
-        (named, Some(other)) => Err(format!(
-            "{text:?} is both the ID of {} and the name of {}. Use 0x{text} for the first member, or the ID \
-             of the second",
-            name_and_id(other),
-            describe_all(named.iter().copied())
-        )),
     }
 }
 
-fn describe_all<'a>(members: impl Iterator<Item = &'a Member>) -> String {
+fn describe_all(members: &[Member]) -> String {
     let describe =
         |member: &Member| format!("{} at {}", name_and_id(member), member.peer_urls.join(","));
-    members.map(describe).collect::<Vec<_>>().join("; ")
+    members.iter().map(describe).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -119,12 +129,13 @@ mod tests {
         for (text, expected) in [
             (
                 "b",
-                "\"b\" is both the ID of hall (b) and the name of b (c) at http://12:1. Use 0xb for the \
-                 first",
+                "\"b\" is both the ID of hall (b) and the name of b (c) at http://12:1. Use 0xb \
+                 for the first",
             ),
             (
                 "attic",
-                "several members are named \"attic\". Use an ID instead: attic (d) at http://13:1; attic (e)",
+                "several members are named \"attic\". Use an ID instead: attic (d) at \
+                 http://13:1; attic (e)",
             ),
             (
                 "shedd",
@@ -133,7 +144,7 @@ mod tests {
             ("beef", "no member is named \"beef\". The members are shed (8e9e05c52164694d)"),
             ("", "no member is named \"\". The members are"),
         ] {
-            let error = found(text).expect_err(text);
+            let error = found(text).expect_err(text).to_string();
             assert!(error.starts_with(expected), "{error}");
         }
     }

@@ -3,27 +3,54 @@
 
 use crate::go;
 
-/// Errors have etcdctl's wording. Unix sockets pass, as in etcdctl, although the server rejects
-/// them.
-pub(crate) fn check(text: &str) -> Result<(), String> {
+/// An invalid peer URL. The messages have etcdctl's wording.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PeerUrlError {
+    #[error("parse {}: {error}", go::quote(url.as_bytes()))]
+    Syntax { url: String, error: SyntaxError },
+    #[error("URL scheme must be http, https, unix, or unixs: {url}")]
+    UnknownScheme { url: String },
+    #[error("URL address does not have the form \"host:port\": {url}")]
+    MissingPort { url: String },
+    #[error("URL must not contain a path: {url}")]
+    HasPath { url: String },
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SyntaxError {
+    #[error("missing protocol scheme")]
+    MissingScheme,
+    #[error("first path segment in URL cannot contain colon")]
+    ColonInPath,
+    #[error("invalid character \" \" in host name")]
+    SpaceInHost,
+    #[error("missing ']' in host")]
+    UnclosedBracket,
+    #[error("invalid port {} after host", go::quote(format!(":{port}").as_bytes()))]
+    InvalidPort { port: String },
+}
+
+/// Unix sockets pass, as in etcdctl, although the server rejects them.
+pub(crate) fn check(text: &str) -> Result<(), PeerUrlError> {
     let url = text.trim();
     let (scheme, rest) = match url.split_once(':') {
         Some((scheme, rest)) if is_scheme(scheme) => (scheme.to_ascii_lowercase(), rest),
-        Some(("", _)) => return Err(parse_error(url, "missing protocol scheme")),
+        Some(("", _)) => return Err(syntax_error(url, SyntaxError::MissingScheme)),
         Some((before, _)) if !before.contains('/') => {
-            return Err(parse_error(url, "first path segment in URL cannot contain colon"));
+            return Err(syntax_error(url, SyntaxError::ColonInPath));
         }
         _ => (String::new(), url),
     };
+
     match &*scheme {
         "http" | "https" => check_authority(url, rest.strip_prefix("//").unwrap_or_default()),
         "unix" | "unixs" => Ok(()),
-        _ => Err(format!("URL scheme must be http, https, unix, or unixs: {url}")),
+        _ => Err(PeerUrlError::UnknownScheme { url: url.to_owned() }),
     }
 }
 
-fn parse_error(url: &str, what: &str) -> String {
-    format!("parse {}: {what}", go::quote(url.as_bytes()))
+fn syntax_error(url: &str, error: SyntaxError) -> PeerUrlError {
+    PeerUrlError::Syntax { url: url.to_owned(), error }
 }
 
 fn is_scheme(text: &str) -> bool {
@@ -32,27 +59,29 @@ fn is_scheme(text: &str) -> bool {
 }
 
 /// `rest` is the part after the two slashes.
-fn check_authority(url: &str, rest: &str) -> Result<(), String> {
+fn check_authority(url: &str, rest: &str) -> Result<(), PeerUrlError> {
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
     if host.contains(' ') {
-        return Err(parse_error(url, "invalid character \" \" in host name"));
+        return Err(syntax_error(url, SyntaxError::SpaceInHost));
     }
+
     let port = match host.strip_prefix('[') {
         Some(inner) => {
-            let (_, port) =
-                inner.split_once(']').ok_or_else(|| parse_error(url, "missing ']' in host"))?;
+            let (_, port) = inner
+                .split_once(']')
+                .ok_or_else(|| syntax_error(url, SyntaxError::UnclosedBracket))?;
             port.strip_prefix(':')
         }
         None => host.split_once(':').map(|(_, port)| port).filter(|port| !port.contains(':')),
     };
+
     match port {
-        None => Err(format!("URL address does not have the form \"host:port\": {url}")),
+        None => Err(PeerUrlError::MissingPort { url: url.to_owned() }),
         Some(port) if !port.bytes().all(|byte| byte.is_ascii_digit()) => {
-            let port = go::quote(format!(":{port}").as_bytes());
-            Err(parse_error(url, &format!("invalid port {port} after host")))
+            Err(syntax_error(url, SyntaxError::InvalidPort { port: port.to_owned() }))
         }
-        Some(_) if path.starts_with('/') => Err(format!("URL must not contain a path: {url}")),
+        Some(_) if path.starts_with('/') => Err(PeerUrlError::HasPath { url: url.to_owned() }),
         Some(_) => Ok(()),
     }
 }
@@ -92,7 +121,7 @@ mod tests {
             ),
             ("http://", "URL address does not have the form \"host:port\": http://"),
         ] {
-            assert_eq!(check(url), Err(message.to_owned()), "{url}");
+            assert_eq!(check(url).expect_err(url).to_string(), message);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use solder_client::client::ClientError;
+use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{Condition, conditions};
 use solder_server::api::summarize;
 
@@ -27,23 +27,40 @@ struct StatusOverview {
 struct BoardStatus {
     name: String,
     role: String,
-    state: String,
+    state: BoardState,
     /// The estimated lifetime of the board's SD card. If it is missing, the write rate in `written`
     /// is shown instead.
     card: Option<String>,
     written: Option<String>,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum BoardState {
+    Good,
+    Warning,
+    #[serde(rename = "away")]
+    Offline,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
 impl BoardStatus {
     fn row(&self) -> [String; 4] {
-        let state = match &*self.state {
-            "good" => "good",
-            "warning" => "needs attention",
-            "away" => "offline",
-            _ => "no response yet",
+        let state = match self.state {
+            BoardState::Good => "good",
+            BoardState::Warning => "needs attention",
+            BoardState::Offline => "offline",
+            BoardState::Unknown => "no response yet",
         };
-        let card = self.card.clone().or_else(|| Some(format!("wrote {}", self.written.as_ref()?)));
-        [format!("  {}", self.name), self.role.clone(), state.to_owned(), card.unwrap_or_default()]
+        let card = match (&self.card, &self.written) {
+            (Some(lifetime), _) => lifetime.clone(),
+            (None, Some(written)) => format!("wrote {written}"),
+            (None, None) => String::new(),
+        };
+
+        [format!("  {}", self.name), self.role.clone(), state.to_owned(), card]
     }
 }
 
@@ -55,9 +72,11 @@ impl StatusOverview {
     fn print(mut self, hint: &str) {
         let mut output = Output::new();
         output.single_line(&self.summary);
-        // Boards that are offline ("away") or need attention come first.
+
+        // Boards with a problem come first.
         self.boards.sort_by_key(|board| {
-            (!["away", "warning"].contains(&&*board.state), board.name.clone())
+            let has_problem = matches!(board.state, BoardState::Offline | BoardState::Warning);
+            (!has_problem, board.name.clone())
         });
         output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
@@ -66,7 +85,9 @@ impl StatusOverview {
         // The last reports of an offline board stay valid for another minute, so also check the
         // board's state.
         let is_offline = |item: &Value| {
-            self.boards.iter().any(|board| board.state == "away" && item["board"] == *board.name)
+            self.boards
+                .iter()
+                .any(|board| board.state == BoardState::Offline && item["board"] == *board.name)
         };
         let offline = devices
             .iter()
@@ -78,6 +99,7 @@ impl StatusOverview {
             (offline, "on offline boards"),
         ];
         print_totals(&mut output, devices.len(), "device", &states);
+
         let services = self.services.as_ref().map_or(0, Vec::len);
         let down = [(self.count(conditions::SERVICE_DOWN), "down")];
         print_totals(&mut output, services, "service instance", &down);
@@ -89,6 +111,7 @@ impl StatusOverview {
                 output.single_line(format_args!("  fix: {fix}"));
             }
         }
+
         output.line("");
         output.single_line(hint);
     }
@@ -96,50 +119,61 @@ impl StatusOverview {
 
 /// Prints `3 devices: 1 failed`.
 fn print_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
+    if count == 0 {
+        return;
+    }
+
     let present = states.iter().filter(|(count, _)| *count > 0);
     let states: Vec<String> = present.map(|(count, state)| format!("{count} {state}")).collect();
     let states = if states.is_empty() { "good".to_owned() } else { states.join(", ") };
-    if count > 0 {
-        output.line(format_args!("{count} {noun}{}: {states}", if count == 1 { "" } else { "s" }));
-    }
+    let plural = if count == 1 { "" } else { "s" };
+    output.line(format_args!("{count} {noun}{plural}: {states}"));
 }
 
 pub(crate) async fn run(session: &Session) -> CliResult {
     let is_json = session.style.format == Format::Json;
-    let to_cli_error = |error: ClientError| match &error {
-        ClientError::Refused { message, .. } if message.contains("answered 404") => {
-            CliError::other(
-                "this server is too old for this command. Use `solder endpoint health` and `solder member list`",
-            )
-        }
-        ClientError::Unreachable(tried) if is_json => {
-            Output::new()
-                .line(json!({ "conditions": [server_down(tried.iter().map(|(at, _)| &**at))] }));
-            error.into()
-        }
-        _ => error.into(),
-    };
-    let text = session.client.page_of_led(
-        "GET",
-        "/page/overview",
-        session.client.options().command_timeout,
-    );
+    let text = fetch_overview(session).await?;
+
     let invalid =
         |error| CliError::other(format_args!("the server's response is invalid: {error}"));
-    let mut json =
-        Value::Object(serde_json::from_str(&text.await.map_err(to_cli_error)?).map_err(invalid)?);
+    let mut json = Value::Object(serde_json::from_str(&text).map_err(invalid)?);
     // A server of early 0.2.0 sends no conditions.
     if json["conditions"].is_null() {
         summarize(&mut json);
     }
     let overview = StatusOverview::deserialize(&json).map_err(invalid)?;
+
     let needs_attention = overview.conditions.iter().any(Condition::needs_attention);
     if is_json {
         Output::new().line(json)
     } else {
         overview.print(&web_ui_hint(session))
     }
+
     if needs_attention { Err(CliError::silent(Status::Error)) } else { Ok(()) }
+}
+
+/// If the server is down, the JSON format still prints a result, with that condition.
+async fn fetch_overview(session: &Session) -> CliResult<String> {
+    let timeout = session.client.options().command_timeout;
+    let error = match session.client.page_of_led("GET", "/page/overview", timeout).await {
+        Ok(text) => return Ok(text),
+        Err(error) => error,
+    };
+
+    if error.kind() == ErrorKind::HttpStatus(404) {
+        return Err(CliError::other(
+            "this server is too old for this command. Use `solder endpoint health` and `solder \
+             member list`",
+        ));
+    }
+    if session.style.format == Format::Json
+        && let ClientError::Unreachable(tried) = &error
+    {
+        let condition = server_down(tried.iter().map(|(endpoint, _)| endpoint.as_str()));
+        Output::new().line(json!({ "conditions": [condition] }));
+    }
+    Err(error.into())
 }
 
 /// Returns the line that tells the user how to open the web UI.

@@ -10,10 +10,10 @@ use std::fmt::Display;
 use solder_base::input::Url;
 use solder_client::client::{Client, ClientError, Endpoint};
 use solder_client::rpc::{Member, ResponseHeader};
-use solder_node::member;
+use solder_node::board;
 
 use crate::support::systemd::server_down;
-use crate::{CliResult, Session};
+use crate::{CliError, CliResult, Session};
 
 /// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
@@ -28,10 +28,9 @@ pub(crate) struct Target {
 }
 
 /// Why a target gave no usable response.
-#[derive(derive_more::Display)]
-pub(crate) enum TargetError<E = ClientError> {
+pub(crate) enum TargetError {
     /// The member returned an error, or the request failed.
-    Failed(E),
+    Failed(ClientError),
     /// The member's published URL does not lead to it from this machine. Holds the explanation.
     Misrouted(String),
     /// Like `Misrouted`, but the other members also report the member as unreachable.
@@ -43,28 +42,33 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Targ
         let given = session.endpoints().iter().cloned();
         return Ok(given.map(|endpoint| Target::new(endpoint, None)).collect());
     }
+
     let failed = |error: &dyn Display| {
-        format!("failed to fetch endpoints from etcd cluster member list: {error}")
+        CliError::other(format!("failed to fetch endpoints from etcd cluster member list: {error}"))
     };
-    let list = session.members().await.map_err(|error| failed(&error))?;
-    let published = list
-        .members
-        .iter()
-        .flat_map(|member| member.client_urls.iter().map(move |url| (member, url)));
-    let endpoints =
-        published.clone().map(|(_, url)| url.parse().map_err(|error: String| failed(&error)));
-    let endpoints = session.with_security(endpoints.collect::<Result<_, _>>()?).await;
-    let members = published.clone().map(|(member, _)| Some(member.clone()));
+    let list = session.members().await.map_err(|error| failed(&error).caused_by(error))?;
+
+    let mut endpoints = Vec::new();
+    let mut members = Vec::new();
+    for member in &list.members {
+        for url in &member.client_urls {
+            endpoints.push(url.parse::<Endpoint>().map_err(|error| failed(&error))?);
+            members.push(member.clone());
+        }
+    }
+
+    let endpoints = session.with_security(endpoints).await;
     let mut targets: Vec<Target> = endpoints
         .into_iter()
         .zip(members)
-        .map(|(endpoint, member)| Target::new(endpoint, member))
+        .map(|(endpoint, member)| Target::new(endpoint, Some(member)))
         .collect();
+
     // A replacement board often has the address of the board that it replaced.
-    let urls: Vec<&String> = published.map(|(_, url)| url).collect();
     let is_ambiguous = |target: &Target| {
         let url = target.endpoint.to_string();
-        target.is_loopback() || urls.iter().filter(|other| ***other == url).count() > 1
+        let published = list.members.iter().flat_map(|member| &member.client_urls);
+        target.is_loopback() || published.filter(|other| **other == url).count() > 1
     };
     if !session.as_etcdctl && targets.iter().any(is_ambiguous) {
         let roles = session.client.cluster_roles().await.unwrap_or_default();
@@ -100,6 +104,7 @@ impl Target {
             Err(_) => None,
         };
         let responder = responder.map(|header| header.member_id);
+
         match self.misrouting(responder, is_unreachable) {
             Some(reason) if self.is_down => Err(TargetError::Down(reason)),
             Some(reason) => Err(TargetError::Misrouted(reason)),
@@ -115,30 +120,41 @@ impl Target {
     /// is never misrouted.
     fn misrouting(&self, responder: Option<u64>, is_unreachable: bool) -> Option<String> {
         let member = self.member.as_ref()?;
-        let (name, url, id) = (name_and_id(member), &self.endpoint, member.id);
+        let name = name_and_id(member);
+        let url = &self.endpoint;
+        let id = member.id;
+
         let responder = responder.unwrap_or(id);
         let is_another = responder != id;
         // The URL is a loopback address without a server, and the member runs on another machine.
         let is_remote =
-            || is_unreachable && !member.peer_urls.iter().any(|url| member::is_local_url(url));
-        match self.is_loopback() {
-            true if self.is_down && (is_another || is_remote()) => Some(format!(
-                "{name} is unreachable from the other members. Check that it is running and that its \
-                 network is up. It serves only local clients, at {url}"
+            || is_unreachable && !member.peer_urls.iter().any(|url| board::is_local_url(url));
+
+        let is_loopback = self.is_loopback();
+        let is_misrouted = is_another || (is_loopback && is_remote());
+        if !is_misrouted {
+            return None;
+        }
+
+        match (is_loopback, self.is_down) {
+            (true, true) => Some(format!(
+                "{name} is unreachable from the other members. Check that it is running and that \
+                 its network is up. It serves only local clients, at {url}"
             )),
-            true if is_another || is_remote() => Some(format!(
-                "{name} was skipped, because it serves only local clients, at {url}. To enable HTTPS for \
-                 other machines, run `solder access new NAME` on that board"
+            (true, false) => Some(format!(
+                "{name} was skipped, because it serves only local clients, at {url}. To enable \
+                 HTTPS for other machines, run `solder access new NAME` on that board"
             )),
-            false if is_another && self.is_down => Some(format!(
-                "{name} is unreachable from the other members, and its URL {url} now leads to member \
-                 {responder:x}. If the board was replaced, remove the old member with `solder member remove {id:x}`"
+            (false, true) => Some(format!(
+                "{name} is unreachable from the other members, and its URL {url} now leads to \
+                 member {responder:x}. If the board was replaced, remove the old member with \
+                 `solder member remove {id:x}`"
             )),
-            false if is_another => Some(format!(
-                "{name} was skipped, because its advertised URL {url} leads to member {responder:x}. Start \
-                 the skipped member with its own address in --advertise-client-urls"
+            (false, false) => Some(format!(
+                "{name} was skipped, because its advertised URL {url} leads to member \
+                 {responder:x}. Start the skipped member with its own address in \
+                 --advertise-client-urls"
             )),
-            _ => None,
         }
     }
 
@@ -156,10 +172,11 @@ impl Target {
         match (error, &self.member) {
             (ClientError::Unreachable(tried), Some(member)) => {
                 let why = Vec::from_iter(tried.iter().map(|(_, reason)| &**reason)).join(", ");
-                let (name, url) = (name_and_id(member), &self.endpoint);
+                let name = name_and_id(member);
+                let url = &self.endpoint;
                 format!(
-                    "cannot connect to {name} at {url}: {why}. Check that the member is running and that \
-                     its network is up"
+                    "cannot connect to {name} at {url}: {why}. Check that the member is running \
+                     and that its network is up"
                 )
             }
             (ClientError::Unreachable(_), None) => {
@@ -167,8 +184,8 @@ impl Target {
             }
             (ClientError::DeadlineExceeded, _) => {
                 format!(
-                    "{error}: the server accepts connections but does not respond. Check whether its \
-                     process is stopped or its disk is stuck"
+                    "{error}: the server accepts connections but does not respond. Check whether \
+                     its process is stopped or its disk is stuck"
                 )
             }
             _ => error.to_string(),

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use clap::{Args, Subcommand};
 use solder_base::types::{AuthError, KeyRange};
-use solder_client::client::{Client, ClientError, Options};
+use solder_client::client::{Client, ClientError, ErrorKind, Options};
 use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
@@ -13,7 +13,7 @@ use solder_client::rpc::{
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, Permission, PermissionType,
     UserAddOptions,
 };
-use solder_node::member::{CONSOLE, prove_console, withdraw_console};
+use solder_node::access::{CONSOLE, prove_console, withdraw_console};
 
 use crate::support::error::needs_login;
 use crate::support::{prompt, systemd};
@@ -163,6 +163,7 @@ impl KeyRangeArgs {
         let first = if key.is_empty() { b"\0" } else { key };
         let unexpected_end =
             |flag| CliError::usage(format!("unexpected endkey argument with {flag} flag"));
+
         match (&self.end, self.prefix, self.from_key) {
             (Some(_), true, _) => Err(unexpected_end("--prefix")),
             (Some(_), _, true) => Err(unexpected_end("--from-key")),
@@ -176,53 +177,53 @@ impl KeyRangeArgs {
     /// Returns a warning if the key looks like a glob pattern or a directory. etcd supports
     /// neither.
     fn warning(&self) -> Option<String> {
-        let (key, start) = (&self.key, self.key.trim_end_matches('*'));
-        match (self.end.is_some() || self.from_key, self.prefix) {
-            (true, _) => None,
-            _ if start != key => Some(format!(
+        if self.end.is_some() || self.from_key {
+            return None;
+        }
+
+        let key = &self.key;
+        let start = key.trim_end_matches('*');
+        if start != key {
+            Some(format!(
                 "the * in {key:?} is part of the key, not a wildcard. For all keys that start with \
                  {start:?}, use '{start}' --prefix"
-            )),
-            (_, false) if key.ends_with('/') => Some(format!(
-                "this permission covers only the key {key:?}. For all keys that start with it, add --prefix"
-            )),
-            _ => None,
+            ))
+        } else if !self.prefix && key.ends_with('/') {
+            Some(format!(
+                "this permission covers only the key {key:?}. For all keys that start with it, \
+                 add --prefix"
+            ))
+        } else {
+            None
         }
     }
 }
 
-/// Advice for the etcd errors that do not say how to fix the problem.
-const ADVICE: [(AuthError, &str); 8] = [
-    (
-        AuthError::RootUserMissing,
-        "add it with `solder user add root`, then run `solder user grant-role root root`",
-    ),
-    (AuthError::RootRoleMissing, "run `solder user grant-role root root`"),
-    (AuthError::UserExists, "`solder user passwd NAME` changes its password"),
-    (AuthError::UserNotFound, "`solder user list` shows all users"),
-    (
-        AuthError::RoleNotFound,
-        "`solder role list` shows all roles, and `solder role add NAME` adds one",
-    ),
-    (AuthError::RoleNotGranted, "`solder user get NAME` shows the user's roles"),
-    (
-        AuthError::PermissionNotGranted,
-        "pass exactly the key or range that was granted, including any --prefix. `solder role get NAME` \
-         shows the role's permissions",
-    ),
-    (
-        AuthError::InvalidChange,
-        "the user root and its role are needed while authentication is enabled",
-    ),
-];
+/// Appends advice to those of etcd's errors that do not say how to fix the problem.
+pub(crate) fn with_advice(error: CliError) -> CliError {
+    let ErrorKind::Auth(cause) = error.kind() else { return error };
 
-/// Appends the matching entry of `ADVICE`, if there is one.
-pub(crate) fn with_advice(failure: CliError) -> CliError {
-    let line = failure.message.as_deref().unwrap_or_default();
-    match ADVICE.iter().find(|(error, _)| line.ends_with(&error.to_string())) {
-        Some((_, advice)) => failure.with_cause(advice),
-        None => failure,
-    }
+    let advice = match cause {
+        AuthError::RootUserMissing => {
+            "add it with `solder user add root`, then run `solder user grant-role root root`"
+        }
+        AuthError::RootRoleMissing => "run `solder user grant-role root root`",
+        AuthError::UserExists => "`solder user passwd NAME` changes its password",
+        AuthError::UserNotFound => "`solder user list` shows all users",
+        AuthError::RoleNotFound => {
+            "`solder role list` shows all roles, and `solder role add NAME` adds one"
+        }
+        AuthError::RoleNotGranted => "`solder user get NAME` shows the user's roles",
+        AuthError::PermissionNotGranted => {
+            "pass exactly the key or range that was granted, including any --prefix. \
+             `solder role get NAME` shows the role's permissions"
+        }
+        AuthError::InvalidChange => {
+            "the user root and its role are needed while authentication is enabled"
+        }
+        _ => return error,
+    };
+    error.with_explanation(advice)
 }
 
 pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
@@ -233,9 +234,9 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
             outln!("Authentication Enabled");
             if !session.as_etcdctl {
                 errln!(
-                    "every client now needs credentials, including scripts on the boards. Use --user \
-                     NAME:PASSWORD, SOLDER_USER, or an access token from \
-                     `solder --user root access new NAME`. Existing invitations were revoked"
+                    "every client now needs credentials, including scripts on the boards. Use \
+                     --user NAME:PASSWORD, SOLDER_USER, or an access token from `solder --user \
+                     root access new NAME`. Existing invitations were revoked"
                 );
             }
         }
@@ -260,6 +261,7 @@ async fn change_via_console(
     let data_dir = systemd::settings::data_dir().ok()?;
     let authorization = Some(format!("{CONSOLE} {}", prove_console(&data_dir).ok()?));
     let client = Client::new(Options { authorization, ..client.options().clone() });
+
     let response = client.user_change_password(request).await;
     withdraw_console(&data_dir);
     Some(response)
@@ -269,38 +271,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         UserCommand::Add { name, new_user_password, no_password, input } => {
-            // `NAME:PASSWORD` is split only if no flag decides the password. Otherwise the colon is
-            // part of the name.
-            let (name, password) = match name.split_once(':') {
-                Some((name, password)) if new_user_password.is_none() && !no_password => {
-                    (name.to_owned(), Some(password.to_owned()))
-                }
-                _ => (name, new_user_password),
-            };
-            if name.is_empty() {
-                return Err(CliError::usage("empty user name is not allowed"));
-            }
-            let password = match password {
-                _ if no_password => String::new(),
-                Some(password) => prompt::require_nonempty(password)?,
-                None => prompt::new_password(&name, input.interactive)?,
-            };
-            let options = Some(UserAddOptions { no_password });
-            let request = AuthUserAddRequest { name: name.clone(), password, options };
-            print_change(
-                session,
-                &client.user_add(&request).await?,
-                format_args!("User {name} created"),
-            )?;
-            if let Some((start, _)) =
-                name.split_once(':').filter(|_| !no_password && !session.as_etcdctl)
-            {
-                errln!(
-                    "Warning: the user name {name:?} contains a colon, so --user and `curl -u` will read it \
-                     as {start:?}. Prefer a name without a colon"
-                );
-            }
-            Ok(())
+            add_user(name, new_user_password, no_password, &input, session).await
         }
         UserCommand::Delete { name } => {
             let response =
@@ -312,6 +283,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             if !detail {
                 return session.print(&Response::User(&name, &response));
             }
+
             outln!("User: {name}");
             for role in response.roles {
                 outln!("");
@@ -320,20 +292,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             Ok(())
         }
         UserCommand::List => session.print(&Response::Users(&client.users().await?)),
-        UserCommand::Passwd { name, input } => {
-            let password = prompt::new_password(&name, input.interactive)?;
-            let request = AuthUserChangePasswordRequest { name, password };
-            // If the server requires a login and none was given, retry as the board's
-            // administrator.
-            let is_anonymous = client.options().authorization.is_none();
-            let response = match client.user_change_password(&request).await {
-                Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
-                    change_via_console(&request, client).await.ok_or(error)??
-                }
-                response => response?,
-            };
-            print_change(session, &response, "Password updated")
-        }
+        UserCommand::Passwd { name, input } => change_password(name, &input, session).await,
         UserCommand::GrantRole { user, role } => {
             let line = format!("Role {role} is granted to user {user}");
             let request = AuthUserGrantRoleRequest { user, role };
@@ -345,6 +304,64 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             print_change(session, &client.user_revoke_role(&request).await?, line)
         }
     }
+}
+
+async fn add_user(
+    name: String,
+    new_user_password: Option<String>,
+    no_password: bool,
+    input: &PasswordArgs,
+    session: &Session,
+) -> CliResult {
+    // `NAME:PASSWORD` is split only if no flag decides the password. Otherwise the colon is
+    // part of the name.
+    let (name, password) = match name.split_once(':') {
+        Some((name, password)) if new_user_password.is_none() && !no_password => {
+            (name.to_owned(), Some(password.to_owned()))
+        }
+        _ => (name, new_user_password),
+    };
+    if name.is_empty() {
+        return Err(CliError::usage("empty user name is not allowed"));
+    }
+
+    let password = match password {
+        _ if no_password => String::new(),
+        Some(password) => prompt::require_nonempty(password)?,
+        None => prompt::new_password(&name, input.interactive)?,
+    };
+
+    let options = Some(UserAddOptions { no_password });
+    let request = AuthUserAddRequest { name: name.clone(), password, options };
+    let response = session.client.user_add(&request).await?;
+    print_change(session, &response, format_args!("User {name} created"))?;
+
+    if !no_password
+        && !session.as_etcdctl
+        && let Some((start, _)) = name.split_once(':')
+    {
+        errln!(
+            "Warning: the user name {name:?} contains a colon, so --user and `curl -u` will read \
+             it as {start:?}. Prefer a name without a colon"
+        );
+    }
+    Ok(())
+}
+
+async fn change_password(name: String, input: &PasswordArgs, session: &Session) -> CliResult {
+    let password = prompt::new_password(&name, input.interactive)?;
+    let request = AuthUserChangePasswordRequest { name, password };
+
+    // If the server requires a login and none was given, retry as the board's
+    // administrator.
+    let is_anonymous = session.client.options().authorization.is_none();
+    let response = match session.client.user_change_password(&request).await {
+        Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
+            change_via_console(&request, &session.client).await.ok_or(error)??
+        }
+        response => response?,
+    };
+    print_change(session, &response, "Password updated")
 }
 
 pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
@@ -362,47 +379,67 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
         RoleCommand::Get { name } => show_role(session, name).await,
         RoleCommand::List => session.print(&Response::Roles(&client.roles().await?)),
         RoleCommand::GrantPermission { role, kind, keys } => {
-            let perm_type = match kind.to_ascii_lowercase().as_str() {
-                "read" => PermissionType::Read,
-                "write" => PermissionType::Write,
-                "readwrite" => PermissionType::ReadWrite,
-                _ => {
-                    let hint = ". Use read, write or readwrite, followed by the key";
-                    let hint = if session.as_etcdctl { "" } else { hint };
-                    return Err(CliError::usage(format!("invalid permission type: {kind}{hint}")));
-                }
-            };
-            let range = keys.range()?;
-            if !session.as_etcdctl && (range.key.is_empty() || range.is_empty()) {
-                let refused = AuthError::InvalidChange;
-                return Err(CliError::other(format!(
-                    "{refused}: the range is empty. END must sort after KEY. For all keys, use '' --prefix"
-                )));
-            }
-            let KeyRange { key, range_end } = range;
-            let line = format!("Role {role} updated");
-            let perm = Some(Permission { perm_type, key, range_end });
-            let request = AuthRoleGrantPermissionRequest { name: role, perm };
-            print_change(session, &client.role_grant_permission(&request).await?, line)?;
-            if let Some(warning) = keys.warning().filter(|_| !session.as_etcdctl) {
-                errln!("Warning: {warning}");
-            }
-            Ok(())
+            grant_permission(role, &kind, &keys, session).await
         }
         RoleCommand::RevokePermission { role, keys } => {
-            let KeyRange { key, range_end } = keys.range()?;
-            let (end, first) = (String::from_utf8_lossy(&range_end).into_owned(), &keys.key);
-            let line = match end.as_str() {
-                "" => format!("Permission of key {first} is revoked from role {role}"),
-                "\0" => format!(
-                    "Permission of range [{first}, <open ended> is revoked from role {role}"
-                ),
-                end => format!("Permission of range [{first}, {end}) is revoked from role {role}"),
-            };
-            let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-            print_change(session, &client.role_revoke_permission(&request).await?, line)
+            revoke_permission(role, &keys, session).await
         }
     }
+}
+
+async fn grant_permission(
+    role: String,
+    kind: &str,
+    keys: &KeyRangeArgs,
+    session: &Session,
+) -> CliResult {
+    let perm_type = match kind.to_ascii_lowercase().as_str() {
+        "read" => PermissionType::Read,
+        "write" => PermissionType::Write,
+        "readwrite" => PermissionType::ReadWrite,
+        _ => {
+            let hint = ". Use read, write or readwrite, followed by the key";
+            let hint = if session.as_etcdctl { "" } else { hint };
+            return Err(CliError::usage(format!("invalid permission type: {kind}{hint}")));
+        }
+    };
+
+    let range = keys.range()?;
+    if !session.as_etcdctl && (range.key.is_empty() || range.is_empty()) {
+        let refused = AuthError::InvalidChange;
+        return Err(CliError::other(format!(
+            "{refused}: the range is empty. END must sort after KEY. For all keys, use '' --prefix"
+        )));
+    }
+
+    let KeyRange { key, range_end } = range;
+    let line = format!("Role {role} updated");
+    let perm = Some(Permission { perm_type, key, range_end });
+    let request = AuthRoleGrantPermissionRequest { name: role, perm };
+    let response = session.client.role_grant_permission(&request).await?;
+    print_change(session, &response, line)?;
+
+    if !session.as_etcdctl
+        && let Some(warning) = keys.warning()
+    {
+        errln!("Warning: {warning}");
+    }
+    Ok(())
+}
+
+async fn revoke_permission(role: String, keys: &KeyRangeArgs, session: &Session) -> CliResult {
+    let KeyRange { key, range_end } = keys.range()?;
+    let first = &keys.key;
+    let end = String::from_utf8_lossy(&range_end).into_owned();
+    let line = match end.as_str() {
+        "" => format!("Permission of key {first} is revoked from role {role}"),
+        "\0" => format!("Permission of range [{first}, <open ended> is revoked from role {role}"),
+        end => format!("Permission of range [{first}, {end}) is revoked from role {role}"),
+    };
+
+    let request = AuthRoleRevokePermissionRequest { role, key, range_end };
+    let response = session.client.role_revoke_permission(&request).await?;
+    print_change(session, &response, line)
 }
 
 async fn show_role(session: &Session, name: String) -> CliResult {
@@ -413,19 +450,4 @@ async fn show_role(session: &Session, name: String) -> CliResult {
 /// Prints the result of a change. The `simple` format prints `line`.
 fn print_change(session: &Session, response: &AuthChangeResponse, line: impl Display) -> CliResult {
     session.print(&Response::AuthChanged(&line.to_string(), response))
-}
-
-/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for
-/// it.
-pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
-    match (user.split_once(':'), password) {
-        (Some(_), None) => Ok(user.to_owned()),
-        (None, Some(password)) => Ok(format!("{user}:{password}")),
-        (None, None) => {
-            prompt::read_password("Password: ").map(|password| format!("{user}:{password}"))
-        }
-        (Some(_), Some(_)) => Err(CliError::usage(
-            "the password was given twice. With --password, pass only the name to --user",
-        )),
-    }
 }

@@ -18,12 +18,12 @@ use clap::{Args, Subcommand};
 use futures_lite::future::or;
 use solder_base::system::is_own_address;
 use solder_base::types::KeyRange;
-use solder_client::client::{ClientError, Endpoint, PlainRequest, ask_plain};
+use solder_client::client::{Endpoint, ErrorKind, PlainRequest, send_plain};
 use solder_client::rpc::{EventType, RangeResponse};
 use solder_edge::services::{
     Instance, SERVICES_PREFIX, Service, ServiceListing, parse_key, validate_name,
 };
-use solder_node::member::distinct;
+use solder_node::board::distinct;
 
 use crate::support::error::needs_diagnosis;
 use crate::support::systemd::server_down;
@@ -127,7 +127,8 @@ pub(crate) struct ServiceArgs {
 impl ServiceArgs {
     /// Returns the flags and `extra` as key-value pairs, named as in the config file.
     fn pairs(&self, extra: &[(&str, &str)]) -> BTreeMap<String, String> {
-        let (tags, meta) = (self.tags.join(","), self.meta.join(","));
+        let tags = self.tags.join(",");
+        let meta = self.meta.join(",");
         let given = [
             ("port", self.port.as_deref()),
             ("udp", self.udp.then_some("true")),
@@ -160,6 +161,7 @@ pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult
         }
         (_, format) => return Err(format.unsupported()),
     }
+
     match command {
         ServiceCommand::Add(description) => {
             let board = LocalBoard::find(session).await?;
@@ -198,6 +200,7 @@ impl LocalBoard<'_> {
                 return Ok(LocalBoard { endpoint, timeout });
             }
         }
+
         match session.endpoints() {
             [endpoint] => Ok(LocalBoard { endpoint, timeout }),
             _ => Err(CliError::usage(
@@ -222,11 +225,14 @@ impl LocalBoard<'_> {
 
     async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
-        let response = ask_plain(self.endpoint, request, self.timeout).await;
-        let response = response.map_err(|error| match error.contains("certificate") {
-            true => error,
-            false => format!("{error}: {}", server_down([&*self.endpoint.to_string()])),
+        let response = send_plain(self.endpoint, request, self.timeout).await.map_err(|error| {
+            if error.kind().is_server_certificate() {
+                return CliError::other(error);
+            }
+            let advice = server_down([&*self.endpoint.to_string()]);
+            CliError::other(format!("{error}: {advice}"))
         })?;
+
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
         match response.status {
             200 => Ok(text),
@@ -239,25 +245,52 @@ impl LocalBoard<'_> {
         }
     }
 
+    /// Registers a temporary service and sends its heartbeats. Never returns.
+    async fn keep_registered<T>(&self, service: &str, body: &str) -> T {
+        let mut is_added = false;
+        let mut last_printed = String::new();
+
+        loop {
+            // A restarted server forgets temporary services, so register again if the heartbeat
+            // fails.
+            if is_added {
+                is_added = self.request("PUT", service, "/pass", "").await.is_ok();
+            }
+
+            if !is_added {
+                match self.request("PUT", service, "", body).await {
+                    Ok(_) => is_added = true,
+                    Err(error) if error.line() == last_printed => {}
+                    Err(error) => {
+                        last_printed = error.line();
+                        errln!("{last_printed}. The command keeps running");
+                    }
+                }
+            }
+            Timer::after(HEARTBEAT_INTERVAL).await;
+        }
+    }
+
     /// Waits for the first health check and prints its result.
     async fn print_first_check(&self, service: &str) -> CliResult {
         let name = validate_name(service).map_err(CliError::usage)?;
         let board = self.send("GET", "/self/board", "").await?;
+
         let started = Instant::now();
         while started.elapsed() < FIRST_CHECK_TIMEOUT {
             let own = self.send("GET", &format!("/self/services/{name}"), "").await;
             if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
-                return print_line(match instance.healthy {
-                    true => format!("{name} is served by {board} at {}", address_text(&instance)),
-                    false => {
-                        format!("{name} was added to {board}, but is unhealthy: {}", instance.error)
-                    }
+                return print_line(if instance.healthy {
+                    format!("{name} is served by {board} at {}", address_text(&instance))
+                } else {
+                    format!("{name} was added to {board}, but is unhealthy: {}", instance.error)
                 });
             }
             Timer::after(POLL_INTERVAL).await;
         }
         print_line(format!(
-            "{name} was added to {board}, but is not published yet. Check with `solder service list`"
+            "{name} was added to {board}, but is not published yet. Check with `solder service \
+             list`"
         ))
     }
 }
@@ -278,10 +311,17 @@ fn range(service: Option<&str>) -> CliResult<KeyRange> {
     Ok(KeyRange::prefix(prefix.as_bytes()))
 }
 
-fn instances(response: &RangeResponse) -> impl Iterator<Item = (&str, &str, Instance)> {
+struct StoredInstance<'a> {
+    service: &'a str,
+    board: &'a str,
+    instance: Instance,
+}
+
+/// Decodes service keys, and skips the invalid ones.
+fn instances(response: &RangeResponse) -> impl Iterator<Item = StoredInstance<'_>> {
     response.kvs.iter().filter_map(|kv| {
         let (service, board) = parse_key(&kv.key)?;
-        Some((service, board, Instance::parse(&kv.value)?))
+        Some(StoredInstance { service, board, instance: Instance::parse(&kv.value)? })
     })
 }
 
@@ -309,6 +349,7 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
         }),
         None => serde_json::from_str(text),
     };
+
     // A linearizable read selects an up-to-date board, and waits until that board has all changes.
     let client = session.client.impatient();
     let stored = match client.range(&request).await {
@@ -318,12 +359,14 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
         }
         stored => stored?,
     };
+
     match client.page("GET", &path).await {
-        Ok(text) => Ok(parse(&text).map_err(|error| format!("the response is invalid: {error}"))?),
+        Ok(text) => Ok(parse(&text)
+            .map_err(|error| CliError::other(format!("the response is invalid: {error}")))?),
         // There is no such service, or the server is etcd.
-        Err(ClientError::Refused { message, .. }) if message.contains("answered 404") => {
+        Err(error) if error.kind() == ErrorKind::HttpStatus(404) => {
             let mut all = ServiceListing::new();
-            for (service, board, instance) in instances(&stored) {
+            for StoredInstance { service, board, instance } in instances(&stored) {
                 all.entry(service.into()).or_default().insert(board.into(), instance);
             }
             Ok(all)
@@ -335,22 +378,19 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
 async fn list(service: Option<&str>, session: &Session) -> CliResult {
     let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
     for (service, instances) in fetch_listing(service, session).await? {
-        let row = |(board, instance): (String, Instance)| {
-            [
-                service.clone(),
-                board,
-                address_text(&instance),
-                instance.tags.join(","),
-                health_text(&instance),
-            ]
-        };
-        rows.extend(instances.into_iter().map(row));
+        for (board, instance) in instances {
+            let address = address_text(&instance);
+            let tags = instance.tags.join(",");
+            rows.push([service.clone(), board, address, tags, health_text(&instance)]);
+        }
     }
+
     if rows.len() == 1 {
         match service {
             Some(service) => errln!("No board serves {service}. See `solder service list`"),
             None => errln!(
-                "There are no services. To add one, run `solder service add web --port 8080` on a board"
+                "There are no services. To add one, run `solder service add web --port 8080` on a \
+                 board"
             ),
         }
     }
@@ -364,10 +404,14 @@ async fn resolve(service: &str, session: &Session) -> CliResult {
         .into_values()
         .flat_map(BTreeMap::into_values)
         .collect();
+
     let mut output = Output::new();
     // Several boards can register the same address, for example that of a printer.
     let addresses = distinct(all.iter().filter(|instance| instance.healthy).map(address_text));
-    addresses.iter().for_each(|address| output.line(address));
+    for address in &addresses {
+        output.line(address);
+    }
+
     match (addresses.len(), all.len()) {
         (0, 0) => {
             Err(CliError::other(format!("no board serves {service}. See `solder service list`")))
@@ -382,9 +426,10 @@ async fn resolve(service: &str, session: &Session) -> CliResult {
 async fn watch(service: Option<&str>, session: &Session) -> CliResult {
     let range = range(service)?;
     let current = session.range(range.clone(), "services").await?;
-    for (service, board, instance) in instances(&current) {
+    for StoredInstance { service, board, instance } in instances(&current) {
         Output::new().single_line(format_args!("{service} at {board} {}", summary(&instance)));
     }
+
     let start_revision = current.header.map_or(0, |header| header.revision + 1);
     let mut changes = session.client.watch(store::watch(range, start_revision));
     loop {
@@ -395,6 +440,7 @@ async fn watch(service: Option<&str>, session: &Session) -> CliResult {
                 response.cancel_reason
             )));
         }
+
         for event in response.events {
             let kv = event.kv.unwrap_or_default();
             let Some((service, board)) = parse_key(&kv.key) else { continue };
@@ -426,6 +472,7 @@ async fn run_command(
             format_args!("the service is healthy as long as the command runs. Omit --{flag}");
         return Err(CliError::usage(message));
     }
+
     let interval = format!("{}s", HEARTBEAT_INTERVAL.as_secs());
     let extra = [
         ("temporary", "true"),
@@ -438,34 +485,15 @@ async fn run_command(
     // `false`: the description is not from the board's config file, so it may not name a check
     // program.
     Service::parse(&pairs, false).map_err(CliError::usage)?;
-    let (board, body) = (LocalBoard::find(session).await?, body(&pairs));
+    let board = LocalBoard::find(session).await?;
+
     // On a stop signal, wait for the command to exit, so that the service can be removed
     // immediately afterwards.
     let mut signals = child::stop_signals()?;
     let (_, exit) = child::spawn(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
-    let (mut is_added, mut last_error) = (false, None);
-    let heartbeats = async {
-        loop {
-            // A restarted server forgets temporary services, so register again if the heartbeat
-            // fails.
-            is_added =
-                is_added && board.request("PUT", &description.service, "/pass", "").await.is_ok();
-            if !is_added {
-                match board.request("PUT", &description.service, "", &body).await {
-                    Ok(_) => is_added = true,
-                    // Do not repeat the same error.
-                    Err(failure) if failure.message != last_error => {
-                        let reason = failure.message.as_deref().unwrap_or_default();
-                        errln!("{reason}. The command keeps running");
-                        last_error = failure.message.clone();
-                    }
-                    Err(_) => {}
-                }
-            }
-            Timer::after(HEARTBEAT_INTERVAL).await;
-        }
-    };
-    let status = or(exit, heartbeats).await;
+
+    let status = or(exit, board.keep_registered(&description.service, &body(&pairs))).await;
+
     // Ignore errors: if the server has stopped, it has already dropped the temporary service.
     let _ = board.request("DELETE", &description.service, "?temporary", "").await;
     match status {

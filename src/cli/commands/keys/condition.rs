@@ -33,13 +33,14 @@ impl HeldLock {
     pub(crate) fn from_environment() -> CliResult<HeldLock> {
         let key = std::env::var_os(KEY_VAR).map(|key| os_bytes(&key));
         let revision = std::env::var(REVISION_VAR).ok().and_then(|text| text.parse().ok());
-        let held = key.zip(revision).map(|(key, revision)| HeldLock { key, revision });
-        held.ok_or_else(|| {
-            CliError::usage(format!(
+
+        match (key, revision) {
+            (Some(key), Some(revision)) => Ok(HeldLock { key, revision }),
+            _ => Err(CliError::usage(format!(
                 "{KEY_VAR} and {REVISION_VAR} are not set. \
                  Use --if-locked only in a command that `solder lock` runs"
-            ))
-        })
+            ))),
+        }
     }
 
     /// Whether the lock's key was deleted or recreated. `found` is the result of reading that key.
@@ -52,16 +53,20 @@ impl HeldLock {
 impl WriteCondition {
     /// The comparisons; none if there is no condition.
     pub(crate) fn compares(&self, key: &Bytes) -> Vec<Compare> {
-        let absent = self.absent.then(|| equal(key, CompareTarget::Create, CreateRevision(0)));
-        let value = self
-            .value
-            .as_ref()
-            .map(|value| equal(key, CompareTarget::Value, Value(os_bytes(value))));
-        let revision = self.revision.map(|rev| equal(key, CompareTarget::Mod, ModRevision(rev)));
-        let lock = self.lock.as_ref();
-        let lock =
-            lock.map(|lock| equal(&lock.key, CompareTarget::Create, CreateRevision(lock.revision)));
-        absent.into_iter().chain(value).chain(revision).chain(lock).collect()
+        let mut compares = Vec::new();
+        if self.absent {
+            compares.push(equal(key, CompareTarget::Create, CreateRevision(0)));
+        }
+        if let Some(value) = &self.value {
+            compares.push(equal(key, CompareTarget::Value, Value(os_bytes(value))));
+        }
+        if let Some(revision) = self.revision {
+            compares.push(equal(key, CompareTarget::Mod, ModRevision(revision)));
+        }
+        if let Some(lock) = &self.lock {
+            compares.push(equal(&lock.key, CompareTarget::Create, CreateRevision(lock.revision)));
+        }
+        compares
     }
 }
 
@@ -73,16 +78,23 @@ pub(crate) async fn txn(
     key: &Bytes,
     session: &Session,
 ) -> CliResult<TxnResponse> {
+    // If the condition fails, these reads show why.
     let get = |key: &Bytes| {
         RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() })
     };
-    let lock = condition.lock.as_ref();
-    let reads = [Some(key), lock.map(|lock| &lock.key)].into_iter().flatten().map(get).collect();
+    let mut reads = vec![get(key)];
+    if let Some(lock) = &condition.lock {
+        reads.push(get(&lock.key));
+    }
+
     let request =
         TxnRequest { compare: condition.compares(key), success: vec![operation], failure: reads };
     let response = session.client.txn(&request).await?;
-    match lock {
-        _ if response.succeeded => Ok(response),
+    if response.succeeded {
+        return Ok(response);
+    }
+
+    match &condition.lock {
         Some(lock) if lock.is_lost(response.responses.get(1)) => Err(CliError::other(format!(
             "nothing was changed: the lock {} was lost. Another client may hold it now",
             go::quote(&lock.key)
@@ -96,11 +108,13 @@ fn condition_error(key: &Bytes, response: &TxnResponse) -> CliError {
         Some(ResponseOp::Range(range)) => range.kvs.first(),
         _ => None,
     };
+
     let key = go::quote(key);
     CliError::other(match found {
         None => format!("nothing was changed: there is no key {key}"),
         Some(kv) => {
-            let (value, revision) = (describe_value(kv), kv.mod_revision);
+            let value = describe_value(kv);
+            let revision = kv.mod_revision;
             format!("nothing was changed: {key} has {value}, written at revision {revision}")
         }
     })

@@ -11,7 +11,7 @@ use solder_client::rpc::{
 };
 
 use super::condition::{self, WriteCondition};
-use super::get::key_range;
+use super::get::{RangeFlags, key_range};
 use crate::support::prompt;
 use crate::{CliError, CliResult, Response, Session};
 
@@ -52,10 +52,13 @@ pub(crate) async fn run(args: DelArgs, session: &Session) -> CliResult {
     let condition =
         WriteCondition { absent: false, value: args.if_value, revision: args.if_rev, lock: None };
     let request = args.basic.request()?;
+
     if condition.compares(&request.key).is_empty() {
         confirm_delete_all(&request, session).await?;
-        return session.print(&Response::Delete(&session.client.delete_range(&request).await?));
+        let response = session.client.delete_range(&request).await?;
+        return session.print(&Response::Delete(&response));
     }
+
     let key = request.key.clone();
     let response =
         condition::txn(&condition, RequestOp::DeleteRange(request), &key, session).await?;
@@ -70,9 +73,11 @@ pub(crate) async fn run(args: DelArgs, session: &Session) -> CliResult {
 /// variable is empty. Does not prompt unless standard input is a terminal.
 async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> CliResult {
     let KeyRange { key, range_end } = KeyRange::all();
-    if (&request.key, &request.range_end) != (&key, &range_end) || !io::stdin().is_terminal() {
+    let deletes_all = request.key == key && request.range_end == range_end;
+    if !deletes_all || !io::stdin().is_terminal() {
         return Ok(());
     }
+
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     let count = session.client.range(&count).await?.count;
     match prompt::confirm(&format!("This deletes all {count} keys in the store. Continue?")) {
@@ -83,13 +88,15 @@ async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> 
 
 impl DelOpArgs {
     pub(crate) fn request(self) -> CliResult<DeleteRangeRequest> {
-        let range = key_range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
+        let flags = RangeFlags { prefix: self.prefix, from_key: self.from_key };
+        let range = key_range("del", &self.key, &self.range_end, flags)?;
         if self.range_end.is_some() && !self.range {
             errln!(
                 "Warning: deleting all keys from the first argument up to the second. \
                  Pass --range to hide this warning"
             );
         }
+
         Ok(DeleteRangeRequest { key: range.key, range_end: range.range_end, prev_kv: self.prev_kv })
     }
 }

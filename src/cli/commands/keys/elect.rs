@@ -9,7 +9,7 @@ use futures_lite::future::or;
 use solder_base::types::Bytes;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
-use super::lock::{hold, with_lock};
+use super::lock::{LockTimes, hold, with_lock};
 use crate::{CliError, CliResult, Format, Output, Response, Session, child, os_bytes, values};
 
 #[derive(Args)]
@@ -31,12 +31,14 @@ pub(crate) async fn run(args: ElectArgs, session: &Session) -> CliResult {
     let name = name.ok_or_else(|| {
         CliError::usage("elect takes one election name argument and an optional proposal argument")
     })?;
+
     match (proposal, listen) {
         (None, false) => Err(CliError::usage("no proposal argument but -l not set")),
         (Some(_), true) => Err(CliError::usage("proposal given but -l is set")),
         (None, true) => observe(&os_bytes(&name), session).await,
         (Some(value), false) => {
-            with_lock(session, &name, os_bytes(&value), (ttl, None), async |held, lost, signals| {
+            let times = LockTimes { ttl, max_wait: None };
+            with_lock(session, &name, os_bytes(&value), times, async |held, lost, signals| {
                 session.print(&Response::Get(&held))?;
                 // Print the fencing revision after the two lines that etcdctl prints.
                 if session.style.format == Format::Simple && !session.as_etcdctl {
@@ -51,6 +53,7 @@ pub(crate) async fn run(args: ElectArgs, session: &Session) -> CliResult {
 
 async fn observe(name: &Bytes, session: &Session) -> CliResult {
     let mut signals = child::stop_signals()?;
+
     let follow = async {
         let mut leaders = session.client.leaders(name);
         loop {

@@ -63,14 +63,17 @@ pub(crate) struct GetArgs {
 
 pub(crate) async fn run(args: GetArgs, session: &Session) -> CliResult {
     let format = session.style.format;
-    let (count_only, value_only) = (args.count_only, args.print_value_only);
+    let count_only = args.count_only;
+    let value_only = args.print_value_only;
     let response = session.client.range(&args.request()?).await?;
+
     if count_only && format != Format::Fields {
         return Err(CliError::usage("--count-only is only for `--write-out=fields`"));
     }
     if value_only && format != Format::Simple {
         return Err(CliError::usage("print-value-only is only for `--write-out=simple`"));
     }
+
     let style = Style { value_only, ..session.style };
     Output::new().bytes(&style.render(&Response::Get(&response))?);
     Ok(())
@@ -83,6 +86,7 @@ impl GetArgs {
                 "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
             ));
         }
+
         let (sort_order, sort_target) = parse_sort(&self.order, &self.sort_by)?;
         let serializable = match input::unquote(&self.consistency).to_ascii_lowercase().as_str() {
             "l" | "linearizable" => false,
@@ -93,7 +97,9 @@ impl GetArgs {
                 return Err(CliError::new(Status::BadFeature, message));
             }
         };
-        let keys = key_range("get", &self.key, &self.range_end, self.prefix, self.from_key)?;
+
+        let flags = RangeFlags { prefix: self.prefix, from_key: self.from_key };
+        let keys = key_range("get", &self.key, &self.range_end, flags)?;
         Ok(RangeRequest {
             key: keys.key,
             range_end: keys.range_end,
@@ -116,6 +122,7 @@ fn parse_sort(order: &str, target: &str) -> CliResult<(SortOrder, SortTarget)> {
     let bad = |what: &str, given: &str, choices: &str| {
         CliError::new(Status::BadFeature, format!("bad sort {what} {given}. Use {choices}"))
     };
+
     let sort_target = match input::unquote(target).to_uppercase().as_str() {
         "" | "KEY" => SortTarget::Key,
         "CREATE" => SortTarget::Create,
@@ -135,13 +142,18 @@ fn parse_sort(order: &str, target: &str) -> CliResult<(SortOrder, SortTarget)> {
     Ok((sort_order, sort_target))
 }
 
+/// The flags that turn one key into a range.
+pub(crate) struct RangeFlags {
+    pub(crate) prefix: bool,
+    pub(crate) from_key: bool,
+}
+
 /// Builds the key range from the arguments of `get` or `del`.
 pub(crate) fn key_range(
     command: &str,
     key: &Option<OsString>,
     range_end: &Option<OsString>,
-    prefix: bool,
-    from_key: bool,
+    RangeFlags { prefix, from_key }: RangeFlags,
 ) -> CliResult<KeyRange> {
     if prefix && from_key {
         return Err(CliError::usage(
@@ -153,6 +165,7 @@ pub(crate) fn key_range(
             "{command} command needs one argument as key and an optional argument as range_end"
         )));
     };
+
     match range_end {
         Some(_) if prefix || from_key => Err(CliError::usage(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",

@@ -46,16 +46,14 @@ pub(crate) async fn run(command: LeaseCommand, session: &Session) -> CliResult {
         LeaseCommand::Grant { ttl } => {
             let request = LeaseGrantRequest { ttl: parse_ttl(ttl, session.as_etcdctl)?, id: 0 };
             let response = session.client.lease_grant(&request).await;
-            session
-                .print(&Response::Grant(&response.map_err(|error| lease_error("grant", &error))?))
+            let response = response.map_err(|error| lease_error("grant", &error))?;
+            session.print(&Response::Grant(&response))
         }
         LeaseCommand::Revoke { id } => {
             let id = parse_id(id, "lease revoke command needs 1 argument")?;
             let response = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
-            session.print(&Response::Revoke(
-                id,
-                &response.map_err(|error| lease_error("revoke", &error))?,
-            ))
+            let response = response.map_err(|error| lease_error("revoke", &error))?;
+            session.print(&Response::Revoke(id, &response))
         }
         LeaseCommand::Timetolive { id, keys } => {
             let id = parse_id(id, "lease timetolive command needs lease ID as argument")?;
@@ -76,14 +74,20 @@ pub(crate) async fn run(command: LeaseCommand, session: &Session) -> CliResult {
 /// etcdctl's wording.
 fn parse_ttl(ttl: Option<String>, as_etcdctl: bool) -> CliResult<i64> {
     let ttl = ttl.ok_or_else(|| CliError::usage("lease grant command needs TTL argument"))?;
+
     let number = go::parse_int(&ttl, 10);
-    if let Some(seconds) = number.as_ref().ok().filter(|seconds| as_etcdctl || **seconds >= 0) {
-        return Ok(*seconds);
+    if let Ok(seconds) = number
+        && (as_etcdctl || seconds >= 0)
+    {
+        return Ok(seconds);
     }
-    input::parse_duration(&ttl, input::SECOND).map(input::ceil_seconds).map_err(|error| {
-        let message = number.err().filter(|_| as_etcdctl).unwrap_or(error);
-        CliError::usage(format!("bad TTL ({message})"))
-    })
+
+    let reason = match (input::parse_duration(&ttl, input::SECOND), number) {
+        (Ok(duration), _) => return Ok(input::ceil_seconds(duration)),
+        (Err(_), Err(number_error)) if as_etcdctl => number_error.to_string(),
+        (Err(duration_error), _) => duration_error.to_string(),
+    };
+    Err(CliError::usage(format!("bad TTL ({reason})")))
 }
 
 fn lease_error(verb: &str, error: &ClientError) -> CliError {
@@ -92,10 +96,10 @@ fn lease_error(verb: &str, error: &ClientError) -> CliError {
 
 async fn keep_alive_once(id: i64, session: &Session) -> CliResult {
     let response = session.client.keep_alive(id).once().await.map_err(bad_connection)?;
-    match response.ttl {
-        ..=0 => Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found")),
-        _ => session.print(&Response::KeepAlive(&response)),
+    if response.ttl <= 0 {
+        return Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found"));
     }
+    session.print(&Response::KeepAlive(&response))
 }
 
 /// etcdctl reports every error of this call as a bad connection.

@@ -50,20 +50,34 @@ pub(crate) const REVISION_VAR: &str = "SOLDER_LOCK_REVISION";
 /// process.
 pub(crate) type LockLost<'a> = Pin<&'a mut dyn Future<Output = ClientError>>;
 
+pub(crate) struct LockTimes {
+    /// The TTL of the lease that holds the lock.
+    pub(crate) ttl: Duration,
+    /// How long to wait for the lock. `None` means no limit.
+    pub(crate) max_wait: Option<Duration>,
+}
+
 pub(crate) async fn run(args: LockArgs, session: &Session) -> CliResult {
     let LockArgs { name, ttl, wait: max_wait, command } = args;
     let name = name.ok_or_else(|| {
         CliError::usage("lock takes a lock name argument and an optional command to execute")
     })?;
-    with_lock(session, &name, Bytes::new(), (ttl, max_wait), async |held, lost, signals| {
+
+    let times = LockTimes { ttl, max_wait };
+    let status = with_lock(session, &name, Bytes::new(), times, async |held, lost, signals| {
         if command.is_empty() {
             print_lock(&held, session)?;
-            return hold(lost, signals).await.map(|()| None);
+            hold(lost, signals).await?;
+            return Ok(None);
         }
         execute(&command, &held, lost, signals).await.map(Some)
     })
-    .await
-    .and_then(|status| status.map_or(Ok(()), exit_like_child))
+    .await?;
+
+    match status {
+        Some(status) => exit_like_child(status),
+        None => Ok(()),
+    }
 }
 
 /// Acquires a lock or leadership, runs `body`, and releases it immediately, whether or not `body`
@@ -73,29 +87,33 @@ pub(crate) async fn with_lock<T>(
     session: &Session,
     name: &OsString,
     value: Bytes,
-    (ttl, max_wait): (Duration, Option<Duration>),
+    LockTimes { ttl, max_wait }: LockTimes,
     body: impl AsyncFnOnce(RangeResponse, LockLost<'_>, &mut Signals) -> CliResult<T>,
 ) -> CliResult<T> {
     let mut signals = child::stop_signals()?;
     let ttl_s = input::ceil_seconds(ttl).max(1);
     let turn = or(enqueue(session, name, value, ttl_s, max_wait), canceled(&mut signals)).await?;
+
     let is_lost = Cell::new(false);
     let mut lost: Pin<Box<dyn Future<Output = ClientError>>> = Box::pin(async {
         let error = turn.lost().await;
         is_lost.set(true);
         error
     });
+
     let aborted = or(canceled(&mut signals), timed_out(name, max_wait));
     let done = match or(acquire(&turn, lost.as_mut()), aborted).await {
         Ok(held) => body(held, lost.as_mut(), &mut signals).await,
         Err(failure) => Err(failure),
     };
     drop(lost);
+
     // The lease will expire anyway, so skip the release. Callers take the exit of this process to
     // mean that the lock is no longer held, so the exit must not be delayed.
     if is_lost.get() {
         return done;
     }
+
     if let Err(error) = turn.end().await {
         let name = go::quote(&os_bytes(name));
         errln!(
@@ -138,7 +156,9 @@ async fn acquire(turn: &Turn<'_>, lost: LockLost<'_>) -> CliResult<RangeResponse
 
 async fn timed_out<T>(name: &OsString, max_wait: Option<Duration>) -> CliResult<T> {
     max_wait.map_or_else(Timer::never, Timer::after).await;
-    let (name, time) = (go::quote(&os_bytes(name)), go::duration(max_wait.unwrap_or_default()));
+
+    let name = go::quote(&os_bytes(name));
+    let time = go::duration(max_wait.unwrap_or_default());
     Err(CliError::other(format!("did not get the lock {name} within {time}")))
 }
 
@@ -153,9 +173,11 @@ async fn canceled<T>(signals: &mut Signals) -> CliResult<T> {
 pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult {
     let lost = async {
         let error = lost.await;
-        Err(CliError::other(format!(
-            "{error}. The lease was lost or could not be renewed, so another client may take over soon"
-        )))
+        let message = format!(
+            "{error}. The lease was lost or could not be renewed, so another client may take over \
+             soon"
+        );
+        Err(CliError::other(message).caused_by(error))
     };
     or(child::wait_for_stop(signals), lost).await
 }
@@ -183,6 +205,7 @@ async fn execute(
     signals: &mut Signals,
 ) -> CliResult<ExitStatus> {
     let (id, exit) = child::spawn(&mut command(argv, held), signals)?;
+
     let is_lost = Cell::new(false);
     let terminate = async {
         let error = lost.await;
@@ -193,6 +216,7 @@ async fn execute(
         child::terminate(id);
         pending().await
     };
+
     match or(exit, terminate).await {
         Err(error) => {
             Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error))))
@@ -206,6 +230,7 @@ fn command(argv: &[OsString], held: &RangeResponse) -> Command {
     let KeyValue { key, create_revision, .. } = held.kvs.first().cloned().unwrap_or_default();
     let key = OsStr::from_bytes(&key);
     let revision = held.header.as_ref().map_or(0, |header| header.revision);
+
     let mut command = Command::new(&argv[0]);
     command
         .args(&argv[1..])
@@ -221,6 +246,7 @@ fn exit_like_child(status: ExitStatus) -> CliResult {
     if status.success() {
         return Ok(());
     }
+
     errln!("Error: {}", go::exit_status(status));
     std::process::exit(status.code().unwrap_or(KILLED_STATUS))
 }

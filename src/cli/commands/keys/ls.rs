@@ -25,22 +25,27 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
     if format == Format::Fields {
         return Err(format.unsupported());
     }
-    let (mut output, mut names) = (Output::new(), Vec::new());
+
+    let mut output = Output::new();
+    let mut names = Vec::new();
     let directory = store::directory(&args.prefix.as_ref().map(os_bytes).unwrap_or_default());
     let mut range = KeyRange::prefix(&directory);
     let mut revision = 0;
+
     loop {
         let request = RangeRequest { limit: PAGE_KEYS, ..store::keys_at(range.clone(), revision) };
         let page = session.client.range(&request).await?;
         if revision == 0 {
             revision = store::revision_of(&page.header);
         }
+
         let mut next: Option<Bytes> = None;
         for kv in &page.kvs {
             if next.as_ref().is_some_and(|next| kv.key < *next) {
                 continue;
             }
-            let folder = subdirectory(&kv.key, directory.len()).filter(|_| !args.recursive);
+
+            let folder = if args.recursive { None } else { subdirectory(&kv.key, directory.len()) };
             let name = folder.unwrap_or(&kv.key[..]);
             match format {
                 // Only this format can be printed page by page.
@@ -48,20 +53,26 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
                 _ if session.style.hex => names.push([go::hex(name)]),
                 _ => names.push([String::from_utf8_lossy(name).into_owned()]),
             }
+
             // A subdirectory is listed once, so skip its contents.
             next = Some(match folder {
                 Some(folder) => KeyRange::prefix(folder).range_end,
                 None => KeyRange::key_after(&kv.key),
             });
         }
+
         match next {
             Some(next) if page.more => range.key = next,
             _ => break,
         }
     }
+
     match format {
         Format::Json => output.line(serde_json::Value::from(names.concat())),
-        Format::Table => output.list(&[vec![["KEY".to_owned()]], names].concat(), format),
+        Format::Table => {
+            names.insert(0, ["KEY".to_owned()]);
+            output.list(&names, format);
+        }
         Format::Simple | Format::Fields => {}
     }
     Ok(())
@@ -70,7 +81,8 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
 /// The part of a key up to the first `/` below the directory, if any. At the top, a leading `/`
 /// belongs to the name.
 fn subdirectory(key: &[u8], directory: usize) -> Option<&[u8]> {
-    let from = directory + usize::from(directory == 0 && key.first() == Some(&b'/'));
+    let has_leading_slash = directory == 0 && key.starts_with(b"/");
+    let from = if has_leading_slash { 1 } else { directory };
     let slash = key[from..].iter().position(|byte| *byte == b'/')?;
     Some(&key[..=from + slash])
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use solder_base::input;
+use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::Bytes;
 use solder_base::types::limits::COMMAND_BYTES_MAX;
-use solder_client::client::equal;
+use solder_client::client::{ClientError, ErrorKind, equal};
 use solder_client::rpc::{
     Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse,
     RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
@@ -72,17 +73,20 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
         lock: args.if_locked.then(HeldLock::from_environment).transpose()?,
     };
     let mut request = args.basic.request(Some(&mut std::io::stdin()))?;
+
     let lease = match args.ttl {
         Some(ttl) => Some(store::grant(&session.client, input::ceil_seconds(ttl).max(1)).await?),
         None => None,
     };
     request.lease = lease.unwrap_or(request.lease);
+
     let bytes = request.value.len();
     let done = if args.in_order {
         in_order(request, session).await
     } else {
         put(request, condition, session).await
     };
+
     if let (Some(id), Err(_)) = (lease, &done) {
         // The put failed, so revoke the unused lease.
         let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
@@ -93,15 +97,15 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
 /// Gives an oversized value a clear error. The server may close the connection before it reports
 /// the size limit.
 fn explain_too_large(error: CliError, bytes: usize) -> CliError {
-    let symptoms = ["may or may not have taken effect", "received message larger than max"];
-    let message = error.message.as_deref().unwrap_or_default();
-    let is_match = symptoms.iter().any(|symptom| message.contains(symptom));
-    if is_match && bytes > COMMAND_BYTES_MAX {
+    let is_broken = matches!(error.cause(), Some(ClientError::Broken { unknown: true, .. }));
+    let is_rejected = error.kind() == ErrorKind::MessageTooLarge;
+
+    if (is_broken || is_rejected) && bytes > COMMAND_BYTES_MAX {
         CliError::other(format!(
             "the value is too large ({}). The limit for a request is {}. \
              Store the data in a file, and put the file's path in the key",
-            go::size(bytes as u64),
-            go::size(COMMAND_BYTES_MAX as u64)
+            format_size(bytes as u64, SizeStyle::Etcdctl),
+            format_size(COMMAND_BYTES_MAX as u64, SizeStyle::Etcdctl)
         ))
     } else {
         error
@@ -118,6 +122,7 @@ impl PutOpArgs {
                 "put command needs only 1 argument when 'ignore-value' is set",
             ));
         }
+
         let lease = go::parse_int(input::strip_hex_prefix(&self.lease), 16).map_err(|error| {
             CliError::usage(format!("bad lease ID ({error}), expecting ID in Hex"))
         })?;
@@ -126,6 +131,7 @@ impl PutOpArgs {
             None if self.ignore_value => Bytes::new(),
             None => read_value(input.ok_or_else(|| CliError::usage(missing))?)?,
         };
+
         Ok(PutRequest {
             key: os_bytes(&key),
             value,
@@ -143,17 +149,22 @@ const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub(crate) fn read_value(input: &mut dyn std::io::Read) -> CliResult<Bytes> {
     let mut value = Vec::new();
     let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
-    read.map_err(|error| format!("cannot read the value from standard input: {error}"))?;
+    read.map_err(|error| {
+        CliError::other(format!("cannot read the value from standard input: {error}"))
+    })?;
+
     if value.len() as u64 > VALUE_BYTES_MAX {
-        return Err(format!("the value is larger than {VALUE_BYTES_MAX} bytes").into());
+        return Err(CliError::other(format!("the value is larger than {VALUE_BYTES_MAX} bytes")));
     }
     Ok(value.into())
 }
 
 async fn put(request: PutRequest, condition: WriteCondition, session: &Session) -> CliResult {
     if condition.compares(&request.key).is_empty() {
-        return session.print(&Response::Put(&session.client.put(&request).await?));
+        let response = session.client.put(&request).await?;
+        return session.print(&Response::Put(&response));
     }
+
     let key = request.key.clone();
     let response = condition::txn(&condition, RequestOp::Put(request), &key, session).await?;
     let prev_kv = match response.responses.into_iter().next() {
@@ -173,8 +184,8 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult {
     let directory = store::directory(&request.key);
     let probe =
         RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
-    let mut revision =
-        session.client.range(&probe).await?.header.map_or(0, |header| header.revision);
+    let mut revision = store::revision_of(&session.client.range(&probe).await?.header);
+
     for _ in 0..ATTEMPTS_MAX {
         let name = format!("{:020}", revision.saturating_add(1));
         let key = Bytes::from([&directory[..], name.as_bytes()].concat());
@@ -182,9 +193,11 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult {
         if response.succeeded {
             return print_created(&key, response, session);
         }
-        let seen = response.header.map_or(0, |header| header.revision);
+
+        let seen = store::revision_of(&response.header);
         revision = seen.max(revision.saturating_add(1));
     }
+
     Err(CliError::other(format!(
         "other clients kept creating keys under {}. Try again",
         go::quote(&directory)
@@ -198,6 +211,7 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
     let range_end = [directory, b"1"].concat().into();
     let absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
     let none_later = Compare { range_end, ..absent };
+
     let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     TxnRequest {
         compare: vec![none_later],
@@ -215,6 +229,7 @@ fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> CliRe
         Output::new().bytes(&session.style.line(key));
         return Ok(());
     }
+
     match response.responses.into_iter().nth(1) {
         Some(ResponseOp::Range(mut range)) => {
             range.header = response.header;

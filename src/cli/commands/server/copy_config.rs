@@ -5,6 +5,7 @@ use solder_server::config::{HostInfo, ProgramSettings, Sources};
 
 use crate::support::systemd::config_copy::{self, ConfigCopy, DURABLE_FILE, RUNTIME_FILE};
 use crate::support::systemd::{Unit, exec_start};
+use crate::{CliError, CliResult};
 
 #[derive(Args)]
 pub(crate) struct CopyConfigArgs {
@@ -13,18 +14,20 @@ pub(crate) struct CopyConfigArgs {
     check: bool,
 }
 
-pub(crate) fn run(args: &CopyConfigArgs) -> Result<(), String> {
+pub(crate) fn run(args: &CopyConfigArgs) -> CliResult {
     if args.check {
         return check();
     }
 
-    let invocation = config_copy::own_invocation().ok_or(
-        "only solder.service can copy its configuration. Run `sudo systemctl restart solder`",
-    )?;
+    let invocation = config_copy::own_invocation().ok_or_else(|| {
+        CliError::other(
+            "only solder.service can copy its configuration. Run `sudo systemctl restart solder`",
+        )
+    })?;
     let gid = Unit::find().and_then(|unit| unit.group());
     let activate = |copy: &ConfigCopy| {
         copy.activate(&invocation, gid)
-            .map_err(|error| format!("cannot write {RUNTIME_FILE}: {error}"))
+            .map_err(|error| CliError::other(format!("cannot write {RUNTIME_FILE}: {error}")))
     };
 
     // Outputs may still be on after a power cut. Only the previous copy is known to describe them.
@@ -43,27 +46,26 @@ pub(crate) fn run(args: &CopyConfigArgs) -> Result<(), String> {
     activate(&copy)?;
     if let Err(error) = copy.persist() {
         errln!(
-            "Warning: cannot write {DURABLE_FILE}: {error}. If the config file is invalid after a power cut, \
-             outputs may stay on."
+            "Warning: cannot write {DURABLE_FILE}: {error}. If the config file is invalid after a \
+             power cut, outputs may stay on."
         );
     }
     Ok(())
 }
 
-fn check() -> Result<(), String> {
+fn check() -> CliResult {
     match ConfigCopy::current() {
-        Some(copy) if !copy.sources.is_up_to_date() => {
-            Err("the config file has changed. To apply it, run `sudo systemctl restart solder`"
-                .to_owned())
-        }
-        Some(_) => Ok(()),
-        None => Err(format!(
-            "{RUNTIME_FILE} is missing, outdated or unreadable. Restart the service, and use sudo"
+        Some(copy) if !copy.sources.is_up_to_date() => Err(CliError::other(
+            "the config file has changed. To apply it, run `sudo systemctl restart solder`",
         )),
+        Some(_) => Ok(()),
+        None => Err(CliError::other(format!(
+            "{RUNTIME_FILE} is missing, outdated or unreadable. Restart the service, and use sudo"
+        ))),
     }
 }
 
-fn read_configuration() -> Result<(ConfigCopy, ProgramSettings), String> {
+fn read_configuration() -> CliResult<(ConfigCopy, ProgramSettings)> {
     let flags = exec_start::flags();
     let is_complete = flags.is_some();
     let sources = Sources::read(&flags.unwrap_or_default(), &HostInfo::detect()?, None)?;
@@ -81,9 +83,9 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
         return;
     };
 
-    for (name, result) in
-        solder_edge::devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir)
-    {
+    let results =
+        solder_edge::devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir);
+    for (name, result) in results {
         // The server takes over a redefined output, and reports its failures.
         let successor = new.devices.as_ref().and_then(|new| new.devices.get(&name));
         if result.is_err()

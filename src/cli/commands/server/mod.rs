@@ -2,7 +2,6 @@
 
 pub(crate) mod check_config;
 pub(crate) mod copy_config;
-#[cfg(feature = "gpio")]
 pub(crate) mod crash;
 pub(crate) mod serve;
 pub(crate) mod wal;

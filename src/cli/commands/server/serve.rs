@@ -4,25 +4,32 @@ use solder_base::logging::hide_secrets;
 use solder_server::config::{self, HostInfo, Settings, Sources};
 use solder_server::run;
 
+use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
+use crate::{CliError, CliResult};
 
 /// The environment variable that gives a demo member the PID of the demo process. The member exits
 /// with that process.
 pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
-pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
+pub(crate) fn run(flags: &config::Flags) -> CliResult {
     if let Ok(parent) = std::env::var(PARENT_PID_VAR) {
-        crate::child::exit_with_parent(parent.parse().unwrap_or(-1))
-            .map_err(|error| format!("parent process {parent} has exited: {error}"))?;
+        crate::child::exit_with_parent(parent.parse().unwrap_or(-1)).map_err(|error| {
+            CliError::other(format!("parent process {parent} has exited: {error}"))
+        })?;
     }
-    let served = prepare(flags).and_then(|settings| run::serve(&settings));
-    // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
-    served.inspect_err(|error| run::notify::status(&hide_secrets(error)))
+
+    let served = prepare(flags).and_then(|settings| Ok(run::serve(&settings)?));
+    if let Err(error) = &served {
+        // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
+        run::notify::status(&hide_secrets(&error.to_string()));
+    }
+    served
 }
 
 /// Loads the settings, and makes sure that whatever acts for this server has the same
 /// configuration.
-fn prepare(flags: &config::Flags) -> Result<Settings, String> {
+fn prepare(flags: &config::Flags) -> CliResult<Settings> {
     let sources = Sources::read(flags, &HostInfo::detect()?, None)?;
     let settings = sources.settings()?;
 
@@ -30,18 +37,20 @@ fn prepare(flags: &config::Flags) -> Result<Settings, String> {
         && let Some(copy) = ConfigCopy::current()
         && let Some(path) = sources.conflict_with(&copy.sources)
     {
-        return Err(format!(
+        return Err(CliError::other(format!(
             "{} changed while the service was starting. systemd will retry",
             path.display()
-        ));
+        )));
     }
 
+    crash::install_handler();
     #[cfg(feature = "gpio")]
     if settings.devices.is_some()
-        && let Err(error) = super::crash::install_handler(&sources)
+        && let Err(error) = crash::fail_safe::arm(&sources)
     {
         errln!(
-            "Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a crash."
+            "Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a \
+             crash."
         );
     }
     Ok(settings)

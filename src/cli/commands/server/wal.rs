@@ -13,7 +13,7 @@ use solder_base::system::sync_directory;
 use solder_core::store::FileLock;
 use solder_core::wal::{Inspector, SalvagePlan, Slot, WalDirectory, WalError, WalItem, WalSummary};
 
-use crate::Output;
+use crate::{CliError, CliResult, Output};
 
 /// How long to wait for a running server to finish writing a batch.
 const WRITER_WAIT: Duration = Duration::from_millis(50);
@@ -46,7 +46,7 @@ pub(crate) enum WalCommand {
     },
 }
 
-pub(crate) fn run(command: WalCommand) -> Result<(), String> {
+pub(crate) fn run(command: WalCommand) -> CliResult {
     match command {
         WalCommand::Dump { directory } => dump(&WalPaths::new(&directory)),
         WalCommand::Verify { directory } => verify(&WalPaths::new(&directory)),
@@ -70,64 +70,78 @@ impl WalPaths {
         }
     }
 
-    fn read_only(&self) -> Result<WalDirectory, String> {
-        WalDirectory::open_read_only(&self.wal)
-            .map_err(|error| format!("cannot read {}: {error}", self.wal.display()))
+    fn read_only(&self) -> CliResult<WalDirectory> {
+        WalDirectory::open_read_only(&self.wal).map_err(|error| {
+            CliError::other(format!("cannot read {}: {error}", self.wal.display()))
+        })
     }
 
     /// Takes the lock that a running server holds. Returns `None` if there is no lock file, because
     /// no server has run here.
-    fn lock(&self) -> Result<Option<FileLock>, String> {
+    fn lock(&self) -> CliResult<Option<FileLock>> {
         let lock = match File::open(&self.lock) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            lock => {
-                lock.map_err(|error| format!("cannot open {}: {error}", self.lock.display()))?
-            }
+            lock => lock.map_err(|error| {
+                CliError::other(format!("cannot open {}: {error}", self.lock.display()))
+            })?,
         };
+
         match FileLock::try_lock(lock) {
             Ok(Ok(lock)) => Ok(Some(lock)),
-            Ok(Err(_)) => Err(format!("{} is in use. Stop the server first", self.wal.display())),
-            Err(error) => Err(format!("cannot lock {}: {error}", self.lock.display())),
+            Ok(Err(_)) => Err(CliError::other(format!(
+                "{} is in use. Stop the server first",
+                self.wal.display()
+            ))),
+            Err(error) => {
+                Err(CliError::other(format!("cannot lock {}: {error}", self.lock.display())))
+            }
         }
     }
 }
 
-fn inspect(paths: &WalPaths, item: &mut dyn FnMut(WalItem<'_>)) -> Result<WalSummary, String> {
+fn inspect(paths: &WalPaths, item: &mut dyn FnMut(WalItem<'_>)) -> CliResult<WalSummary> {
     let mut disk = paths.read_only()?;
     let mut inspector = Inspector { on_item: item, pause: &mut || thread::sleep(WRITER_WAIT) };
-    let summary = inspector.inspect(&mut disk).map_err(|error| error.to_string())?;
-    match summary.segments {
-        0 => Err(format!("there is no WAL in {}", paths.wal.display())),
-        _ => Ok(summary),
+    let summary = inspector.inspect(&mut disk)?;
+
+    if summary.segments == 0 {
+        return Err(CliError::other(format!("there is no WAL in {}", paths.wal.display())));
     }
+    Ok(summary)
 }
 
-fn dump(paths: &WalPaths) -> Result<(), String> {
+fn dump(paths: &WalPaths) -> CliResult {
     let mut output = Output::new();
-    inspect(paths, &mut |item| output.line(item)).map(drop)
+    inspect(paths, &mut |item| output.line(item))?;
+    Ok(())
 }
 
-fn verify(paths: &WalPaths) -> Result<(), String> {
+fn verify(paths: &WalPaths) -> CliResult {
     let mut warnings = Vec::new();
     let summary = inspect(paths, &mut |item| {
         if let WalItem::HeaderCopy { .. } | WalItem::Torn(_) = item {
             warnings.push(item.to_string());
         }
     })?;
+
     let mut output = Output::new();
-    warnings.iter().for_each(|warning| output.line(warning));
+    for warning in warnings {
+        output.line(warning);
+    }
     output.line(summary);
     Ok(())
 }
 
 /// Prints what would be discarded, from the damage to the end of the WAL, and what would be kept.
 /// Only with `give_up` does it back up the affected segments and discard those records.
-fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
+fn salvage(paths: &WalPaths, give_up: bool) -> CliResult {
     let _lock = paths.lock()?;
     let mut output = Output::new();
+
     let mut has_printed = false;
     let plan = SalvagePlan::build(&mut paths.read_only()?, &mut |item| {
-        if !std::mem::replace(&mut has_printed, true) {
+        if !has_printed {
+            has_printed = true;
             output.line("# records after the damage, to be discarded:");
         }
         output.line(item);
@@ -137,25 +151,32 @@ fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
         output.line("the WAL is not damaged, so there is nothing to discard");
         return Ok(());
     };
+
     if !has_printed {
         output.line("# nothing after the damage is readable");
     }
     output.line("# to be kept:");
     output.line(&plan.kept);
+
     require_single_voter(&plan)?;
     if !give_up {
-        return Err(format!(
-            "{}. Nothing was changed. To discard the damaged record and everything after it, pass --give-up",
+        return Err(CliError::other(format!(
+            "{}. Nothing was changed. To discard the damaged record and everything after it, pass \
+             --give-up",
             plan.damage
-        ));
+        )));
     }
+
     output.flush();
     for slot in plan.slots() {
-        output.line(format_args!("# saved a copy: {}", back_up_segment(paths, slot)?.display()));
+        let copy = back_up_segment(paths, slot)?;
+        output.line(format_args!("# saved a copy: {}", copy.display()));
     }
-    let mut disk = WalDirectory::open(&paths.wal)
-        .map_err(|error| format!("cannot open {}: {error}", paths.wal.display()))?;
-    plan.execute(&mut disk).map_err(|error| error.to_string())?;
+
+    let mut disk = WalDirectory::open(&paths.wal).map_err(|error| {
+        CliError::other(format!("cannot open {}: {error}", paths.wal.display()))
+    })?;
+    plan.execute(&mut disk)?;
     output.line("# the WAL after the repair:");
     output.line(inspect(paths, &mut |_| {})?);
     Ok(())
@@ -163,49 +184,52 @@ fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
 
 /// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be
 /// kept.
-fn explain_unsalvageable(error: &WalError) -> String {
+fn explain_unsalvageable(error: &WalError) -> CliError {
     match error {
-        WalError::Damaged { file, offset, what } => {
-            format!(
-                "no part of the WAL can be salvaged ({file} at offset {offset}: {what}). Restore this board \
-                 from a snapshot"
-            )
-        }
-        error => error.to_string(),
+        WalError::Damaged { file, offset, what } => CliError::other(format!(
+            "no part of the WAL can be salvaged ({file} at offset {offset}: {what}). Restore this \
+             board from a snapshot"
+        )),
+        error => CliError::other(error),
     }
 }
 
 /// Allows salvage only if the cluster has exactly one voter. With more voters, a voter that loses
 /// committed entries would contradict its earlier votes and acknowledgements.
-fn require_single_voter(plan: &SalvagePlan) -> Result<(), String> {
+fn require_single_voter(plan: &SalvagePlan) -> CliResult {
     match plan.kept.members.voters.len() {
         1 => Ok(()),
-        0 => Err(format!(
-            "{}. The WAL does not show whether this board is the only voter. Restore the board from a \
-             snapshot",
+        0 => Err(CliError::other(format!(
+            "{}. The WAL does not show whether this board is the only voter. Restore the board \
+             from a snapshot",
             plan.damage
-        )),
-        voters => Err(format!(
-            "{}. This board is one of {voters} voters, so it must not lose WAL entries. Remove the board \
-             from the cluster, empty its data directory, and join again",
+        ))),
+        voters => Err(CliError::other(format!(
+            "{}. This board is one of {voters} voters, so it must not lose WAL entries. Remove \
+             the board from the cluster, empty its data directory, and join again",
             plan.damage
-        )),
+        ))),
     }
 }
 
 /// Copies a segment's file to an unused name in the same directory, durably.
-fn back_up_segment(paths: &WalPaths, slot: Slot) -> Result<PathBuf, String> {
+fn back_up_segment(paths: &WalPaths, slot: Slot) -> CliResult<PathBuf> {
     let file = paths.read_only()?.path(slot);
     let mut names =
         (1_u32..).map(|number| file.with_extension(format!("seg.before-salvage-{number}")));
     let copy = names.find(|name| !name.exists()).expect("an unused file name exists");
+
     let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
     match copied.and_then(|()| sync_directory(&paths.wal)) {
         Ok(()) => Ok(copy),
         Err(error) => {
             // A partial copy is of no use, and the disk may be full.
             let _ = fs::remove_file(&copy);
-            Err(format!("cannot copy {} to {}: {error}", file.display(), copy.display()))
+            Err(CliError::other(format!(
+                "cannot copy {} to {}: {error}",
+                file.display(),
+                copy.display()
+            )))
         }
     }
 }

@@ -1,36 +1,42 @@
 //! The `fields` output format: one field per line, with values formatted as in Go.
 
-use solder_client::rpc::{KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse, ResponseHeader};
+use std::fmt::Display;
+
+use solder_client::rpc::{
+    KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse, Member, ResponseHeader, StatusResponse,
+};
 
 use super::simple::event_name;
-use super::{Response, is_unreachable, line, role_of, rows};
+use super::{MemberListing, Response, line, rows};
 use crate::go::{duration, quote};
-
-/// Prints a line `"Name" : value` for each field.
-macro_rules! fields {
-    ($out:expr, $($name:ident: $value:expr),+) => {{ $(line!($out, "\"{}\" : {}", stringify!($name), $value);)+ }};
-}
 
 /// Returns false for responses that etcdctl cannot print in this format.
 pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
     match printable {
         Response::Get(response) => {
             header(&response.header, out);
-            response.kvs.iter().for_each(|kv| key_value("", kv, out));
-            fields!(out, More: response.more, Count: response.count);
+            for kv in &response.kvs {
+                key_value("", kv, out);
+            }
+            field(out, "More", response.more);
+            field(out, "Count", response.count);
         }
         Response::Put(response) => {
             header(&response.header, out);
-            response.prev_kv.iter().for_each(|kv| key_value("Prev", kv, out));
+            if let Some(kv) = &response.prev_kv {
+                key_value("Prev", kv, out);
+            }
         }
         Response::Delete(response) => {
             header(&response.header, out);
-            fields!(out, Deleted: response.deleted);
-            response.prev_kvs.iter().for_each(|kv| key_value("Prev", kv, out));
+            field(out, "Deleted", response.deleted);
+            for kv in &response.prev_kvs {
+                key_value("Prev", kv, out);
+            }
         }
         Response::Txn(response) => {
             header(&response.header, out);
-            fields!(out, Succeeded: response.succeeded);
+            field(out, "Succeeded", response.succeeded);
             for printable in response.responses.iter().filter_map(Response::from_operation) {
                 print(&printable, out);
             }
@@ -38,26 +44,36 @@ pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
         Response::Watch(response) => {
             header(&response.header, out);
             for event in &response.events {
-                fields!(out, Type: event_name(event.kind));
-                event.prev_kv.iter().for_each(|kv| key_value("Prev", kv, out));
-                event.kv.iter().for_each(|kv| key_value("", kv, out));
+                field(out, "Type", event_name(event.kind));
+                if let Some(kv) = &event.prev_kv {
+                    key_value("Prev", kv, out);
+                }
+                if let Some(kv) = &event.kv {
+                    key_value("", kv, out);
+                }
             }
         }
         Response::Grant(LeaseGrantResponse { header: head, id, ttl, .. })
         | Response::KeepAlive(LeaseKeepAliveResponse { header: head, id, ttl }) => {
             header(head, out);
-            fields!(out, ID: id, TTL: ttl);
+            field(out, "ID", id);
+            field(out, "TTL", ttl);
         }
         Response::Revoke(_, response) => header(&response.header, out),
         Response::TimeToLive { response, .. } => {
             header(&response.header, out);
-            fields!(out, ID: response.id, TTL: response.ttl);
-            fields!(out, GrantedTTL: response.granted_ttl);
-            response.keys.iter().for_each(|key| line!(out, "\"Key\" : {}", quote(key)));
+            field(out, "ID", response.id);
+            field(out, "TTL", response.ttl);
+            field(out, "GrantedTTL", response.granted_ttl);
+            for key in &response.keys {
+                field(out, "Key", quote(key));
+            }
         }
         Response::Leases(response) => {
             header(&response.header, out);
-            response.leases.iter().for_each(|lease| line!(out, "\"ID\" : {}", lease.id));
+            for lease in &response.leases {
+                field(out, "ID", lease.id);
+            }
         }
         Response::Alarms(response) => {
             // The response to disarming has no header.
@@ -65,105 +81,94 @@ pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
                 header(&response.header, out);
             }
             for alarm in &response.alarms {
-                fields!(out, MemberID: alarm.member_id, AlarmType: alarm.alarm.name().unwrap_or("unknown"));
+                field(out, "MemberID", alarm.member_id);
+                field(out, "AlarmType", alarm.alarm.name().unwrap_or("unknown"));
                 line!(out, "");
             }
         }
-        Response::Members(response, roles, positions) => {
-            header(&response.header, out);
-            for member in &response.members {
-                fields!(out, ID: member.id, Name: quote(member.name.as_bytes()));
-                member
-                    .peer_urls
-                    .iter()
-                    .for_each(|url| fields!(out, PeerURL: quote(url.as_bytes())));
-                member
-                    .client_urls
-                    .iter()
-                    .for_each(|url| fields!(out, ClientURL: quote(url.as_bytes())));
-                fields!(out, IsLearner: member.is_learner);
-                if is_unreachable(roles, member.id) {
-                    line!(out, "\"Unreachable\" : true");
-                }
-                if !roles.roles.is_empty() {
-                    let role = role_of(&roles.roles, member.id);
-                    fields!(out, Since: role.since, Why: quote(role.why.as_bytes()));
-                }
-                if let Some(position) = positions.iter().find(|position| position.id == member.id) {
-                    fields!(out, Source: position.source, Behind: position.behind, Age: position.age);
-                }
-                line!(out, "");
+        Response::Members(listing) => {
+            header(&listing.list.header, out);
+            for listed in &listing.list.members {
+                member(listed, listing, out);
             }
         }
         Response::EndpointHealth(all) => {
             for health in *all {
-                fields!(out, Endpoint: quote(health.endpoint.as_bytes()), Health: health.failure.is_none());
-                fields!(out, Took: duration(health.took), Error: health.error());
+                field(out, "Endpoint", quote(health.endpoint.as_bytes()));
+                field(out, "Health", health.failure.is_none());
+                field(out, "Took", duration(health.took));
+                field(out, "Error", health.error());
                 line!(out, "");
             }
         }
         Response::Status(all) => {
             for (endpoint, status) in *all {
-                header(&status.header, out);
-                fields!(out, Version: quote(status.version.as_bytes()), DBSize: status.db_size);
-                fields!(out, Leader: status.leader, IsLearner: status.is_learner);
-                fields!(out, RaftIndex: status.raft_index, RaftTerm: status.raft_term);
-                fields!(out, RaftAppliedIndex: status.raft_applied_index);
-                line!(out, "\"Errors\" : [{}]", status.errors.join(" "));
-                fields!(out, Endpoint: quote(endpoint.as_bytes()));
-                line!(out, "");
+                endpoint_status(endpoint, status, out);
             }
         }
         Response::Hashes(all) => {
             for (endpoint, response) in *all {
                 header(&response.header, out);
-                fields!(out, Endpoint: quote(endpoint.as_bytes()), Hash: response.hash);
+                field(out, "Endpoint", quote(endpoint.as_bytes()));
+                field(out, "Hash", response.hash);
                 line!(out, "");
             }
         }
         Response::Snapshot(summary) => {
-            fields!(out, Hash: summary.hash, Revision: summary.revision.0);
-            fields!(out, Keys: summary.total_keys, Size: summary.total_size);
+            field(out, "Hash", summary.hash);
+            field(out, "Revision", summary.revision.0);
+            field(out, "Keys", summary.total_keys);
+            field(out, "Size", summary.total_size);
         }
         Response::ClusterSettings(settings) => {
             header(&settings.header, out);
-            for (name, value, _) in rows::settings(settings) {
-                line!(out, "\"{}\" : {value}", name.replace(' ', ""));
+            for setting in rows::settings(settings) {
+                field(out, setting.name.replace(' ', ""), setting.value);
             }
         }
         Response::KeyRenewed(_, renewed) => {
             header(&renewed.header, out);
-            fields!(out, Key: quote(renewed.key.as_bytes()));
+            field(out, "Key", quote(renewed.key.as_bytes()));
         }
         Response::Invited(invited) => {
             header(&invited.header, out);
-            fields!(out, URL: quote(invited.url.as_bytes()), ID: quote(invited.id.as_bytes()));
-            fields!(out, TTL: invited.ttl);
+            field(out, "URL", quote(invited.url.as_bytes()));
+            field(out, "ID", quote(invited.id.as_bytes()));
+            field(out, "TTL", invited.ttl);
         }
         Response::AccessCreated(created) => {
             header(&created.header, out);
-            fields!(out, URL: quote(created.url.as_bytes()), TTL: created.ttl, Page: quote(created.page.as_bytes()));
+            field(out, "URL", quote(created.url.as_bytes()));
+            field(out, "TTL", created.ttl);
+            field(out, "Page", quote(created.page.as_bytes()));
         }
         Response::Accesses(response) => {
             header(&response.header, out);
             for access in &response.accesses {
-                fields!(out, Name: quote(access.name.as_bytes()), ReadOnly: access.read_only);
-                fields!(out, Prefix: quote(&access.prefix), TTL: access.ttl);
+                field(out, "Name", quote(access.name.as_bytes()));
+                field(out, "ReadOnly", access.read_only);
+                field(out, "Prefix", quote(&access.prefix));
+                field(out, "TTL", access.ttl);
             }
         }
         Response::Invites(response) => {
             header(&response.header, out);
             for invite in &response.invites {
-                fields!(out, ID: quote(invite.id.as_bytes()), Replica: invite.replica, Uses: invite.uses);
-                fields!(out, Used: invite.used, TTL: invite.ttl);
+                field(out, "ID", quote(invite.id.as_bytes()));
+                field(out, "Replica", invite.replica);
+                field(out, "Uses", invite.uses);
+                field(out, "Used", invite.used);
+                field(out, "TTL", invite.ttl);
             }
         }
         Response::AuthChanged(_, response) => header(&response.header, out),
         Response::Role(_, response) => {
             header(&response.header, out);
             for permission in &response.perm {
+                // etcdctl prints two spaces here.
                 line!(out, "\"PermType\" :  {}", permission.perm_type.name().unwrap_or("unknown"));
-                fields!(out, Key: quote(&permission.key), RangeEnd: quote(&permission.range_end));
+                field(out, "Key", quote(&permission.key));
+                field(out, "RangeEnd", quote(&permission.range_end));
             }
         }
         Response::AuthStatus(_)
@@ -176,10 +181,58 @@ pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
     true
 }
 
+fn field(out: &mut Vec<u8>, name: impl Display, value: impl Display) {
+    line!(out, "\"{name}\" : {value}");
+}
+
+fn member(member: &Member, listing: &MemberListing, out: &mut Vec<u8>) {
+    field(out, "ID", member.id);
+    field(out, "Name", quote(member.name.as_bytes()));
+    for url in &member.peer_urls {
+        field(out, "PeerURL", quote(url.as_bytes()));
+    }
+    for url in &member.client_urls {
+        field(out, "ClientURL", quote(url.as_bytes()));
+    }
+    field(out, "IsLearner", member.is_learner);
+
+    // etcdctl does not have the remaining fields.
+    if listing.is_unreachable(member.id) {
+        field(out, "Unreachable", true);
+    }
+    if listing.has_roles() {
+        let role = listing.role(member.id);
+        field(out, "Since", role.since);
+        field(out, "Why", quote(role.why.as_bytes()));
+    }
+    if let Some(position) = listing.position(member.id) {
+        field(out, "Source", position.source);
+        field(out, "Behind", position.behind);
+        field(out, "Age", position.age);
+    }
+    line!(out, "");
+}
+
+fn endpoint_status(endpoint: &str, status: &StatusResponse, out: &mut Vec<u8>) {
+    header(&status.header, out);
+    field(out, "Version", quote(status.version.as_bytes()));
+    field(out, "DBSize", status.db_size);
+    field(out, "Leader", status.leader);
+    field(out, "IsLearner", status.is_learner);
+    field(out, "RaftIndex", status.raft_index);
+    field(out, "RaftTerm", status.raft_term);
+    field(out, "RaftAppliedIndex", status.raft_applied_index);
+    field(out, "Errors", format_args!("[{}]", status.errors.join(" ")));
+    field(out, "Endpoint", quote(endpoint.as_bytes()));
+    line!(out, "");
+}
+
 fn header(header: &Option<ResponseHeader>, out: &mut Vec<u8>) {
     let header = header.clone().unwrap_or_default();
-    fields!(out, ClusterID: header.cluster_id, MemberID: header.member_id, Revision: header.revision);
-    fields!(out, RaftTerm: header.raft_term);
+    field(out, "ClusterID", header.cluster_id);
+    field(out, "MemberID", header.member_id);
+    field(out, "Revision", header.revision);
+    field(out, "RaftTerm", header.raft_term);
 }
 
 fn key_value(prefix: &str, kv: &KeyValue, out: &mut Vec<u8>) {

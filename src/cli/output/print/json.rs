@@ -3,12 +3,11 @@
 //! header fields at the top level.
 
 use solder_client::rpc::{
-    self, AccessStatus, ClusterRolesResponse, Form, InviteStatus, LeaseTimeToLiveResponse, Member,
-    MemberListResponse, MemberPosition, ResponseHeader, ResponseOp, StatusResponse, TxnResponse,
-    Value, WatchResponse,
+    self, AccessStatus, Form, InviteStatus, LeaseTimeToLiveResponse, Member, ResponseHeader,
+    ResponseOp, StatusResponse, TxnResponse, Value, WatchResponse,
 };
 
-use super::{EndpointHealth, Response, Style, is_unreachable, role_of};
+use super::{EndpointHealth, MemberListing, Response, Style};
 use crate::go;
 
 pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
@@ -50,35 +49,14 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
             .field("page", &created.page)
             .end(),
         Response::Accesses(response) => {
-            let encode_item = |access: &AccessStatus| {
-                ObjectWriter::new()
-                    .field("name", &access.name)
-                    .raw("readOnly", access.read_only)
-                    .field("prefix", &access.prefix)
-                    .raw("TTL", access.ttl)
-                    .end()
-            };
-            with_header(&response.header)
-                .list("accesses", response.accesses.iter().map(encode_item))
-                .end()
+            let tokens = response.accesses.iter().map(access_token);
+            with_header(&response.header).list("accesses", tokens).end()
         }
         Response::Invites(response) => {
-            let encode_item = |invite: &InviteStatus| {
-                ObjectWriter::new()
-                    .field("id", &invite.id)
-                    .raw("replica", invite.replica)
-                    .raw("uses", invite.uses)
-                    .raw("used", invite.used)
-                    .raw("TTL", invite.ttl)
-                    .end()
-            };
-            with_header(&response.header)
-                .list("invites", response.invites.iter().map(encode_item))
-                .end()
+            let invitations = response.invites.iter().map(invitation);
+            with_header(&response.header).list("invites", invitations).end()
         }
-        Response::Members(response, roles, positions) => {
-            members(response, roles, positions, style.hex)
-        }
+        Response::Members(listing) => members(listing, style.hex),
         Response::EndpointHealth(all) => array(all.iter().map(health)),
         Response::Status(all) => {
             array(all.iter().map(|(endpoint, response)| status(endpoint, response)))
@@ -161,10 +139,11 @@ fn array(items: impl Iterator<Item = String>) -> String {
 
 /// Go escapes characters that are special in HTML and JavaScript.
 fn string(text: &str) -> String {
-    let escape =
-        |json: String, char: char| json.replace(char, &format!("\\u{:04x}", u32::from(char)));
-    let json = serde_json::to_string(text).expect("a string serializes to JSON");
-    ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json, escape)
+    let mut json = serde_json::to_string(text).expect("a string serializes to JSON");
+    for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        json = json.replace(special, &format!("\\u{:04x}", u32::from(special)));
+    }
+    json
 }
 
 fn with_header(header: &Option<ResponseHeader>) -> ObjectWriter {
@@ -173,7 +152,8 @@ fn with_header(header: &Option<ResponseHeader>) -> ObjectWriter {
 
 /// Starts an object with the fields of the header.
 fn flattened_header(header: &Option<ResponseHeader>) -> ObjectWriter {
-    ObjectWriter(encode(&header.clone().unwrap_or_default()).trim_end_matches('}').to_owned())
+    let object = encode(&header.clone().unwrap_or_default());
+    ObjectWriter(object.trim_end_matches('}').to_owned())
 }
 
 fn txn(response: &TxnResponse) -> String {
@@ -191,6 +171,7 @@ fn operation(operation: &ResponseOp) -> String {
         ResponseOp::Txn(response) => ("response_txn", txn(response)),
         ResponseOp::None => return ObjectWriter::new().raw("Response", "null").end(),
     };
+
     ObjectWriter::new().raw("Response", ObjectWriter::new().raw(name, json).end()).end()
 }
 
@@ -199,6 +180,7 @@ fn watch(response: &WatchResponse) -> String {
     let is_rejected = response.created && response.canceled;
     let header = response.header.clone().filter(|_| !is_rejected).unwrap_or_default();
     let events = if is_rejected { "null".into() } else { encode(&response.events) };
+
     ObjectWriter::new()
         .raw("Header", encode(&header))
         .raw("Events", events)
@@ -218,52 +200,74 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .end()
 }
 
+fn access_token(token: &AccessStatus) -> String {
+    ObjectWriter::new()
+        .field("name", &token.name)
+        .raw("readOnly", token.read_only)
+        .field("prefix", &token.prefix)
+        .raw("TTL", token.ttl)
+        .end()
+}
+
+fn invitation(invite: &InviteStatus) -> String {
+    ObjectWriter::new()
+        .field("id", &invite.id)
+        .raw("replica", invite.replica)
+        .raw("uses", invite.uses)
+        .raw("used", invite.used)
+        .raw("TTL", invite.ttl)
+        .end()
+}
+
 /// With `--hex`, member IDs are hexadecimal. If there is no Solder-specific data to print, `--hex`
 /// also matches etcdctl in two more ways: the header IDs are hexadecimal, and `clientURLs` is
 /// spelled `clientURLS`.
-fn members(
-    response: &MemberListResponse,
-    roles: &ClusterRolesResponse,
-    positions: &[MemberPosition],
-    hex: bool,
-) -> String {
-    let is_plain = roles.roles.is_empty() && roles.unreached.is_empty() && positions.is_empty();
-    if is_plain && !hex {
+fn members(listing: &MemberListing, hex: bool) -> String {
+    let response = &listing.list;
+    if listing.is_plain() && !hex {
         return encode(response);
     }
-    let id = |id: u64| if hex { string(&format!("{id:x}")) } else { id.to_string() };
-    let member = |member: &Member| {
-        let role = role_of(&roles.roles, member.id);
-        let object = ObjectWriter::new()
-            .raw("ID", id(member.id))
-            .field("name", &member.name)
-            .field("peerURLs", &member.peer_urls)
-            .field(if is_plain { "clientURLS" } else { "clientURLs" }, &member.client_urls)
-            .field("isLearner", &member.is_learner)
-            .field("unreachable", &is_unreachable(roles, member.id))
-            .field("since", &role.since)
-            .field("why", &role.why);
-        match positions.iter().find(|position| position.id == member.id) {
-            Some(at) => object
-                .raw("source", id(at.source))
-                .raw("behind", at.behind)
-                .raw("age", at.age)
-                .end(),
-            None => object.end(),
-        }
-    };
-    let object = if is_plain {
+
+    let object = if listing.is_plain() {
         let given = response.header.clone().unwrap_or_default();
         let header = ObjectWriter::new()
-            .raw("cluster_id", id(given.cluster_id))
-            .raw("member_id", id(given.member_id))
+            .raw("cluster_id", id(given.cluster_id, hex))
+            .raw("member_id", id(given.member_id, hex))
             .field("revision", &given.revision)
             .field("raft_term", &given.raft_term);
         ObjectWriter::new().raw("header", header.end())
     } else {
         with_header(&response.header)
     };
-    object.list("members", response.members.iter().map(member)).end()
+
+    let members = response.members.iter().map(|listed| member(listed, listing, hex));
+    object.list("members", members).end()
+}
+
+fn member(member: &Member, listing: &MemberListing, hex: bool) -> String {
+    let role = listing.role(member.id);
+    let client_urls_name = if listing.is_plain() { "clientURLS" } else { "clientURLs" };
+    let mut object = ObjectWriter::new()
+        .raw("ID", id(member.id, hex))
+        .field("name", &member.name)
+        .field("peerURLs", &member.peer_urls)
+        .field(client_urls_name, &member.client_urls)
+        .field("isLearner", &member.is_learner)
+        .field("unreachable", &listing.is_unreachable(member.id))
+        .field("since", &role.since)
+        .field("why", &role.why);
+
+    if let Some(position) = listing.position(member.id) {
+        object = object
+            .raw("source", id(position.source, hex))
+            .raw("behind", position.behind)
+            .raw("age", position.age);
+    }
+    object.end()
+}
+
+fn id(id: u64, hex: bool) -> String {
+    if hex { string(&format!("{id:x}")) } else { id.to_string() }
 }
 
 fn health(health: &EndpointHealth) -> String {

@@ -16,8 +16,7 @@ use clap::ValueEnum;
 use solder_client::rpc;
 use solder_core::snapshot;
 
-pub(crate) use self::rows::Row;
-use crate::commands::cluster::targets::TargetError;
+pub(crate) use self::rows::time_left;
 use crate::{CliError, CliResult, Status, go};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -28,14 +27,36 @@ pub(crate) enum Format {
     Fields,
 }
 
-/// Was this member reported as unreachable?
-fn is_unreachable(roles: &rpc::ClusterRolesResponse, id: u64) -> bool {
-    roles.unreached.iter().any(|unreached| unreached.id == id)
+/// The members, their roles and their replication positions. Roles and positions are empty in
+/// etcdctl mode.
+pub(crate) struct MemberListing {
+    pub(crate) list: rpc::MemberListResponse,
+    pub(crate) roles: rpc::ClusterRolesResponse,
+    pub(crate) positions: Vec<rpc::MemberPosition>,
 }
 
-/// The role of one member.
-fn role_of(roles: &[rpc::MemberRole], id: u64) -> rpc::MemberRole {
-    roles.iter().find(|role| role.id == id).cloned().unwrap_or_default()
+impl MemberListing {
+    /// Whether the listing has only what etcd would report.
+    fn is_plain(&self) -> bool {
+        !self.has_roles() && self.roles.unreached.is_empty() && self.positions.is_empty()
+    }
+
+    /// Whether the cluster chooses its voters automatically.
+    fn has_roles(&self) -> bool {
+        !self.roles.roles.is_empty()
+    }
+
+    fn is_unreachable(&self, id: u64) -> bool {
+        self.roles.unreached.iter().any(|unreached| unreached.id == id)
+    }
+
+    fn role(&self, id: u64) -> rpc::MemberRole {
+        self.roles.roles.iter().find(|role| role.id == id).cloned().unwrap_or_default()
+    }
+
+    fn position(&self, id: u64) -> Option<&rpc::MemberPosition> {
+        self.positions.iter().find(|position| position.id == id)
+    }
 }
 
 /// How responses are formatted.
@@ -64,9 +85,7 @@ pub(crate) enum Response<'a> {
     },
     Leases(&'a rpc::LeaseLeasesResponse),
     Alarms(&'a rpc::AlarmResponse),
-    /// The members, their roles and their replication positions. Roles and positions are empty in
-    /// etcdctl mode.
-    Members(&'a rpc::MemberListResponse, &'a rpc::ClusterRolesResponse, &'a [rpc::MemberPosition]),
+    Members(&'a MemberListing),
     MemberChanged {
         id: u64,
         /// For example "removed from".
@@ -128,9 +147,18 @@ impl Response<'_> {
 pub(crate) struct EndpointHealth {
     pub(crate) endpoint: String,
     pub(crate) took: Duration,
-    /// Why the endpoint is not known to be healthy: it returned an error, did not respond, or was
-    /// not queried.
-    pub(crate) failure: Option<TargetError<String>>,
+    pub(crate) failure: Option<HealthFailure>,
+}
+
+/// Why an endpoint is not known to be healthy. Each variant holds the explanation to print.
+#[derive(derive_more::Display)]
+pub(crate) enum HealthFailure {
+    /// The member reported a problem, or did not respond.
+    Unhealthy(String),
+    /// The member cannot be checked from this machine.
+    Skipped(String),
+    /// Like `Skipped`, but the other members report the member as unreachable.
+    Down(String),
 }
 
 impl EndpointHealth {
@@ -166,6 +194,7 @@ impl Style {
             Format::Table => table::print(printable, &mut out),
             Format::Fields => fields::print(printable, &mut out),
         };
+
         if is_supported { Ok(out) } else { Err(self.format.unsupported()) }
     }
 }

@@ -3,26 +3,28 @@
 
 use std::time::Duration;
 
+use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_base::logging;
 use solder_client::rpc::{
-    ClusterRolesResponse, ClusterSettingsResponse, HashKVResponse, Member, MemberPosition,
-    StatusResponse,
+    AccessStatus, ClusterSettingsResponse, HashKVResponse, InviteStatus, Member, StatusResponse,
 };
 
-use super::{EndpointHealth, Response, is_unreachable, role_of};
-use crate::commands::cluster::{access, invite};
+use super::{EndpointHealth, MemberListing, Response};
 use crate::go;
 
 /// The cells of a row, each with its column heading.
-pub(crate) type Row = Vec<(&'static str, String)>;
+type Row = Vec<(&'static str, String)>;
 
-/// The column headings and the rows.
-type Table = (Vec<&'static str>, Vec<Vec<String>>);
+pub(super) struct Table {
+    pub(super) headings: Vec<&'static str>,
+    pub(super) rows: Vec<Vec<String>>,
+}
 
+/// Returns `None` if the response is not tabular.
 pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
     Some(match printable {
-        Response::Members(response, roles, positions) => table(&response.members, |item| {
-            [member(item, roles), position(item, &response.members, positions)].concat()
+        Response::Members(listing) => table(&listing.list.members, |listed| {
+            [member(listed, listing), position(listed, listing)].concat()
         }),
         Response::Status(all) => table(all, status),
         Response::Hashes(all) => table(all, |(endpoint, response): &(String, HashKVResponse)| {
@@ -40,7 +42,7 @@ pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
             ("Hash", format!("{:x}", summary.hash)),
             ("Revision", summary.revision.0.to_string()),
             ("Total Keys", summary.total_keys.to_string()),
-            ("Total Size", go::size(summary.total_size)),
+            ("Total Size", format_size(summary.total_size, SizeStyle::Etcdctl)),
         ]),
         Response::Leases(response) => {
             table(&response.leases, |lease| vec![("ID", format!("{:016x}", lease.id))])
@@ -51,50 +53,68 @@ pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
         }),
         Response::Users(response) => table(&response.users, |name| vec![("User", name.clone())]),
         Response::Roles(response) => table(&response.roles, |name| vec![("Role", name.clone())]),
-        Response::Invites(response) => table(&response.invites, invite::row),
-        Response::Accesses(response) => table(&response.accesses, access::row),
-        Response::ClusterSettings(cluster) => single_row(
-            settings(cluster).into_iter().map(|(name, _, shown)| (name, shown)).collect(),
-        ),
+        Response::Invites(response) => table(&response.invites, invitation),
+        Response::Accesses(response) => table(&response.accesses, access_token),
+        Response::ClusterSettings(cluster) => {
+            let cells = settings(cluster).into_iter().map(|setting| (setting.name, setting.text));
+            single_row(cells.collect())
+        }
         _ => return None,
     })
 }
 
 /// Builds a table. It has headings even if `all` is empty.
 fn table<T: Default>(all: &[T], row: impl Fn(&T) -> Row) -> Table {
-    let (headings, _) = single_row(row(&T::default()));
-    (headings, all.iter().flat_map(|item| single_row(row(item)).1).collect())
+    let headings = row(&T::default()).into_iter().map(|(heading, _)| heading).collect();
+    let cells = |item| row(item).into_iter().map(|(_, cell)| cell).collect();
+    Table { headings, rows: all.iter().map(cells).collect() }
 }
 
 fn single_row(row: Row) -> Table {
     let (headings, cells) = row.into_iter().unzip();
-    (headings, vec![cells])
+    Table { headings, rows: vec![cells] }
 }
 
-/// The name, raw value and display text of each cluster setting. The last three settings are
-/// included only if the cluster chooses its voters automatically.
-pub(super) fn settings(cluster: &ClusterSettingsResponse) -> Vec<(&'static str, u32, String)> {
-    let ms = |name, ms| (name, ms, format!("{ms} ms"));
-    let number = |name, number: u32| (name, number, number.to_string());
+pub(super) struct ClusterSetting {
+    pub(super) name: &'static str,
+    pub(super) value: u32,
+    /// The value with its unit.
+    pub(super) text: String,
+}
+
+/// Lists the settings that apply to the cluster.
+pub(super) fn settings(cluster: &ClusterSettingsResponse) -> Vec<ClusterSetting> {
+    let ms = |name, value| ClusterSetting { name, value, text: format!("{value} ms") };
+    let number = |name, value: u32| ClusterSetting { name, value, text: value.to_string() };
     let replace_after = go::duration(Duration::from_secs(cluster.replace_after.into()));
+
     let mut all = vec![
         ms("Heartbeat Interval", cluster.heartbeat_interval),
         ms("Election Timeout", cluster.election_timeout),
-        number("Voters", cluster.voters),
-        ("Replace After", cluster.replace_after, replace_after),
-        number("Max Learners", cluster.max_learners),
     ];
-    if cluster.voters == 0 {
-        all.truncate(2);
+
+    let chooses_voters = cluster.voters > 0;
+    if chooses_voters {
+        all.extend([
+            number("Voters", cluster.voters),
+            ClusterSetting {
+                name: "Replace After",
+                value: cluster.replace_after,
+                text: replace_after,
+            },
+            number("Max Learners", cluster.max_learners),
+        ]);
     }
     all
 }
 
-fn member(member: &Member, roles: &ClusterRolesResponse) -> Row {
-    let state = match () {
-        () if member.name.is_empty() => "unstarted",
-        () if is_unreachable(roles, member.id) => "unreachable",
-        () => "started",
+fn member(member: &Member, listing: &MemberListing) -> Row {
+    let state = if member.name.is_empty() {
+        "unstarted"
+    } else if listing.is_unreachable(member.id) {
+        "unreachable"
+    } else {
+        "started"
     };
     let mut row = vec![
         ("ID", format!("{:x}", member.id)),
@@ -104,8 +124,9 @@ fn member(member: &Member, roles: &ClusterRolesResponse) -> Row {
         ("Client Addrs", member.client_urls.join(",")),
         ("Is Learner", member.is_learner.to_string()),
     ];
-    if !roles.roles.is_empty() {
-        let role = role_of(&roles.roles, member.id);
+
+    if listing.has_roles() {
+        let role = listing.role(member.id);
         let since = if role.since == 0 { String::new() } else { logging::format_utc(role.since) };
         row.extend([("Since", since), ("Why", role.why)]);
     }
@@ -115,25 +136,22 @@ fn member(member: &Member, roles: &ClusterRolesResponse) -> Row {
 /// The cells that show which member sends this member its log entries (the source), and how many
 /// entries it is behind. A negative `behind` means unknown, and `age` is the age of the report in
 /// seconds. Empty if no positions are known.
-fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Row {
-    let (source, behind) = match positions.iter().find(|position| position.id == member.id) {
-        _ if positions.is_empty() => return Row::new(),
-        None => ("-".to_owned(), "-".to_owned()),
-        Some(&MemberPosition { source, behind, age, .. }) => {
-            let named = all.iter().find(|item| item.id == source && !item.name.is_empty());
-            let behind = match (behind, age) {
-                (..0, _) => "unknown".to_owned(),
-                (_, 0) => format!("{behind} behind"),
-                _ => format!("{behind} behind {age} s ago"),
-            };
-            (
-                named.map_or_else(
-                    || format!("from {source:x}"),
-                    |item| format!("from {}", item.name),
-                ),
-                behind,
-            )
-        }
+fn position(member: &Member, listing: &MemberListing) -> Row {
+    if listing.positions.is_empty() {
+        return Row::new();
+    }
+    let Some(position) = listing.position(member.id) else {
+        return vec![("Source", "-".to_owned()), ("Entries", "-".to_owned())];
+    };
+
+    let source = match listing.list.members.iter().find(|other| other.id == position.source) {
+        Some(source) if !source.name.is_empty() => format!("from {}", source.name),
+        _ => format!("from {:x}", position.source),
+    };
+    let behind = match (position.behind, position.age) {
+        (..0, _) => "unknown".to_owned(),
+        (behind, 0) => format!("{behind} behind"),
+        (behind, age) => format!("{behind} behind {age} s ago"),
     };
     vec![("Source", source), ("Entries", behind)]
 }
@@ -144,7 +162,7 @@ fn status((endpoint, status): &(String, StatusResponse)) -> Row {
         ("Endpoint", endpoint.clone()),
         ("ID", format!("{member:x}")),
         ("Version", status.version.clone()),
-        ("DB Size", go::size(status.db_size.unsigned_abs())),
+        ("DB Size", format_size(status.db_size.unsigned_abs(), SizeStyle::Etcdctl)),
         ("Is Leader", (status.leader == member).to_string()),
         ("Is Learner", status.is_learner.to_string()),
         ("Raft Term", status.raft_term.to_string()),
@@ -152,4 +170,51 @@ fn status((endpoint, status): &(String, StatusResponse)) -> Row {
         ("Raft Applied Index", status.raft_applied_index.to_string()),
         ("Errors", status.errors.join(", ")),
     ]
+}
+
+fn invitation(invite: &InviteStatus) -> Row {
+    let role = if invite.replica { "replica" } else { "auto" };
+    let uses = match invite.uses {
+        0 => invite.used.to_string(),
+        max => format!("{} of {max}", invite.used),
+    };
+
+    vec![
+        ("ID", invite.id.clone()),
+        ("Role", role.into()),
+        ("Boards Joined", uses),
+        ("Valid For", time_left(invite.ttl, "forever")),
+    ]
+}
+
+fn access_token(token: &AccessStatus) -> Row {
+    let rights = if token.read_only { "read" } else { "read and write" };
+    let prefix = String::from_utf8_lossy(&token.prefix);
+    let keys = if prefix.is_empty() { "all keys" } else { &prefix };
+
+    vec![
+        ("Name", token.name.clone()),
+        ("Rights", rights.into()),
+        ("Keys", keys.into()),
+        ("Valid For", time_left(token.ttl, "until revoked")),
+    ]
+}
+
+/// Formats a remaining TTL. A negative TTL means `unlimited`.
+pub(crate) fn time_left(ttl_s: i64, unlimited: &str) -> String {
+    match u64::try_from(ttl_s) {
+        Ok(ttl_s) => format_duration(ttl_s, Rounding::Nearest),
+        Err(_) => unlimited.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remaining_time_is_rounded() {
+        let texts = [7, 119, 150, 86_399, 604_790, -1].map(|ttl_s| time_left(ttl_s, "forever"));
+        assert_eq!(texts, ["7 s", "119 s", "3 min", "24 h", "7 days", "forever"]);
+    }
 }

@@ -12,14 +12,22 @@ use crate::go;
 /// Appends the response to `out`. Returns false if it cannot be printed in this format.
 pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
     match printable {
-        Response::Get(response) => response.kvs.iter().for_each(|kv| key_value(kv, style, out)),
+        Response::Get(response) => {
+            for kv in &response.kvs {
+                key_value(kv, style, out);
+            }
+        }
         Response::Put(response) => {
             line!(out, "OK");
-            response.prev_kv.iter().for_each(|kv| key_value(kv, style, out));
+            if let Some(kv) = &response.prev_kv {
+                key_value(kv, style, out);
+            }
         }
         Response::Delete(response) => {
             line!(out, "{}", response.deleted);
-            response.prev_kvs.iter().for_each(|kv| key_value(kv, style, out));
+            for kv in &response.prev_kvs {
+                key_value(kv, style, out);
+            }
         }
         Response::Txn(response) => {
             line!(out, "{}", if response.succeeded { "SUCCESS" } else { "FAILURE" });
@@ -33,8 +41,12 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         Response::Watch(response) => {
             for event in &response.events {
                 line!(out, "{}", event_name(event.kind));
-                event.prev_kv.iter().for_each(|kv| key_value(kv, style, out));
-                event.kv.iter().for_each(|kv| key_value(kv, style, out));
+                if let Some(kv) = &event.prev_kv {
+                    key_value(kv, style, out);
+                }
+                if let Some(kv) = &event.kv {
+                    key_value(kv, style, out);
+                }
             }
         }
         Response::Grant(response) => {
@@ -47,10 +59,14 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         Response::TimeToLive { response, keys } => time_to_live(response, *keys, out),
         Response::Leases(response) => {
             line!(out, "found {} leases", response.leases.len());
-            response.leases.iter().for_each(|lease| line!(out, "{:016x}", lease.id));
+            for lease in &response.leases {
+                line!(out, "{:016x}", lease.id);
+            }
         }
         Response::Alarms(response) => {
-            response.alarms.iter().for_each(|alarm| line!(out, "{}", alarm_text(alarm)))
+            for alarm in &response.alarms {
+                line!(out, "{}", alarm_text(alarm));
+            }
         }
         Response::LeaderMoved { from, to } => {
             line!(out, "Leadership transferred from {from:x} to {to:x}")
@@ -70,8 +86,9 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
             }
         }
         Response::ClusterSettings(settings) => {
-            for (name, _, shown) in rows::settings(settings) {
-                line!(out, "{} {shown}", name.to_lowercase().replace(' ', "-"));
+            for setting in rows::settings(settings) {
+                let flag = setting.name.to_lowercase().replace(' ', "-");
+                line!(out, "{flag} {}", setting.text);
             }
         }
         Response::KeyRenewed(id, renewed) => {
@@ -85,15 +102,14 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         }
         Response::Users(AuthUserListResponse { users: names, .. })
         | Response::Roles(AuthRoleListResponse { roles: names, .. }) => {
-            names.iter().for_each(|name| line!(out, "{name}"));
+            for name in names {
+                line!(out, "{name}");
+            }
         }
         Response::User(name, response) => {
+            let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
             line!(out, "User: {name}");
-            line!(
-                out,
-                "Roles:{}",
-                response.roles.iter().map(|role| format!(" {role}")).collect::<String>()
-            );
+            line!(out, "Roles:{roles}");
         }
         Response::Role(name, response) => role(name, &response.perm, out),
         Response::AuthChanged(line, _) => line!(out, "{line}"),
@@ -103,24 +119,28 @@ pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) 
         | Response::Status(_)
         | Response::Hashes(_)
         | Response::Snapshot(_) => {
-            let Some((_, rows)) = rows::rows(printable) else { return false };
-            rows.iter().for_each(|row| line!(out, "{}", row.join(", ")));
+            let Some(table) = rows::rows(printable) else { return false };
+            for row in &table.rows {
+                line!(out, "{}", row.join(", "));
+            }
         }
     }
     true
 }
 
 fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8>) {
-    let (id, granted, remaining) = (response.id, response.granted_ttl, response.ttl);
-    if granted == 0 && remaining == -1 {
-        return line!(out, "lease {id:016x} already expired");
+    let LeaseTimeToLiveResponse { id, granted_ttl, ttl, .. } = *response;
+    if granted_ttl == 0 && ttl == -1 {
+        line!(out, "lease {id:016x} already expired");
+        return;
     }
-    out.extend(
-        format!("lease {id:016x} granted with TTL({granted}s), remaining({remaining}s)").as_bytes(),
-    );
+
+    let summary = format!("lease {id:016x} granted with TTL({granted_ttl}s), remaining({ttl}s)");
+    out.extend(summary.as_bytes());
     if keys {
+        let keys: Vec<&[u8]> = response.keys.iter().map(|key| &key[..]).collect();
         out.extend(b", attached keys([");
-        out.extend(response.keys.iter().map(|key| &key[..]).collect::<Vec<_>>().join(&b" "[..]));
+        out.extend(keys.join(&b' '));
         out.extend(b"])");
     }
     out.push(b'\n');
@@ -135,19 +155,22 @@ fn key_value(kv: &KeyValue, style: &Style, out: &mut Vec<u8>) {
 
 fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {
     line!(out, "Role {name}");
+
     // Exclude only the opposite type, so that a read-write permission appears in both lists.
     for (title, other) in [("Read", PermissionType::Write), ("Write", PermissionType::Read)] {
         line!(out, "KV {title}:");
-        let shown = permissions.iter().filter(|permission| permission.perm_type != other);
-        shown.for_each(|permission| line!(out, "\t{}", range(permission)));
+        for permission in permissions.iter().filter(|permission| permission.perm_type != other) {
+            line!(out, "\t{}", range(permission));
+        }
     }
 }
 
 fn range(permission: &Permission) -> String {
-    let [key, end] =
-        [&permission.key, &permission.range_end].map(|bytes| String::from_utf8_lossy(bytes));
+    let key = String::from_utf8_lossy(&permission.key);
+    let end = String::from_utf8_lossy(&permission.range_end);
     let is_prefix = KeyRange::prefix(&permission.key).range_end == permission.range_end;
     let prefix = if is_prefix { format!(" (prefix {key})") } else { String::new() };
+
     match &*end {
         "" => key.into_owned(),
         "\0" => format!("[{key}, <open ended>"),
@@ -169,6 +192,7 @@ fn alarm_text(member: &AlarmMember) -> String {
     } else {
         format!("memberID:{} ", member.member_id)
     };
+
     match member.alarm.name() {
         Some("NONE") => id,
         Some(name) => format!("{id}alarm:{name} "),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::Path;
 
-use solder_node::member::join::JoinUrl;
+use solder_node::join::JoinUrl;
 use solder_server::config::{Flags, Key};
 
 use super::{UNIT, systemctl};
@@ -45,7 +45,9 @@ fn parse(
         }
 
         let (key, inline_value) = parse_flag(word)?;
-        let mut value = Vec::from_iter(inline_value.or_else(|| words.next_if(|_| !key.switch)));
+        let first_word = inline_value.or_else(|| words.next_if(|_| !key.switch));
+        let mut value = Vec::from_iter(first_word);
+
         // A URL after a value is the join URL, unless it is an argument of the alert program.
         let continues_value = |word: &&str| {
             parse_flag(word).is_none() && (key.name == "on-alert" || !JoinUrl::looks_like_url(word))
@@ -53,16 +55,19 @@ fn parse(
         while let Some(word) = words.next_if(continues_value) {
             value.push(word);
         }
-        flags.insert(key.name, if value.is_empty() { "true".to_owned() } else { value.join(" ") });
+
+        let value = if value.is_empty() { "true".to_owned() } else { value.join(" ") };
+        flags.insert(key.name, value);
     }
     Some(flags)
 }
 
 fn parse_flag(word: &str) -> Option<(&'static Key, Option<&str>)> {
     let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
-    let (name, value) =
-        flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
-    Some((Key::find(name)?, value))
+    match flag.split_once('=') {
+        Some((name, value)) => Some((Key::find(name)?, Some(value))),
+        None => Some((Key::find(flag)?, None)),
+    }
 }
 
 /// Splits the command line, and expands `$NAME` and `${NAME}` as systemd.service(5) describes.

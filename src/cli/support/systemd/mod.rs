@@ -8,6 +8,7 @@ pub(crate) mod poll;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
@@ -21,8 +22,16 @@ use crate::progress;
 
 const UNIT: &str = "solder.service";
 
-const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,User,Group,Environment,\
-                          ConfigurationDirectory,StateDirectory";
+const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,\
+                          User,Group,Environment,ConfigurationDirectory,StateDirectory";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SystemctlError {
+    #[error("cannot run systemctl: {0}")]
+    Spawn(io::Error),
+    #[error("systemctl {verb}: {stderr}")]
+    Failed { verb: &'static str, stderr: String },
+}
 
 /// The properties of `solder.service` at the time of `find`.
 pub(crate) struct Unit {
@@ -54,10 +63,13 @@ impl Unit {
     /// Returns `None` if there is no such unit or no systemd.
     pub(crate) fn find() -> Option<Unit> {
         let properties = show_properties().ok()?;
+        if properties.get("LoadState")? == "not-found" {
+            return None;
+        }
+
         let active_state = properties.get("ActiveState").map_or("", String::as_str);
-        let is_running = ["active", "activating", "reloading"].contains(&active_state);
-        let exists = properties.get("LoadState")? != "not-found";
-        exists.then_some(Unit { properties, is_running })
+        let is_running = matches!(active_state, "active" | "activating" | "reloading");
+        Some(Unit { properties, is_running })
     }
 
     /// The value of one of the `PROPERTIES`. It is empty if the unit does not set it.
@@ -66,18 +78,19 @@ impl Unit {
     }
 
     /// Restarts the service without waiting. `poll_state` tells when the server is ready.
-    pub(crate) fn restart(&self) -> Result<Restart, String> {
+    pub(crate) fn restart(&self) -> Result<Restart, SystemctlError> {
         let old_invocation = show_properties()?.remove("InvocationID").unwrap_or_default();
         systemctl(&["restart", "--no-block", UNIT])?;
         Ok(Restart { old_invocation })
     }
 
     /// Stops the service and waits until the process has exited.
-    pub(crate) fn stop(&self) -> Result<(), String> {
-        progress::during("stopping the service", || systemctl(&["stop", UNIT])).map(drop)
+    pub(crate) fn stop(&self) -> Result<(), SystemctlError> {
+        progress::during("stopping the service", || systemctl(&["stop", UNIT]))?;
+        Ok(())
     }
 
-    pub(crate) fn poll_state(&self, restart: &Restart) -> Result<UnitState, String> {
+    pub(crate) fn poll_state(&self, restart: &Restart) -> Result<UnitState, SystemctlError> {
         Ok(parse_state(&show_properties()?, &restart.old_invocation))
     }
 }
@@ -85,34 +98,35 @@ impl Unit {
 /// Explains why these endpoints accept no connections. If the service is installed, the advice
 /// avoids `solder serve`, which would start a second, empty store.
 pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
-    let is_local = |endpoint: &str| {
-        endpoint.parse::<Endpoint>().is_ok_and(|endpoint| {
-            endpoint.name() == "localhost" || endpoint.name().parse().is_ok_and(is_own_address)
-        })
-    };
-    let Some(unit) = endpoints.into_iter().any(is_local).then(Unit::find).flatten() else {
+    let unit = if endpoints.into_iter().any(is_local_endpoint) { Unit::find() } else { None };
+    let Some(unit) = unit else {
         return SERVER_DOWN
             .with("check that a server is running there, or start one with `solder serve`", "");
     };
+
     let status = unit.property("StatusText");
     let last = if status.is_empty() { String::new() } else { format!(" ({status})") };
     let will_restart = unit.property("SubState").starts_with("auto-restart");
-    let (details, fix) =
-        match (will_restart || unit.property("ActiveState") == "failed", unit.is_running) {
-            (true, _) => (
-                format!("the solder service has failed{last}"),
-                "check the log with `sudo journalctl -u solder`, fix the problem, then run \
+
+    if will_restart || unit.property("ActiveState") == "failed" {
+        SERVER_DOWN.with(
+            format!("the solder service has failed{last}"),
+            "check the log with `sudo journalctl -u solder`, fix the problem, then run \
              `sudo systemctl restart solder`",
-            ),
-            (false, true) => (
-                format!("the solder service is starting, or listens on another address{last}"),
-                "see `systemctl status solder`",
-            ),
-            (false, false) => {
-                ("the solder service is stopped".to_owned(), "run `sudo systemctl start solder`")
-            }
-        };
-    SERVER_DOWN.with(details, fix)
+        )
+    } else if unit.is_running {
+        SERVER_DOWN.with(
+            format!("the solder service is starting, or listens on another address{last}"),
+            "see `systemctl status solder`",
+        )
+    } else {
+        SERVER_DOWN.with("the solder service is stopped", "run `sudo systemctl start solder`")
+    }
+}
+
+fn is_local_endpoint(endpoint: &str) -> bool {
+    let Ok(endpoint) = endpoint.parse::<Endpoint>() else { return false };
+    endpoint.name() == "localhost" || endpoint.name().parse().is_ok_and(is_own_address)
 }
 
 /// Maps systemd's properties to a state. While the invocation ID is still `old_invocation`, they
@@ -120,8 +134,11 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
 fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> UnitState {
     let property = |name: &str| properties.get(name).map(String::as_str).unwrap_or_default();
     let status_text = || property("StatusText").to_owned();
+    if property("InvocationID") == old_invocation {
+        return UnitState::Restarting;
+    }
+
     match (property("ActiveState"), property("SubState")) {
-        _ if property("InvocationID") == old_invocation => UnitState::Restarting,
         ("active", _) if property("StatusText").starts_with(notify::WAITING_PREFIX) => {
             UnitState::Starting(status_text())
         }
@@ -137,23 +154,27 @@ fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> U
     }
 }
 
-fn show_properties() -> Result<BTreeMap<String, String>, String> {
+fn show_properties() -> Result<BTreeMap<String, String>, SystemctlError> {
     let properties = systemctl(&["show", PROPERTIES, UNIT])?;
     let pairs = properties.lines().filter_map(|line| line.split_once('='));
     Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
 }
 
-fn systemctl(args: &[&str]) -> Result<String, String> {
+fn systemctl(args: &[&'static str]) -> Result<String, SystemctlError> {
     // With its own process group, systemctl does not receive Ctrl-C, which could otherwise abort a
     // rollback.
-    let output =
-        Command::new("systemctl").args(args).stdin(Stdio::null()).process_group(0).output();
-    let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(format!("systemctl {}: {}", args[0], String::from_utf8_lossy(&output.stderr).trim()))
+    let output = Command::new("systemctl")
+        .args(args)
+        .stdin(Stdio::null())
+        .process_group(0)
+        .output()
+        .map_err(SystemctlError::Spawn)?;
+
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        return Err(SystemctlError::Failed { verb: args[0], stderr });
     }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

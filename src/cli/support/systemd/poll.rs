@@ -10,9 +10,9 @@ use solder_base::system::local_server;
 use solder_client::client::{Client, ClientError, Endpoint, Options};
 use solder_server::config::Settings;
 
-use super::deadline::Deadline;
-use super::{Restart, Unit, UnitState};
-use crate::Progress;
+use super::deadline::{Deadline, NotReady};
+use super::{Restart, SystemctlError, Unit, UnitState};
+use crate::{CliError, CliResult, Progress};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -25,15 +25,37 @@ pub(crate) enum PollResult<T> {
     /// Keep waiting, for this reason.
     Pending(String),
     Done(T),
-    /// Waiting cannot help, for this reason.
-    Failed(String),
+}
+
+/// Why a command stopped waiting for the server.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WaitError {
+    #[error(transparent)]
+    Systemctl(#[from] SystemctlError),
+    #[error("the service failed to start. Run `journalctl --unit=solder` for details")]
+    FailedSilently,
+    /// The server has failed, and reported this status text to systemd.
+    #[error("{status}")]
+    Failed { status: String },
+    #[error("the service is running but does not respond: {reason}")]
+    Unresponsive { reason: String },
+    #[error(
+        "the server is not ready after {} min: {}",
+        timeout.as_secs() / 60,
+        if reason.is_empty() { "see `journalctl --unit=solder`" } else { reason }
+    )]
+    TimedOut { timeout: Duration, reason: String },
+    #[error("interrupted while waiting for the server")]
+    Interrupted,
 }
 
 /// A client of the service's server.
-pub(crate) fn client(settings: &Settings) -> Result<Client, String> {
-    let address = local_server::local_address(&settings.listen_client)
-        .ok_or("the service does not listen for clients. Check --listen-client-urls")?;
-    let endpoint: Endpoint = address.to_string().parse()?;
+pub(crate) fn client(settings: &Settings) -> CliResult<Client> {
+    let address =
+        local_server::local_address(&settings.clients.listen_client).ok_or_else(|| {
+            CliError::other("the service does not listen for clients. Check --listen-client-urls")
+        })?;
+    let endpoint: Endpoint = address.to_string().parse().map_err(CliError::other)?;
     Ok(Client::new(Options::new(vec![endpoint])))
 }
 
@@ -45,47 +67,46 @@ pub(crate) fn until_interrupted<T>(
     restart: &Restart,
     signals: &mut Signals,
     check: impl AsyncFn() -> Result<PollResult<T>, ClientError>,
-) -> Result<T, String> {
+) -> Result<T, WaitError> {
     let interrupted = async {
         signals.find(|signal| matches!(signal, Ok(Signal::Int | Signal::Term))).await;
-        Err("interrupted while waiting for the server".to_owned())
+        Err(WaitError::Interrupted)
     };
-    async_io::block_on(or(interrupted, until(unit, restart, Some(START_TIMEOUT), check, |_| {})))
+    let ready = until(unit, restart, Some(START_TIMEOUT), check, |_| {});
+    async_io::block_on(or(interrupted, ready))
 }
 
 /// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that
 /// reason changes.
 ///
-/// Fails if the service fails, `check` returns `Failed`, the server stays unresponsive, or
-/// `timeout` passes.
+/// Fails if the service fails, the server stays unresponsive, or `timeout` passes.
 pub(crate) async fn until<T>(
     unit: &Unit,
     restart: &Restart,
     timeout: Option<Duration>,
     check: impl AsyncFn() -> Result<PollResult<T>, ClientError>,
     mut report: impl FnMut(&str),
-) -> Result<T, String> {
+) -> Result<T, WaitError> {
     let _progress = Progress::start("waiting for the server");
-    let (started, mut deadline) = (Instant::now(), Deadline::new(timeout));
+    let started = Instant::now();
+    let mut deadline = Deadline::new(timeout);
     let mut reported = String::new();
+
     loop {
         let poll = match unit.poll_state(restart)? {
-            UnitState::Restarting => Ok(String::new()),
-            UnitState::Starting(reason) => Ok(reason),
-            UnitState::Failed(reason) if reason.is_empty() => {
-                return Err(
-                    "the service failed to start. Run `journalctl --unit=solder` for details"
-                        .to_owned(),
-                );
+            UnitState::Restarting => NotReady::Waiting(String::new()),
+            UnitState::Starting(reason) => NotReady::Waiting(reason),
+            UnitState::Failed(status) if status.is_empty() => {
+                return Err(WaitError::FailedSilently);
             }
-            UnitState::Failed(reason) => return Err(reason),
+            UnitState::Failed(status) => return Err(WaitError::Failed { status }),
             UnitState::Ready => match check().await {
                 Ok(PollResult::Done(done)) => return Ok(done),
-                Ok(PollResult::Failed(reason)) => return Err(reason),
-                Ok(PollResult::Pending(reason)) => Ok(reason),
-                Err(error) => Err(error.to_string()),
+                Ok(PollResult::Pending(reason)) => NotReady::Waiting(reason),
+                Err(error) => NotReady::NoResponse(error.to_string()),
             },
         };
+
         let reason = deadline.check(poll, started.elapsed())?;
         if !reason.is_empty() && reason != reported {
             report(&reason);

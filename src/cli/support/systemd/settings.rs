@@ -1,17 +1,17 @@
 //! Loads the settings as the systemd service would, and finds the user and group that it runs as.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use solder_base::input;
+use solder_base::input::{self, TextError};
 use solder_base::system::if_exists;
-use solder_node::member::is_in_use;
-use solder_server::config::{self, Flags, HostInfo, Settings};
+use solder_node::board::is_in_use;
+use solder_server::config::{self, ConfigError, Flags, HostInfo, Settings};
 
 use super::Unit;
 use super::config_copy::ConfigCopy;
+use crate::support::data_dir::Owner;
 
 /// The unit's `EnvironmentFile=`.
 pub(crate) const ENVIRONMENT_FILE: &str = "/etc/default/solder";
@@ -19,18 +19,33 @@ pub(crate) const ENVIRONMENT_FILE: &str = "/etc/default/solder";
 const PASSWD_FILE: &str = "/etc/passwd";
 const GROUP_FILE: &str = "/etc/group";
 
+/// The field of the user's or group's own ID, in both files. Field 0 is the name.
+const ID_FIELD: usize = 2;
+const PASSWD_GROUP_FIELD: usize = 3;
+const PASSWD_HOME_FIELD: usize = 5;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingsError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("cannot read {ENVIRONMENT_FILE}: {0}. Run this command with sudo")]
+    ReadEnvironment(io::Error),
+    #[error("{ENVIRONMENT_FILE}: {0}")]
+    DecodeEnvironment(TextError),
+}
+
 /// Returns the environment to resolve settings in. This is the service's environment if there is a
 /// service, unless flags or variables describe another server that is started by hand.
-pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, String> {
+pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
     let current = HostInfo::detect()?;
-    match Unit::find().filter(|_| !config::has_explicit_settings(flags, &current)) {
-        Some(unit) => unit.config_context(None),
-        None => Ok(current),
+    match Unit::find() {
+        Some(unit) if !config::has_explicit_settings(flags, &current) => unit.config_context(None),
+        _ => Ok(current),
     }
 }
 
 /// The data directory of this board's server.
-pub(crate) fn data_dir() -> Result<PathBuf, String> {
+pub(crate) fn data_dir() -> Result<PathBuf, SettingsError> {
     let flags = Flags::default();
 
     // The config file may have been edited since the service started.
@@ -42,7 +57,8 @@ pub(crate) fn data_dir() -> Result<PathBuf, String> {
         return Ok(running.data_dir);
     }
 
-    config::resolve(&flags, &config_context(&flags)?).map(|settings| settings.data_dir)
+    let settings = config::resolve(&flags, &config_context(&flags)?)?;
+    Ok(settings.data_dir)
 }
 
 impl Unit {
@@ -56,18 +72,18 @@ impl Unit {
     }
 
     /// Loads the service's settings. `file` overrides the path of the config file.
-    pub(crate) fn settings(&self, file: Option<&Path>) -> Result<Settings, String> {
-        config::resolve(&Flags::default(), &self.config_context(file)?)
+    pub(crate) fn settings(&self, file: Option<&Path>) -> Result<Settings, SettingsError> {
+        Ok(config::resolve(&Flags::default(), &self.config_context(file)?)?)
     }
 
     /// Rebuilds the service's environment. Later sources win: `Environment=`, the environment file,
     /// then the variables for directories, the config file and `HOME`.
-    fn config_context(&self, file: Option<&Path>) -> Result<HostInfo, String> {
+    fn config_context(&self, file: Option<&Path>) -> Result<HostInfo, SettingsError> {
         let mut environment = parse_environment(self.property("Environment"));
-        let env_file = if_exists(fs::read(ENVIRONMENT_FILE)).map_err(|error| {
-            format!("cannot read {ENVIRONMENT_FILE}: {error}. Run this command with sudo")
-        })?;
+        let env_file =
+            if_exists(fs::read(ENVIRONMENT_FILE)).map_err(SettingsError::ReadEnvironment)?;
         environment.extend(parse_env_file(&env_file.unwrap_or_default())?);
+
         let mut set =
             |name: &str, path: PathBuf| environment.insert(name.into(), path.display().to_string());
         set("CONFIGURATION_DIRECTORY", self.config_dir());
@@ -75,32 +91,37 @@ impl Unit {
         if let Some(file) = file {
             set("SOLDER_CONFIG_FILE", file.to_owned());
         }
-        let home = lookup_field(
-            &fs::read_to_string(PASSWD_FILE).unwrap_or_default(),
-            self.property("User"),
-            5,
-        );
+
+        let users = fs::read_to_string(PASSWD_FILE).unwrap_or_default();
+        let home = lookup_field(&users, self.property("User"), PASSWD_HOME_FIELD);
         set("HOME", home.unwrap_or_else(|| "/".to_owned()).into());
+
         let current = HostInfo::detect()?;
         Ok(HostInfo { environment, current_dir: "/".into(), ..current })
     }
 
     /// The UID and GID of the service. They come from the data directory if the service has created
     /// it, or else from the unit.
-    pub(crate) fn owner(&self, data: &Path) -> Option<(u32, u32)> {
-        let from_data_dir = fs::metadata(data).map(|found| (found.uid(), found.gid()));
+    pub(crate) fn owner(&self, data: &Path) -> Option<Owner> {
+        if let Ok(owner) = Owner::of(data) {
+            return Some(owner);
+        }
+
         let users = fs::read_to_string(PASSWD_FILE).unwrap_or_default();
-        let named = || {
-            let user = lookup_id(&users, self.property("User"))?;
-            let own_group = || lookup_field(&users, self.property("User"), 3)?.parse().ok();
-            Some((user, self.named_group().or_else(own_group)?))
+        let user = self.property("User");
+        let uid = lookup_id(&users, user)?;
+        let gid = match self.named_group() {
+            Some(gid) => gid,
+            None => lookup_field(&users, user, PASSWD_GROUP_FIELD)?.parse().ok()?,
         };
-        from_data_dir.ok().or_else(named)
+        Some(Owner { uid, gid })
     }
 
     pub(crate) fn group(&self) -> Option<u32> {
-        let from_data_dir = fs::metadata(self.state_dir()).map(|found| found.gid());
-        from_data_dir.ok().or_else(|| self.named_group())
+        match Owner::of(&self.state_dir()) {
+            Ok(owner) => Some(owner.gid),
+            Err(_) => self.named_group(),
+        }
     }
 
     fn named_group(&self) -> Option<u32> {
@@ -111,34 +132,41 @@ impl Unit {
 /// Returns the directory in `variable`, which systemd sets for a service's processes. Otherwise
 /// returns the unit's directory under `base`.
 fn directory(variable: &str, base: &str, configured: &str) -> PathBuf {
+    if let Some(dir) = std::env::var_os(variable) {
+        return dir.into();
+    }
+
     let first = configured.split([' ', ':']).next().filter(|first| !first.is_empty());
-    std::env::var_os(variable)
-        .map_or_else(|| Path::new(base).join(first.unwrap_or("solder")), PathBuf::from)
+    Path::new(base).join(first.unwrap_or("solder"))
 }
 
 /// Resolves a user or group to its ID. `name` is a number, or a name in `database`, the text of a
 /// file like `/etc/group`.
 fn lookup_id(database: &str, name: &str) -> Option<u32> {
-    name.parse().ok().or_else(|| lookup_field(database, name, 2)?.parse().ok())
+    name.parse().ok().or_else(|| lookup_field(database, name, ID_FIELD)?.parse().ok())
 }
 
-/// A field of the line that begins with this name. Fields count from 0. Field 2 is the ID. In
-/// `/etc/passwd`, field 3 is the group ID and field 5 the home directory.
+/// Returns a field of the line that begins with this name.
 fn lookup_field(database: &str, name: &str, field: usize) -> Option<String> {
-    let mut lines = database.lines().map(|line| line.split(':'));
-    lines
-        .find_map(|mut fields| (fields.next() == Some(name)).then(|| fields.nth(field - 1))?)
+    database
+        .lines()
+        .filter(|line| line.split(':').next() == Some(name))
+        .find_map(|line| line.split(':').nth(field))
         .map(str::to_owned)
 }
 
 /// Parses a file of variables as systemd's `EnvironmentFile=` does.
-fn parse_env_file(file: &[u8]) -> Result<BTreeMap<String, String>, String> {
-    let text = input::decode_text(file).map_err(|error| format!("{ENVIRONMENT_FILE}: {error}"))?;
-    let settings = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-    let pairs = settings.filter_map(|line| line.split_once('='));
-    Ok(pairs
-        .map(|(name, value)| (name.trim().to_owned(), input::unquote(value).to_owned()))
-        .collect())
+fn parse_env_file(file: &[u8]) -> Result<BTreeMap<String, String>, SettingsError> {
+    let text = input::decode_text(file).map_err(SettingsError::DecodeEnvironment)?;
+
+    let mut variables = BTreeMap::new();
+    for line in text.lines().map(str::trim) {
+        let is_comment = line.starts_with(['#', ';']);
+        if !is_comment && let Some((name, value)) = line.split_once('=') {
+            variables.insert(name.trim().to_owned(), input::unquote(value).to_owned());
+        }
+    }
+    Ok(variables)
 }
 
 /// Parses variables as `systemctl show` prints them: `A=b "C=d e"`.
@@ -150,7 +178,9 @@ fn parse_environment(shown: &str) -> BTreeMap<String, String> {
             Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
             None => rest.split_once(' ').unwrap_or((rest, "")),
         };
-        found.extend(word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())));
+        if let Some((name, value)) = word.split_once('=') {
+            found.insert(name.to_owned(), value.to_owned());
+        }
         rest = after.trim_start();
     }
     found

@@ -12,8 +12,8 @@ const VENDOR_DATA: &str = include_str!("vendor-data");
 const FIRSTRUN: &str = include_str!("firstrun.sh");
 const FIRSTRUN_HOOK: &str = "sh /boot/firmware/solder-install.sh enable";
 /// Raspberry Pi Imager's way to run `firstrun.sh`, with the mount point of Raspberry Pi OS 12.
-const KERNEL_ARGUMENTS: &str = "systemd.run=/boot/firmware/firstrun.sh systemd.run_success_action=reboot \
-                                systemd.unit=kernel-command-line.target";
+const KERNEL_ARGUMENTS: &str = "systemd.run=/boot/firmware/firstrun.sh \
+                                systemd.run_success_action=reboot systemd.unit=kernel-command-line.target";
 
 fn has_any(card: &Path, names: &[&str]) -> bool {
     names.iter().any(|name| card.join(name).exists())
@@ -28,7 +28,8 @@ pub(super) fn check_boot_partition(card: &Path) -> CliResult {
     let problem = if !card.is_dir() {
         "is not a directory. Mount the card's boot partition, and pass its mount point"
     } else if !has_any(card, &["config.txt", "cmdline.txt", "user-data", "boot.scr", "extlinux"]) {
-        "is not a boot partition. Pass the directory that has config.txt, usually bootfs or system-boot"
+        "is not a boot partition. Pass the directory that has config.txt, usually bootfs or \
+         system-boot"
     } else if has_any(card, &["solder.toml.txt"]) {
         "has a file solder.toml.txt. Rename it to solder.toml, or delete it"
     } else {
@@ -42,6 +43,7 @@ fn architectures(card: &Path) -> CliResult<&'static [&'static str]> {
     let config = read_if_exists(&card.join("config.txt"))?;
     let is_64_bit =
         |file: &[u8]| String::from_utf8_lossy(file).lines().any(|line| line == "arm_64bit=1");
+
     Ok(match config {
         // The 32-bit Raspberry Pi OS also has a 64-bit kernel.
         _ if has_any(card, &["kernel.img", "kernel7.img", "kernel7l.img"]) => &["armhf"],
@@ -57,6 +59,7 @@ pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
     let package = fs::read(path).map_err(|error| CliError::file(path, &error))?;
     let error = |problem: &str| CliError::other(format!("{} {problem}", path.display()));
     let dpkg = |action: &str| Command::new("dpkg-deb").args([action, "--"]).arg(path).output().ok();
+
     let contents = dpkg("--contents");
     let is_usable = contents.is_none_or(|output| {
         output.status.success()
@@ -67,6 +70,7 @@ pub(super) fn read_package(path: &Path, card: &Path) -> CliResult<Vec<u8>> {
             "is incomplete, too old, or not a Solder package. Use a current solder_*.deb",
         ));
     }
+
     let expected = architectures(card)?;
     let fields = dpkg("--field").map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     // Without dpkg-deb, only the file name tells the architecture.
@@ -92,25 +96,28 @@ pub(super) fn install_hooks(card: &Path) -> CliResult<Vec<(&'static str, String)
             "{problem}. Install Solder in the image yourself, and omit --package"
         ))
     };
+
     // After a failed installation, the board tries again at each boot, so it can still use a new
     // package.
-    if read_text(card, "solder-status.txt")?
-        .is_some_and(|text| !text.starts_with("Solder is not installed"))
-    {
+    let status = read_text(card, "solder-status.txt")?;
+    if status.is_some_and(|text| !text.starts_with("Solder is not installed")) {
         let fix = "Omit --package, or flash the card again";
         return Err(CliError::other(format!(
             "the card has already booted with Solder installed. {fix}"
         )));
     }
+
     if has_any(card, &["user-data"]) {
         let old = read_text(card, "vendor-data")?.unwrap_or_default();
-        if !old.trim().is_empty() && !old.lines().take(3).eq(VENDOR_DATA.lines().take(3)) {
+        let is_ours = old.lines().take(3).eq(VENDOR_DATA.lines().take(3));
+        if !old.trim().is_empty() && !is_ours {
             return Err(unsupported(
                 "the card has its own vendor-data, which Solder does not replace",
             ));
         }
         return Ok(vec![("vendor-data", VENDOR_DATA.to_owned())]);
     }
+
     let cmdline = read_text(card, "cmdline.txt")?.ok_or_else(|| {
         unsupported("the card has neither cloud-init's user-data nor cmdline.txt")
     })?;
@@ -121,6 +128,7 @@ pub(super) fn install_hooks(card: &Path) -> CliResult<Vec<(&'static str, String)
         let (shebang, rest) = script.split_once('\n').unwrap_or((&script, ""));
         script = format!("{shebang}\n{FIRSTRUN_HOOK}\n{rest}");
     }
+
     let mut files = vec![("firstrun.sh", script)];
     match cmdline.split_whitespace().find(|word| word.starts_with("systemd.run=")) {
         None => files.push(("cmdline.txt", format!("{} {KERNEL_ARGUMENTS}\n", cmdline.trim_end()))),

@@ -20,8 +20,8 @@ use solder_base::system::{if_exists, rename_durably};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
 use solder_server::config::{self, Flags, HostInfo, Settings};
 
-use super::invite::time_left;
-use crate::{CliError, CliResult, Session, print_line};
+use crate::output::print::time_left;
+use crate::{CliError, CliResult, Session};
 
 const CONFIG: &str = "solder.toml";
 
@@ -51,18 +51,21 @@ pub(super) async fn prepare(
 ) -> CliResult<bool> {
     let (Some(card), Some(name)) = (&args.card, &args.name) else { return Ok(false) };
     image::check_boot_partition(card)?;
+
     let previous = read_if_exists(&card.join(CONFIG))?;
     let source = args.config.clone().or_else(|| previous.is_some().then(|| card.join(CONFIG)));
     let (text, settings) = load_config(source.as_deref(), name)?;
     let package =
         args.package.as_deref().map(|path| image::read_package(path, card)).transpose()?;
     let hooks = if package.is_some() { image::install_hooks(card)? } else { Vec::new() };
+
     let (list, _) = session.client.members().await?;
-    if settings.replaces.is_none() && list.members.iter().any(|member| member.name == settings.name)
+    if settings.cluster.replaces.is_none()
+        && list.members.iter().any(|member| member.name == settings.name)
     {
         return Err(CliError::other(format!(
-            "the cluster already has a board named {name}. Choose another name, or first run `solder member \
-             remove {name}`"
+            "the cluster already has a board named {name}. Choose another name, or first run \
+             `solder member remove {name}`"
         )));
     }
     let invites = session.client.invites().await?.invites;
@@ -72,45 +75,54 @@ pub(super) async fn prepare(
         write(card, "solder.deb", &package)?;
         write(card, "solder-install.sh", include_bytes!("install.sh"))?;
     }
+
     let invitation = session.client.invite(&InviteRequest { uses: 1, ..*request }).await?;
-    let text = config::with_setting(text.as_bytes(), "discovery", &invitation.url)
-        .map_err(CliError::other);
-    // The hooks come last. A board that installed the package without a config file would start its
-    // own cluster.
-    let written = text.and_then(|text| write(card, CONFIG, text.as_bytes())).and_then(|()| {
-        hooks.iter().try_for_each(|(file, text)| write(card, file, text.as_bytes()))
-    });
-    if let Err(failure) = written {
-        let id = &invitation.id;
-        let Err(error) =
-            session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await
-        else {
-            return Err(failure);
-        };
-        return Err(CliError::other(format!(
-            "{}\nInvitation {id} is still valid, because it could not be revoked: {error}. Run `solder invite \
-             remove {id}`",
-            failure.reason()
-        )));
+    if let Err(failure) = write_invitation(card, &text, &invitation.url, &hooks) {
+        return Err(revoke_unwritten(&invitation.id, failure, session).await);
     }
+
     // An invitation for several boards may also be on other cards, so it stays valid.
     let previous = input::decode_text(&previous.unwrap_or_default()).unwrap_or_default();
-    for old in invites
-        .into_iter()
-        .filter(|old| (old.uses, old.used) == (1, 0) && previous.contains(&old.id))
-    {
-        session.client.invite_revoke(&InviteRevokeRequest { id: old.id.clone() }).await?;
-        errln!("Revoked the card's previous invitation, {}", old.id);
+    for old in invites {
+        if old.uses == 1 && old.used == 0 && previous.contains(&old.id) {
+            session.client.invite_revoke(&InviteRevokeRequest { id: old.id.clone() }).await?;
+            errln!("Revoked the card's previous invitation, {}", old.id);
+        }
     }
-    let ttl = time_left(if invitation.ttl == 0 { -1 } else { invitation.ttl }, "an unlimited time");
-    print_line(format!(
-        "The card is ready for {name}. Invitation {} is valid for {ttl}",
-        invitation.id
-    ))?;
+
+    // A new invitation reports an unlimited TTL as 0, but a listed invitation as -1.
+    let ttl_s = if invitation.ttl == 0 { -1 } else { invitation.ttl };
+    let ttl = time_left(ttl_s, "an unlimited time");
+    outln!("The card is ready for {name}. Invitation {} is valid for {ttl}", invitation.id);
     errln!(
         "Eject the card and boot the board. If it does not join, read solder-status.txt on the card"
     );
     Ok(true)
+}
+
+/// Writes the config file with the invite URL, and the hooks that install the package.
+fn write_invitation(card: &Path, config: &str, url: &str, hooks: &[(&str, String)]) -> CliResult {
+    let config = config::with_setting(config.as_bytes(), "discovery", url)?;
+    write(card, CONFIG, config.as_bytes())?;
+
+    // The hooks come last. A board that installed the package without a config file would start its
+    // own cluster.
+    for (name, text) in hooks {
+        write(card, name, text.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Revokes the invitation of a card that could not be written. Returns the error to report.
+async fn revoke_unwritten(id: &str, failure: CliError, session: &Session) -> CliError {
+    let request = InviteRevokeRequest { id: id.to_owned() };
+    let Err(error) = session.client.invite_revoke(&request).await else { return failure };
+
+    let message = format!(
+        "{failure}\nInvitation {id} is still valid, because it could not be revoked: {error}. \
+         Run `solder invite remove {id}`"
+    );
+    CliError::other(message).caused_by(error)
 }
 
 /// Validates the config file as the board will load it. Returns its text with `name` set, and its
@@ -122,14 +134,18 @@ fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)>
         ("name", Some(name.to_owned())),
         ("discovery", Some(placeholder.clone())),
     ]);
+
     // This machine's SOLDER_... variables do not apply to the board.
     let host = HostInfo { environment: Default::default(), ..HostInfo::detect()? };
     let settings = config::resolve(&flags, &host)?;
-    let file = path
-        .map(|path| fs::read(path).map_err(|error| CliError::file(path, &error)))
-        .transpose()?;
-    let text = config::with_setting(&file.unwrap_or_default(), "name", &settings.name)?;
-    Ok((config::with_setting(text.as_bytes(), "discovery", &placeholder)?, settings))
+
+    let original = match path {
+        Some(path) => fs::read(path).map_err(|error| CliError::file(path, &error))?,
+        None => Vec::new(),
+    };
+    let text = config::with_setting(&original, "name", &settings.name)?;
+    let text = config::with_setting(text.as_bytes(), "discovery", &placeholder)?;
+    Ok((text, settings))
 }
 
 fn read_if_exists(path: &Path) -> CliResult<Option<Vec<u8>>> {
@@ -139,12 +155,24 @@ fn read_if_exists(path: &Path) -> CliResult<Option<Vec<u8>>> {
 /// Replaces a file atomically and durably. It sets the mode only at creation, because FAT rejects
 /// `chmod`.
 fn write(card: &Path, name: &str, content: &[u8]) -> CliResult {
-    let (path, temporary) = (card.join(name), card.join(format!("{name}.new")));
+    let path = card.join(name);
+    let temporary = card.join(format!("{name}.new"));
     let mode = if name.ends_with(".sh") { 0o700 } else { 0o600 };
-    let file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary);
-    let synced = file.and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()));
-    synced.and_then(|()| rename_durably(&temporary, &path)).map_err(|error| {
+
+    let replace = || {
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(mode)
+            .open(&temporary)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        drop(file);
+        rename_durably(&temporary, &path)
+    };
+
+    replace().map_err(|error| {
         let _ = fs::remove_file(&temporary);
         let advice = "Check that the card is writable and has free space";
         CliError::other(format!("cannot write {}: {error}. {advice}", path.display()))

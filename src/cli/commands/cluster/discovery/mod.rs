@@ -64,7 +64,7 @@ pub(crate) fn run(command: DiscoveryCommand, globals: GlobalArgs) -> CliResult {
     }
 }
 
-fn serve(args: DiscoveryServeArgs) -> Result<(), String> {
+fn serve(args: DiscoveryServeArgs) -> CliResult {
     let flags = config::Flags::for_discovery([
         ("listen-client-urls", args.listen_client_urls),
         ("advertise-client-urls", args.advertise_client_urls),
@@ -76,5 +76,5 @@ fn serve(args: DiscoveryServeArgs) -> Result<(), String> {
         ("log-format", args.log_format),
     ]);
     let settings = config::load(&flags)?;
-    run::serve(&settings)
+    Ok(run::serve(&settings)?)
 }

@@ -3,9 +3,9 @@
 use clap::Args;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
-use solder_node::member;
+use solder_node::board;
 
-use crate::{CliResult, Session, values};
+use crate::{CliError, CliResult, Session, values};
 
 #[derive(Args)]
 pub(crate) struct DiscoveryNewArgs {
@@ -23,10 +23,13 @@ struct DiscoveryUrl {
 
 pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult {
     let body = session.client.page("POST", &format!("/new?size={}", args.size)).await?;
-    let mut url = DiscoveryUrl::parse(&body).ok_or(
-        "the server did not return a discovery URL. It may be an older version of Solder, or a different \
-         program",
-    )?;
+    let Some(mut url) = DiscoveryUrl::parse(&body) else {
+        return Err(CliError::other(
+            "the server did not return a discovery URL. It may be an older version of Solder, or \
+             a different program",
+        ));
+    };
+
     let mut warning = None;
     if url.is_loopback() {
         match external_host(&url, session).await {
@@ -34,45 +37,49 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
             Err(reason) => warning = Some(reason),
         }
     }
+
     let DiscoveryUrl { host, token } = url;
-    let secret = hex(member::random_secret());
+    let secret = hex(board::random_secret());
     outln!("http://{host}/{token}#{secret}");
     if let Some(warning) = warning {
         errln!("warning: {warning}");
     }
-    let (size, days) = (args.size, limits::DISCOVERY_TTL_S / 86_400);
+
+    let size = args.size;
+    let days = limits::DISCOVERY_TTL_S / 86_400;
     let boards = if size == 1 { "board" } else { "boards" };
     errln!(
         "Run `solder serve --discovery 'URL'` on {size} {boards}. The URL expires in {days} days."
     );
     errln!(
-        "Anyone with the URL can join the cluster. The part after the # is a secret that was generated on \
-         this machine and never sent."
+        "Anyone with the URL can join the cluster. The part after the # is a secret that was \
+         generated on this machine and never sent."
     );
     Ok(())
 }
 
 /// Finds an address that other boards can use for a service that this command reached over
 /// loopback. The error explains why other boards cannot reach the service.
-async fn external_host(url: &DiscoveryUrl, session: &Session) -> Result<String, String> {
-    let address = member::primary_address().ok_or_else(|| {
-        format!(
+async fn external_host(url: &DiscoveryUrl, session: &Session) -> CliResult<String> {
+    let address = board::primary_address().ok_or_else(|| {
+        CliError::other(format!(
             "other boards cannot reach {}. Replace it in the URL with this board's network address",
             url.host
-        )
+        ))
     })?;
     let host = url.with_address(address);
-    let endpoint: Endpoint = host.parse()?;
-    let found =
-        session.client.of(&endpoint).page("GET", &format!("/{}/_config/size", url.token)).await;
-    match found {
+    let endpoint: Endpoint = host.parse().map_err(CliError::other)?;
+
+    let path = format!("/{}/_config/size", url.token);
+    match session.client.of(&endpoint).page("GET", &path).await {
         Ok(_) => Ok(host),
-        Err(ClientError::Unreachable(_)) => Err(
-            "other boards cannot reach the discovery service, because it listens only on loopback. Start it \
-             with --listen-client-urls http://[::]:2379"
-                .to_owned(),
-        ),
-        Err(error) => Err(format!("other boards may be unable to reach {host}: {error}")),
+        Err(ClientError::Unreachable(_)) => Err(CliError::other(
+            "other boards cannot reach the discovery service, because it listens only on loopback. \
+             Start it with --listen-client-urls http://[::]:2379",
+        )),
+        Err(error) => {
+            Err(CliError::other(format!("other boards may be unable to reach {host}: {error}")))
+        }
     }
 }
 
@@ -88,10 +95,10 @@ impl DiscoveryUrl {
     fn is_loopback(&self) -> bool {
         let Ok(endpoint) = self.host.parse::<Endpoint>() else { return false };
         let name = endpoint.name();
-        name.eq_ignore_ascii_case("localhost")
-            || name
-                .parse()
-                .is_ok_and(|address: std::net::IpAddr| address.to_canonical().is_loopback())
+        match name.parse::<std::net::IpAddr>() {
+            Ok(address) => address.to_canonical().is_loopback(),
+            Err(_) => name.eq_ignore_ascii_case("localhost"),
+        }
     }
 
     /// Returns `host:port` with the host replaced by `address`.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
 use solder_base::system::{create_private, if_exists, rename_durably};
-use solder_node::member::join::JoinUrl;
+use solder_node::join::JoinUrl;
 use solder_server::config::{self, Settings};
 
 use crate::support::systemd::Unit;
@@ -28,15 +28,18 @@ impl ConfigFile<'_> {
         let path = unit.config_dir().join("solder.toml");
         // If the path is a symlink, replace its target.
         let path = path.canonicalize().unwrap_or(path);
+
         let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
-        if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(is_writable) {
-            return Err(
-                format!("only root can change {}. Run `sudo solder join`", path.display()).into()
-            );
+        let nearest_directory = path.ancestors().skip(1).find(|directory| directory.exists());
+        if !nearest_directory.is_some_and(is_writable) {
+            return Err(CliError::other(format!(
+                "only root can change {}. Run `sudo solder join`",
+                path.display()
+            )));
         }
-        let original = if_exists(fs::read(&path));
-        let original =
-            original.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+
+        let original = if_exists(fs::read(&path))
+            .map_err(|error| CliError::other(format!("cannot read {}: {error}", path.display())))?;
         Ok(ConfigFile { unit, path, original })
     }
 
@@ -49,15 +52,18 @@ impl ConfigFile<'_> {
         replaces: Option<&str>,
     ) -> CliResult<Settings> {
         let original = self.original.as_deref().unwrap_or_default();
-        let is_url = |settings: &Settings| settings.discovery.as_ref() == Some(parsed);
+        let is_url = |settings: &Settings| settings.cluster.discovery.as_ref() == Some(parsed);
         let (text, mut settings) = self.write_setting(original, "discovery", url, is_url)?;
+
         // This also clears a `replace` setting left over from an earlier join.
-        let is_name = |settings: &Settings| settings.replaces.as_deref() == replaces;
+        let is_name = |settings: &Settings| settings.cluster.replaces.as_deref() == replaces;
         if !is_name(&settings) {
             let name = replaces.unwrap_or_default();
             (_, settings) = self.write_setting(text.as_bytes(), "replace", name, is_name)?;
         }
-        self.commit().map(|()| settings)
+
+        self.commit()?;
+        Ok(settings)
     }
 
     /// Writes the temporary file with `key` set to `value`. Returns its text and the settings that
@@ -69,23 +75,25 @@ impl ConfigFile<'_> {
         value: &str,
         is_set: impl Fn(&Settings) -> bool,
     ) -> CliResult<(String, Settings)> {
-        let file_error =
-            |error: String| CliError::other(format!("{}: {error}", self.path.display()));
-        let text = config::with_setting(original, key, value).map_err(file_error)?;
+        let text = config::with_setting(original, key, value)
+            .map_err(|error| CliError::other(format!("{}: {error}", self.path.display())))?;
         self.write_temp(text.as_bytes())?;
+
         let temp = self.temp_path();
-        let settings = self.unit.settings(Some(&temp)).and_then(|settings| {
-            let name = key.to_ascii_uppercase();
-            let overridden = format!(
-                "SOLDER_{name} in {ENVIRONMENT_FILE} overrides the config file. Remove the variable"
-            );
-            if is_set(&settings) { Ok(settings) } else { Err(overridden) }
-        });
-        settings.map(|settings| (text, settings)).map_err(|error| {
-            let _ = fs::remove_file(&temp);
-            let named = |path: &Path| path.display().to_string();
-            CliError::other(error.replace(&named(&temp), &named(&self.path)))
-        })
+        let message = match self.unit.settings(Some(&temp)) {
+            Ok(settings) if is_set(&settings) => return Ok((text, settings)),
+            Ok(_) => format!(
+                "SOLDER_{} in {ENVIRONMENT_FILE} overrides the config file. Remove the variable",
+                key.to_ascii_uppercase()
+            ),
+            // The user must correct the real file, so name it instead of the temporary file.
+            Err(error) => {
+                error.to_string().replace(&*temp.to_string_lossy(), &self.path.to_string_lossy())
+            }
+        };
+
+        let _ = fs::remove_file(&temp);
+        Err(CliError::other(message))
     }
 
     pub(super) fn restore(&self) -> CliResult {
@@ -103,10 +111,13 @@ impl ConfigFile<'_> {
     /// secret. `system::write_atomic` cannot set the group, and would rename the file before it is
     /// validated.
     fn write_temp(&self, text: &[u8]) -> CliResult {
-        let group = self.unit.group().ok_or(
-            "cannot find the service's group, which needs to read the config file. Run \
-             `sudo systemctl start solder` once, then try again",
-        )?;
+        let group = self.unit.group().ok_or_else(|| {
+            CliError::other(
+                "cannot find the service's group, which needs to read the config file. Run `sudo \
+                 systemctl start solder` once, then try again",
+            )
+        })?;
+
         let write = || {
             fs::create_dir_all(self.path.parent().unwrap_or(Path::new("/")))?;
             let mut file = create_private(&self.temp_path())?;

@@ -7,19 +7,21 @@
 //!                                            +------------------ undo all changes -----+ the URL is rejected
 //! ```
 //!
-//! The join protocol is in `solder_node::member::join`. The server runs it at every start while
+//! The join protocol is in `solder_node::join`. The server runs it at every start while
 //! `discovery` is set.
 
 mod config_file;
+mod error;
 mod wait;
 
 use clap::Args;
-use solder_node::member;
-use solder_node::member::join::{Discovery, JoinUrl};
+use solder_node::board;
+use solder_node::join::{Discovery, JoinUrl};
 use solder_server::config::Settings;
 
 use self::config_file::ConfigFile;
-use self::wait::{Joined, is_data_conflict};
+use self::error::JoinError;
+use self::wait::Joined;
 use crate::support::data_dir::{self, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::Unit;
@@ -44,20 +46,23 @@ pub(crate) struct JoinArgs {
 }
 
 pub(crate) fn run(args: JoinArgs) -> CliResult {
-    let (url_arg, replaces) = (args.url.or(args.discovery), args.replace);
+    let url_arg = args.url.or(args.discovery);
+    let replaces = args.replace;
     let Some(unit) = Unit::find() else {
         return Err(no_service_error(replaces.as_deref()));
     };
     let file = ConfigFile::open(&unit)?;
+
     let prompt = "Invite URL (run `solder invite` on a member)";
     let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
     let parsed = JoinUrl::parse(&url)?;
     if parsed.discovery == Discovery::AnnounceOnly {
         return Err(CliError::other(
-            "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL that it \
-             prints",
+            "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL \
+             that it prints",
         ));
     }
+
     let settings = file.write_discovery(&url, &parsed, replaces.as_deref())?;
     let mut backup = None;
     match join(&unit, &settings, args.fresh, &mut backup) {
@@ -67,28 +72,39 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
                 let old = old.display();
                 errln!("This board's old data is in {old}. Delete it when you no longer need it");
             }
-            replace_error.map_or(Ok(()), |reason| Err(CliError::other(reason)))
+            replace_error.map_or(Ok(()), Err)
         }
-        Err(reason) => {
+        Err(error) => {
             let had_backup = backup.is_some();
-            let undone = backup.map_or(Ok(()), |backup| {
-                unit.stop()?;
-                backup.undo()
-            });
-            file.restore()?;
-            unit.restart()?;
-            undone?;
-            let before =
-                if had_backup { "The settings and the data are" } else { "The settings are" };
-            let advice = if is_data_conflict(&reason) && !had_backup && !reason.contains("--fresh")
-            {
-                "\nTo move this board's data to a backup and join without it, run `sudo solder join --fresh`"
-            } else {
-                ""
-            };
-            Err(CliError::other(format!("{reason}\n{before} unchanged{advice}")))
+            roll_back(&unit, &file, backup)?;
+            Err(explain_failure(&error, had_backup))
         }
     }
+}
+
+/// Restores the data and the config file. Restarts the service even if the data cannot be restored.
+fn roll_back(unit: &Unit, file: &ConfigFile<'_>, backup: Option<Replacement>) -> CliResult {
+    let data_restored = backup.map_or(Ok(()), |backup| {
+        unit.stop()?;
+        backup.undo()
+    });
+
+    file.restore()?;
+    unit.restart()?;
+    data_restored
+}
+
+fn explain_failure(error: &JoinError, had_backup: bool) -> CliError {
+    let outcome = match error {
+        _ if had_backup => "The settings and the data are unchanged",
+        JoinError::DataConflict { suggests_fresh: false, .. } => {
+            "The settings are unchanged\n\
+             To move this board's data to a backup and join without it, run \
+             `sudo solder join --fresh`"
+        }
+        _ => "The settings are unchanged",
+    };
+    CliError::other(format!("{error}\n{outcome}"))
 }
 
 /// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup.
@@ -99,31 +115,32 @@ fn join(
     settings: &Settings,
     is_fresh: bool,
     backup: &mut Option<Replacement>,
-) -> Result<Joined, String> {
+) -> Result<Joined, JoinError> {
     let dir = &settings.data_dir;
     if is_fresh {
         *backup = Some(back_up_data(unit, dir)?);
     }
-    let reason = match wait::restart_and_wait(unit, settings, member::has_data(dir)) {
-        Err(reason) if backup.is_none() && is_data_conflict(&reason) => reason,
+
+    let conflict = match wait::restart_and_wait(unit, settings, board::has_data(dir)) {
+        Err(conflict @ JoinError::DataConflict { .. }) if backup.is_none() => conflict,
         done => return done,
     };
-    match prompt::confirm(&format!(
-        "{reason}\nMove this board's data to a backup and join without it?"
-    )) {
+
+    let question = format!("{conflict}\nMove this board's data to a backup and join without it?");
+    match prompt::confirm(&question) {
         Some(true) => *backup = Some(back_up_data(unit, dir)?),
-        Some(false) => {
-            return Err("this board kept its data and did not join the cluster".to_owned());
-        }
-        None => return Err(reason),
+        Some(false) => return Err(JoinError::Declined),
+        None => return Err(conflict),
     }
     wait::restart_and_wait(unit, settings, false)
 }
 
-fn back_up_data(unit: &Unit, dir: &std::path::Path) -> Result<Replacement, String> {
+fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {
     unit.stop()?;
-    let owner = unit.owner(dir).ok_or("cannot find the user that the service runs as")?;
-    data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir)).map_err(CliError::reason)
+    let owner = unit
+        .owner(dir)
+        .ok_or_else(|| CliError::other("cannot find the user that the service runs as"))?;
+    data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir))
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.
@@ -132,8 +149,8 @@ fn no_service_error(replaces: Option<&str>) -> CliError {
     CliError::new(
         Status::BadConnection,
         format!(
-            "Solder does not run as a service here. To join, start the server with the URL:\n  solder serve \
-             --discovery 'URL'{replace}"
+            "Solder does not run as a service here. To join, start the server with the URL:\n  \
+             solder serve --discovery 'URL'{replace}"
         ),
     )
 }

@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, MemberListResponse, conditions};
-use solder_node::member::join::Discovery;
+use solder_node::join::Discovery;
 use solder_server::config::Settings;
 
+use super::error::JoinError;
+use crate::CliError;
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
 use crate::support::systemd::poll::{self, PollResult};
@@ -17,14 +19,8 @@ pub(super) struct Joined {
     /// The success message.
     pub(super) message: String,
     /// Set if `--replace` failed: why this board did not replace that member.
-    pub(super) replace_error: Option<String>,
+    pub(super) replace_error: Option<CliError>,
 }
-
-/// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has
-/// substrings of the messages that mean it has data from a former membership.
-const FOREIGN_DATA: [&str; 2] =
-    ["--discovery is ignored", "this board's data belongs to another cluster"];
-const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
 
 /// A normal join has no leader for a moment. Advice to discard the board's data must not appear
 /// that early.
@@ -38,9 +34,10 @@ pub(super) fn restart_and_wait(
     unit: &Unit,
     settings: &Settings,
     had_data: bool,
-) -> Result<Joined, String> {
-    let restart = unit.restart()?;
+) -> Result<Joined, JoinError> {
+    let restart = unit.restart().map_err(CliError::from)?;
     let client = poll::client(settings)?;
+
     let mut is_first = true;
     let report = |reason: &str| {
         if std::mem::take(&mut is_first) {
@@ -48,18 +45,12 @@ pub(super) fn restart_and_wait(
         }
         errln!("{reason}");
     };
+
     let started = Instant::now();
     let check = async || poll_status(&client, settings, had_data, started).await;
     // The cluster may be offline for any length of time, and Ctrl-C is safe here.
     let timeout = None;
-    async_io::block_on(poll::until(unit, &restart, timeout, check, report))
-}
-
-/// Whether the join failed because of the board's existing data, so that it could join without that
-/// data.
-pub(super) fn is_data_conflict(reason: &str) -> bool {
-    FOREIGN_DATA.iter().any(|start| reason.starts_with(start))
-        || REMOVED.iter().any(|part| reason.contains(part))
+    async_io::block_on(poll::until(unit, &restart, timeout, check, report))?
 }
 
 /// Asks the local server how far the join has got. The server reports its problems as `conditions`.
@@ -72,76 +63,70 @@ async fn poll_status(
     settings: &Settings,
     had_data: bool,
     started: Instant,
-) -> Result<PollResult<Joined>, ClientError> {
+) -> Result<PollResult<Result<Joined, JoinError>>, ClientError> {
     let status = match client.status().await {
         // Authentication is enabled in the cluster's data, so this error shows that the board has
         // that data.
         Err(error) if needs_login(&error) => {
             let message = "This board is a member of the cluster. To list the members, run \
                  `solder --user NAME member list`";
-            return Ok(PollResult::Done(Joined {
-                message: message.to_owned(),
-                replace_error: None,
-            }));
+            let joined = Joined { message: message.to_owned(), replace_error: None };
+            return Ok(PollResult::Done(Ok(joined)));
         }
         status => status?,
     };
+
     let conditions = client.conditions().await?;
     let find = |code| conditions.iter().find(|condition| condition.is(code));
     if let Some(ignored) = find(conditions::DISCOVERY_IGNORED) {
-        return Ok(PollResult::Failed(ignored.to_string()));
+        return Ok(PollResult::Done(Err(JoinError::from_server(ignored.to_string()))));
     }
     if find(conditions::CLUSTER_REPLACED).is_some() {
-        return Ok(PollResult::Failed(format!(
-            "{}, which was replaced by a recovery",
-            FOREIGN_DATA[1]
-        )));
+        let error = JoinError::foreign_data("which was replaced by a recovery");
+        return Ok(PollResult::Done(Err(error)));
     }
     if let Some(forming) = find(conditions::FORMING) {
         let message = format!("This board has started a new cluster, which is {forming}");
-        return Ok(PollResult::Done(Joined { message, replace_error: None }));
+        return Ok(PollResult::Done(Ok(Joined { message, replace_error: None })));
     }
+
     let (list, is_local_view) = client.members().await?;
-    if had_data
-        && !is_local_view
-        && let Some(reason) = check_same_cluster(client, settings).await?
-    {
-        return Ok(PollResult::Failed(reason));
-    }
-    let own_id = status.header.map_or(0, |header| header.member_id);
-    Ok(if is_local_view {
+    if is_local_view {
         // Each new text is printed, so the text must not include the elapsed time.
         let fresh = if had_data && started.elapsed() >= FRESH_ADVICE_DELAY {
             ". If this board's cluster was recovered or restored, run `sudo solder join --fresh`"
         } else {
             ""
         };
-        PollResult::Pending(format!("waiting for a leader. Run `solder status` for details{fresh}"))
-    } else {
-        let not_replaced = find(conditions::NOT_REPLACED);
-        PollResult::Done(join_result(&list, own_id, settings.replaces.as_deref(), not_replaced))
-    })
+        let reason = format!("waiting for a leader. Run `solder status` for details{fresh}");
+        return Ok(PollResult::Pending(reason));
+    }
+
+    if had_data && is_invitation_unknown(client, settings).await? {
+        let error = JoinError::foreign_data(
+            "or the URL is no longer valid. This board's current cluster does not recognize the \
+             URL",
+        );
+        return Ok(PollResult::Done(Err(error)));
+    }
+
+    let own_id = status.header.map_or(0, |header| header.member_id);
+    let not_replaced = find(conditions::NOT_REPLACED);
+    let joined = join_result(&list, own_id, settings.cluster.replaces.as_deref(), not_replaced);
+    Ok(PollResult::Done(Ok(joined)))
 }
 
-/// Returns an error message if the board's current cluster does not know the invitation. A cluster
+/// Whether the URL is an invitation that the board's current cluster does not know. A cluster
 /// restored from a backup can have the same CA as the original, and then only the invitation tells
 /// the two apart.
-async fn check_same_cluster(
-    client: &Client,
-    settings: &Settings,
-) -> Result<Option<String>, ClientError> {
-    let url = settings
-        .discovery
-        .as_ref()
-        .filter(|url| matches!(url.discovery, Discovery::Members { .. }));
-    let Some(url) = url else { return Ok(None) };
-    let is_known = client.invites().await?.invites.iter().any(|invite| invite.id == url.token);
-    Ok((!is_known).then(|| {
-        format!(
-            "{}, or the URL is no longer valid. This board's current cluster does not recognize the URL",
-            FOREIGN_DATA[1]
-        )
-    }))
+async fn is_invitation_unknown(client: &Client, settings: &Settings) -> Result<bool, ClientError> {
+    let url = match &settings.cluster.discovery {
+        Some(url) if matches!(url.discovery, Discovery::Members { .. }) => url,
+        _ => return Ok(false),
+    };
+
+    let invitations = client.invites().await?.invites;
+    Ok(invitations.iter().all(|invitation| invitation.id != url.token))
 }
 
 /// Builds the result for a board that is a member. `replaces` is the name from `--replace`. The
@@ -162,16 +147,19 @@ fn join_result(
         own_name.unwrap_or("This board"),
         names.join(", ")
     );
+
     let Some(name) = replaces else { return Joined { message, replace_error: None } };
     if own_name == Some(name) {
         let note = not_replaced.map(|condition| format!("\n{condition}"));
         return Joined { message: message + &note.unwrap_or_default(), replace_error: None };
     }
+
     let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
         format!(
-            "{name} was not replaced, because this board was already a member. If {name} is permanently \
-             lost, run `solder member remove {name}` and set `name = \"{name}\"` for this board"
+            "{name} was not replaced, because this board was already a member. If {name} is \
+             permanently lost, run `solder member remove {name}` and set `name = \"{name}\"` for \
+             this board"
         )
     });
-    Joined { message, replace_error: Some(reason) }
+    Joined { message, replace_error: Some(CliError::other(reason)) }
 }

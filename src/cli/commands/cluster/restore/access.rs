@@ -9,10 +9,10 @@ use std::path::Path;
 use solder_base::types::{AuthState, ROOT, is_private};
 use solder_core::snapshot::{self, SnapshotExtract};
 use solder_edge::services::SERVICES_PREFIX;
-use solder_node::member::{BackupRelation, ClusterSummary, InheritedTokens, Predecessor};
+use solder_node::startup::{BackupRelation, ClusterSummary, InheritedTokens, Predecessor};
 
 use super::tokens;
-use crate::{CliError, CliResult, progress};
+use crate::{CliResult, progress};
 
 /// The parts of a snapshot that a restore decides on or reports.
 pub(crate) struct Backup {
@@ -27,8 +27,7 @@ impl Backup {
     pub(crate) fn read(file: &Path, skip_hash_check: bool) -> CliResult<Backup> {
         let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
         let extract = || snapshot::extract_with(file, skip_hash_check, is_needed);
-        let contents =
-            progress::during("verifying the snapshot", extract).map_err(CliError::other)?;
+        let contents = progress::during("verifying the snapshot", extract)?;
 
         let cluster = ClusterSummary::from_snapshot(&contents);
         let tokens = InheritedTokens::from_snapshot(&contents);

@@ -26,14 +26,16 @@ use solder_base::types::KeyRange;
 use solder_client::client::{Client, ClientError};
 use solder_core::snapshot;
 use solder_edge::services::SERVICES_FILE;
-use solder_node::member::{self, CaBackup, Predecessor, RestoreConfig};
+use solder_node::member::CaBackup;
+use solder_node::startup::{Predecessor, RestoreConfig};
+use solder_node::{board, startup};
 use solder_server::config::Settings;
 use solder_server::run::member_options;
 
 use self::access::{Backup, CurrentData, choose_auth, choose_tokens};
 use self::next_steps::RestoreOutcome;
 use super::snapshot::ca_copy;
-use crate::support::data_dir::{self, Replacement};
+use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
 use crate::support::systemd::poll::{self, PollResult};
@@ -58,8 +60,8 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let file = &args.file;
     let Some(unit) = Unit::find() else {
         return Err(CliError::other(format!(
-            "Solder does not run as a service here. To create a data directory from the snapshot, run\n  \
-             solder snapshot restore '{}' --data-dir DIR",
+            "Solder does not run as a service here. To create a data directory from the snapshot, \
+             run\n  solder snapshot restore '{}' --data-dir DIR",
             file.display()
         )));
     };
@@ -76,7 +78,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let client = poll::client(&settings)?;
     let mut choice = args.accesses.clone();
     let is_in_backup =
-        member::incarnation(dir).is_some_and(|own| source.cluster.identity().contains(&own));
+        board::incarnation(dir).is_some_and(|own| source.cluster.identity().contains(&own));
     if unit.is_running && (is_in_backup || choice.is_some()) {
         choice = tokens::prompt_early(choice, &client, source.token_names())?;
     }
@@ -104,19 +106,18 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
 
 /// Checks that this user can replace the data directory, and returns the user and group of the
 /// service.
-fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<(u32, u32)> {
+fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<Owner> {
     let is_parent_writable =
         dir.parent().is_some_and(|parent| access(parent, Access::WRITE_OK).is_ok());
     if !is_parent_writable && !rustix::process::geteuid().is_root() {
-        return Err(format!(
+        return Err(CliError::other(format!(
             "only root can replace {}. Run `sudo solder {command}`",
             dir.display()
-        )
-        .into());
+        )));
     }
 
     // The caller reads the current data, which an interrupted command may have left half moved.
-    member::swap::settle_interrupted(dir).map_err(CliError::other)?;
+    board::swap::settle_interrupted(dir)?;
     unit.owner(dir).ok_or_else(|| CliError::other("cannot find the user that the service runs as"))
 }
 
@@ -143,8 +144,9 @@ impl RestoredBoard<'_> {
 
         if self.outcome.replaced.is_none() && !self.outcome.auth.is_enabled {
             errln!(
-                "This board had no readable data, so authentication is off, as in the backup. If you turned \
-                 it on after the backup, add the users and run `solder auth enable` again"
+                "This board had no readable data, so authentication is off, as in the backup. If \
+                 you turned it on after the backup, add the users and run `solder auth enable` \
+                 again"
             );
         }
         self.outcome.print_next_steps();
@@ -154,7 +156,8 @@ impl RestoredBoard<'_> {
         }
         if self.awaits_quorum {
             errln!(
-                "The cluster starts when a majority of the boards in --initial-cluster has been restored"
+                "The cluster starts when a majority of the boards in --initial-cluster has been \
+                 restored"
             );
         }
     }
@@ -167,7 +170,7 @@ struct RestoreAttempt<'a> {
     source: &'a Backup,
     /// The CA from `FILE.authority`, if that file exists.
     saved_ca: Option<CaBackup>,
-    owner: (u32, u32),
+    owner: Owner,
     backup: Option<Replacement>,
 }
 
@@ -186,10 +189,10 @@ impl<'a> RestoreAttempt<'a> {
 
         // Keep a CA only if this board starts the cluster alone and has peer networking.
         let (current, ca) = self.read_current_data();
-        let is_alone = self.settings.initial_cluster.len() <= 1;
-        let ca = ca.filter(|_| is_alone && self.settings.network.is_some());
+        let is_alone = self.settings.peers.initial_cluster.len() <= 1;
+        let ca = ca.filter(|_| is_alone && self.settings.peers.network.is_some());
 
-        let is_trusted = ca.is_some() || self.settings.client_tls.is_some();
+        let is_trusted = ca.is_some() || self.settings.clients.client_tls.is_some();
         let tokens = choose_tokens(source, current.as_ref(), choice, is_trusted)?;
         let auth = choose_auth(
             &source.cluster.auth,
@@ -205,23 +208,23 @@ impl<'a> RestoreAttempt<'a> {
         };
 
         let mut options = member_options(self.settings);
-        if let Some(name) = member::member_name(dir).filter(|_| self.settings.is_default_name) {
+        if let Some(name) = board::member_name(dir).filter(|_| self.settings.is_default_name) {
             options.name = name;
         }
         let mut keys = 0;
         let has_services = dir.join(SERVICES_FILE).exists();
         let backup = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            member::restore(&self.args.file, &source.cluster, &options, config)
-                .map_err(CliError::other)?;
-            keys = snapshot::count_keys(new).map_err(CliError::other)?;
+            startup::restore(&self.args.file, &source.cluster, &options, config)?;
+            keys = snapshot::count_keys(new)?;
             data_dir::copy_services(new, dir)
         })?;
         self.backup = Some(backup);
 
         let restart = self.unit.restart()?;
         let poll = async || poll_serving(client, is_alone).await;
-        let awaits_quorum = poll::until_interrupted(self.unit, &restart, stop, poll)?;
+        let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
+        let awaits_quorum = readiness == Readiness::AwaitingQuorum;
 
         let has_unchosen_tokens = is_trusted
             && source.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
@@ -245,7 +248,7 @@ impl<'a> RestoreAttempt<'a> {
         let saved_ca = self.saved_ca.take();
         let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
 
-        let own_ca = CaBackup::from_key_dir(&member::tls_dir(dir), self.source.cluster.id)
+        let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.source.cluster.id)
             .ok()
             .map(|(ca, _)| ca);
         let has_same_ca = match (&own_ca, &saved_ca) {
@@ -265,14 +268,23 @@ impl<'a> RestoreAttempt<'a> {
     }
 }
 
-/// Checks whether the restored server serves. `Done(true)` means that it waits for other boards to
-/// be restored too.
-async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool>, ClientError> {
+#[derive(PartialEq)]
+enum Readiness {
+    Serving,
+    /// The server waits for other boards to be restored too.
+    AwaitingQuorum,
+}
+
+/// Checks whether the restored server serves.
+async fn poll_serving(
+    client: &Client,
+    is_alone: bool,
+) -> Result<PollResult<Readiness>, ClientError> {
     match client.range(&store::range_at(KeyRange::single(b"solder"), 0)).await {
-        Ok(_) => Ok(PollResult::Done(false)),
-        Err(error) if needs_login(&error) => Ok(PollResult::Done(false)),
+        Ok(_) => Ok(PollResult::Done(Readiness::Serving)),
+        Err(error) if needs_login(&error) => Ok(PollResult::Done(Readiness::Serving)),
         Err(ClientError::Refused { .. } | ClientError::DeadlineExceeded) if !is_alone => {
-            Ok(PollResult::Done(true))
+            Ok(PollResult::Done(Readiness::AwaitingQuorum))
         }
         Err(ClientError::Refused { message, .. }) => Ok(PollResult::Pending(message)),
         Err(error) => Err(error),
@@ -284,15 +296,18 @@ async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool
 fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &str) -> CliError {
     let revert = || -> CliResult {
         unit.stop()?;
-        backup.map_or(Ok(()), Replacement::undo)?;
+        if let Some(backup) = backup {
+            backup.undo()?;
+        }
         if unit.is_running {
             unit.restart()?;
         }
         Ok(())
     };
+
     let outcome = match revert() {
         Ok(()) => ". The data is unchanged".to_owned(),
-        Err(other) => format!(", and the rollback failed: {}", other.reason()),
+        Err(rollback_error) => format!(", and the rollback failed: {rollback_error}"),
     };
-    CliError::other(format!("{}\nNothing was {verb}{outcome}", error.reason()))
+    CliError::other(format!("{error}\nNothing was {verb}{outcome}"))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use solder_base::types::AuthState;
 use solder_edge::services::{Instance, parse_key};
-use solder_node::member::{ClusterSummary, InheritedTokens};
+use solder_node::startup::{ClusterSummary, InheritedTokens};
 use solder_server::config::Settings;
 
 use super::access::{Backup, CurrentData};
@@ -41,8 +41,8 @@ impl RestoreOutcome<'_> {
 
         match (before.is_enabled, saved.is_enabled, self.auth.is_enabled) {
             (true, false, true) => errln!(
-                "Authentication was off in the backup. It stays on, with this board's users and passwords. \
-                 To turn it off, run `solder --user root auth disable`"
+                "Authentication was off in the backup. It stays on, with this board's users and \
+                 passwords. To turn it off, run `solder --user root auth disable`"
             ),
             (true, _, false) => errln!("Authentication is now off, as in the backup"),
             (false, _, true) => errln!("Authentication is now on, as in the backup"),
@@ -94,8 +94,8 @@ impl RestoreOutcome<'_> {
         }
         if !lines.is_empty() {
             errln!(
-                "These credentials from the backup are valid again. Remove any that you revoked or deleted \
-                 after the backup, and repeat any password changes:{lines}"
+                "These credentials from the backup are valid again. Remove any that you revoked \
+                 or deleted after the backup, and repeat any password changes:{lines}"
             );
         }
     }
@@ -111,8 +111,8 @@ impl RestoreOutcome<'_> {
 
         if !kept.is_empty() {
             errln!(
-                "These access tokens are still valid: {}. If a laptop reports a certificate error or cannot \
-                 find this board, give it a new token",
+                "These access tokens are still valid: {}. If a laptop reports a certificate error \
+                 or cannot find this board, give it a new token",
                 kept.join(", ")
             );
         }
@@ -127,14 +127,16 @@ impl RestoreOutcome<'_> {
         let lost_ca = !self.kept_ca && self.old_clusters().any(ClusterSummary::has_ca);
         if lost_ca {
             errln!(
-                "The cluster's CA was not restored, so earlier invite URLs, access URLs and certificates are \
-                 no longer valid. Browsers and curl must trust the new certificate"
+                "The cluster's CA was not restored, so earlier invite URLs, access URLs and \
+                 certificates are no longer valid. Browsers and curl must trust the new \
+                 certificate"
             );
         }
         if lost_ca || lost.is_some() {
             errln!(
-                "For each laptop or phone that has lost its access, run `solder access new NAME` here. Then \
-                 run `solder login` with the new URL on the laptop, or open the URL on the phone"
+                "For each laptop or phone that has lost its access, run `solder access new NAME` \
+                 here. Then run `solder login` with the new URL on the laptop, or open the URL on \
+                 the phone"
             );
         }
     }
@@ -147,27 +149,28 @@ impl RestoreOutcome<'_> {
 
     fn print_boards(&self) {
         // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
-        if self.settings.initial_cluster.len() > 1 {
+        if self.settings.peers.initial_cluster.len() > 1 {
             return self.print_static_members();
         }
 
         if let Some(names) = self.other_boards(self.old_clusters()) {
-            let how = if self.settings.network.is_some() {
-                "Run `solder invite` here, then `sudo solder join --fresh` with that URL on each board"
+            let how = if self.settings.peers.network.is_some() {
+                "Run `solder invite` here, then `sudo solder join --fresh` with that URL on each \
+                 board"
             } else {
                 "Add each board with `solder member add`, and start it with an empty data directory"
             };
             errln!(
-                "These boards must join again: {names}. {how}. Until then, boards that are still running \
-                 remain a separate cluster, whose writes are lost when they join"
+                "These boards must join again: {names}. {how}. Until then, boards that are still \
+                 running remain a separate cluster, whose writes are lost when they join"
             );
         }
 
         let unrelated = self.replaced.iter().filter(|replaced| !replaced.is_related());
         if let Some(names) = self.other_boards(unrelated.map(|replaced| &replaced.store.cluster)) {
             errln!(
-                "The backup is from another cluster, so this board has left the cluster of {names}. Run \
-                 `solder member remove {}` there",
+                "The backup is from another cluster, so this board has left the cluster of \
+                 {names}. Run `solder member remove {}` there",
                 self.name
             );
         }
@@ -175,14 +178,16 @@ impl RestoreOutcome<'_> {
 
     fn print_static_members(&self) {
         errln!(
-            "Stop the other boards in --initial-cluster, and restore the same snapshot on each of them"
+            "Stop the other boards in --initial-cluster, and restore the same snapshot on each of \
+             them"
         );
 
         if self.auth != self.backup.cluster.auth || !self.tokens.token_names().is_empty() {
             errln!(
-                "This board only connects to boards that are restored with the same users and access tokens. \
-                 If a board has lost its data, replace it with `solder member remove` and `solder member \
-                 add`, or restore every board with `--auth-from-backup --accesses none`"
+                "This board only connects to boards that are restored with the same users and \
+                 access tokens. If a board has lost its data, replace it with `solder member \
+                 remove` and `solder member add`, or restore every board with `--auth-from-backup \
+                 --accesses none`"
             );
         }
     }
@@ -216,8 +221,8 @@ impl RestoreOutcome<'_> {
         let commands: String = commands.collect();
         if !commands.is_empty() {
             errln!(
-                "This board had services that are not in its config file. To add them again, run these \
-                 commands and include each service's health check:{commands}"
+                "This board had services that are not in its config file. To add them again, run \
+                 these commands and include each service's health check:{commands}"
             );
         }
     }

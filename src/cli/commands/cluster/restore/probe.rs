@@ -5,11 +5,13 @@ use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
 use solder_base::types::MemberRow;
-use solder_node::member;
+use solder_node::board;
 use solder_node::peer::{
-    Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
+    ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
 };
 use solder_server::config::Settings;
+
+use crate::CliResult;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -30,32 +32,44 @@ pub(super) struct ClusterProbe {
 pub(super) struct ProbedBoard {
     pub(super) name: String,
     pub(super) is_voter: bool,
-    /// The board's peer greeting, or the reason why the probe failed.
-    pub(super) state: Result<Greeting, String>,
+    pub(super) state: Result<Greeting, ProbeError>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error(transparent)]
+    Exchange(ExchangeError),
+    #[error("another board has its address")]
+    WrongBoard,
 }
 
 impl Prober {
-    pub(super) fn new(settings: &Settings) -> Result<Prober, String> {
-        let tls_dir = member::tls_dir(&settings.data_dir);
+    pub(super) fn new(settings: &Settings) -> CliResult<Prober> {
+        let tls_dir = board::tls_dir(&settings.data_dir);
         let keys = TlsIdentity::open(&tls_dir)?.filter(|keys| keys.has_certificate());
-        let (tls, mut own_urls) = match settings.network.as_ref().filter(|_| keys.is_some()) {
-            Some(network) => (Some(Tls::Board(tls_dir)), network.listen.clone()),
-            None => (
-                settings.peer_tls.clone().map(Tls::Files),
-                [parse_urls(&settings.advertise_peer_urls), settings.listen_peer.clone()].concat(),
-            ),
+
+        let peers = &settings.peers;
+        let (tls, mut own_urls) = match &peers.network {
+            Some(network) if keys.is_some() => (Some(Tls::Board(tls_dir)), network.listen.clone()),
+            _ => {
+                let mut urls = parse_urls(&peers.advertise_peer_urls);
+                urls.extend_from_slice(&peers.listen_peer);
+                (peers.peer_tls.clone().map(Tls::Files), urls)
+            }
         };
         for url in own_urls.iter_mut().filter(|url| url.is_unspecified()) {
             url.host = "localhost".to_owned();
         }
+
         let has_ca_key = keys.map(|keys| keys.has_ca_key());
         Ok(Prober { client: MemberListClient::new(tls, SystemTime::now)?, own_urls, has_ca_key })
     }
 
     /// Fails if this board's own server does not respond.
-    pub(super) async fn probe(&self) -> Result<ClusterProbe, String> {
+    pub(super) async fn probe(&self) -> Result<ClusterProbe, ExchangeError> {
         let (own, MemberList { members, .. }) = self.client.probe(&self.own_urls, TIMEOUT).await?;
         let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
+
         let others =
             members.iter().filter(|peer| peer.id != own.from).map(|peer| self.probe_member(peer));
         Ok(ClusterProbe { own, is_voter, others: join_all(others).await })
@@ -64,11 +78,11 @@ impl Prober {
     async fn probe_member(&self, member: &ListedMember) -> ProbedBoard {
         let row = MemberRow::decode(&member.row).unwrap_or_default();
         let state = match self.client.probe(&parse_urls(&row.peer_urls), TIMEOUT).await {
-            Ok((greeting, _)) if greeting.from != member.id => {
-                Err("another board has its address".to_owned())
-            }
-            probed => probed.map(|(greeting, _)| greeting),
+            Ok((greeting, _)) if greeting.from == member.id => Ok(greeting),
+            Ok(_) => Err(ProbeError::WrongBoard),
+            Err(error) => Err(ProbeError::Exchange(error)),
         };
+
         let name = if row.name.is_empty() { format!("member {}", member.id) } else { row.name };
         ProbedBoard { name, is_voter: !member.is_learner, state }
     }

@@ -12,13 +12,14 @@ use async_io::block_on;
 use clap::Args;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::CLUSTER_REPLACED;
-use solder_node::member::{self, Predecessor};
+use solder_node::startup::Predecessor;
+use solder_node::{board, startup};
 use solder_server::config::Settings;
 use solder_server::run::member_options;
 
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
 use super::{poll_serving, require_root, roll_back, tokens};
-use crate::support::data_dir::{self, Replacement};
+use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
@@ -36,39 +37,29 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) fn run(args: &RecoverArgs) -> CliResult {
-    let unit = Unit::find().ok_or(
-        "Solder does not run as a service here. Stop the server, and start it once with --force-new-cluster",
-    )?;
+    let Some(unit) = Unit::find() else {
+        return Err(CliError::other(
+            "Solder does not run as a service here. Stop the server, and start it once with \
+             --force-new-cluster",
+        ));
+    };
     let settings = unit.settings(None)?;
     let owner = require_root(&unit, &settings.data_dir, "recover")?;
-    let (client, prober) = (poll::client(&settings)?, Prober::new(&settings)?);
+    let client = poll::client(&settings)?;
+    let prober = Prober::new(&settings)?;
 
-    if !unit.is_running {
-        errln!("Starting the solder service to look up the other boards.");
-    }
-    let start = if unit.is_running { Restart::default() } else { unit.restart()? };
-    let unreachable = |reason| ClientError::Unreachable(vec![("its peer port".to_owned(), reason)]);
-    let poll = async || prober.probe().await.map(PollResult::Done).map_err(unreachable);
-    let probe = block_on(poll::until(&unit, &start, Some(poll::START_TIMEOUT), poll, |reason| {
-        errln!("{reason}")
-    }))?;
+    let probe = start_and_probe(&unit, &prober)?;
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
         return Err(CliError::other(replaced));
     }
+
     check_recoverable(&probe, args.yes)?;
     print_probe(&probe);
     if !args.yes {
-        match prompt::confirm("Are all other boards powered off, or permanently lost?") {
-            // A board may have come back while the user was thinking.
-            Some(true) => check_recoverable(&block_on(prober.probe())?, false)?,
-            Some(false) => return Err(CliError::other("nothing was changed")),
-            None => {
-                return Err(CliError::other(
-                    "nothing was changed. Power off the other boards, then confirm that with --yes",
-                ));
-            }
-        }
+        confirm_boards_are_off()?;
+        // A board may have come back while the user was thinking.
+        check_recoverable(&block_on(prober.probe())?, false)?;
     }
 
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
@@ -85,6 +76,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
         Ok(tokens) => tokens,
         Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
     };
+
     outln!("recovered: this board is now a one-board cluster and accepts writes");
     if let Some(old) = backup.and_then(Replacement::commit) {
         errln!("A backup of the old data directory is in {}.", old.display());
@@ -93,37 +85,69 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     Ok(())
 }
 
+/// Starts the service if it is stopped, and probes the cluster as soon as the server responds.
+fn start_and_probe(unit: &Unit, prober: &Prober) -> CliResult<ClusterProbe> {
+    let start = if unit.is_running {
+        Restart::default()
+    } else {
+        errln!("Starting the solder service to look up the other boards.");
+        unit.restart()?
+    };
+
+    let check = async || match prober.probe().await {
+        Ok(probe) => Ok(PollResult::Done(probe)),
+        Err(error) => {
+            Err(ClientError::Unreachable(vec![("its peer port".to_owned(), error.to_string())]))
+        }
+    };
+    let report = |reason: &str| errln!("{reason}");
+    Ok(block_on(poll::until(unit, &start, Some(poll::START_TIMEOUT), check, report))?)
+}
+
+fn confirm_boards_are_off() -> CliResult {
+    match prompt::confirm("Are all other boards powered off, or permanently lost?") {
+        Some(true) => Ok(()),
+        Some(false) => Err(CliError::other("nothing was changed")),
+        None => Err(CliError::other(
+            "nothing was changed. Power off the other boards, then confirm that with --yes",
+        )),
+    }
+}
+
 /// Refuses if recovery is not needed, or would discard newer data on a reachable board. Also
 /// refuses if another board has been recovered already. Newer data is an obstacle only if
 /// `is_unattended` (`--yes`): otherwise the operator sees it in the list of boards and decides.
 fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
     let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
+
+    let recovered = online().find(|(_, state)| state.cluster != own.cluster);
+    if let Some((ProbedBoard { name, .. }, _)) = recovered {
+        return Err(CliError::other(format!(
+            "{name} has been recovered already. Run `solder invite` there, then `sudo solder join \
+             --fresh` here"
+        )));
+    }
+
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
     let voters_online =
         usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
-    let recovered = online().find(|(_, state)| state.cluster != own.cluster);
-    let newer = online().find(|(_, state)| is_unattended && state.memory.last > own.memory.last);
-    let reason = if let Some((ProbedBoard { name, .. }, _)) = recovered {
-        format!(
-            "{name} has been recovered already. Run `solder invite` there, then `sudo solder join --fresh` here"
-        )
-    } else if own.has_leader
-        || voters_online > voters / 2
-        || online().any(|(_, state)| state.has_leader)
-    {
-        "the cluster still has a quorum of online voters. Run `solder status` to see what to do. If it \
-         reports rolled-back storage, stop the other boards and try again"
-            .to_owned()
-    } else if let Some((board, _)) = newer {
-        format!(
+    let has_leader = own.has_leader || online().any(|(_, state)| state.has_leader);
+    if has_leader || voters_online > voters / 2 {
+        return Err(CliError::other(
+            "the cluster still has a quorum of online voters. Run `solder status` to see what to \
+             do. If it reports rolled-back storage, stop the other boards and try again",
+        ));
+    }
+
+    let newer = online().find(|(_, state)| state.memory.last > own.memory.last);
+    if is_unattended && let Some((board, _)) = newer {
+        return Err(CliError::other(format!(
             "{} is running and has newer data. Run `sudo solder recover` there instead",
             board.name
-        )
-    } else {
-        return Ok(());
-    };
-    Err(CliError::other(reason))
+        )));
+    }
+    Ok(())
 }
 
 fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
@@ -143,11 +167,14 @@ fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
             Err(reason) => errln!("  {name}: unreachable ({reason})"),
         }
     }
+
     errln!(
-        "Writes that only the other boards have received will be lost, even if they were acknowledged."
+        "Writes that only the other boards have received will be lost, even if they were \
+         acknowledged."
     );
     errln!(
-        "Pending device commands will be dropped. If the other boards are still running, the cluster will split in two."
+        "Pending device commands will be dropped. If the other boards are still running, the \
+         cluster will split in two."
     );
 }
 
@@ -156,20 +183,21 @@ fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
 fn convert(
     unit: &Unit,
     settings: &Settings,
-    owner: (u32, u32),
+    owner: Owner,
     choice: Option<String>,
     backup: &mut Option<Replacement>,
 ) -> CliResult<Vec<String>> {
     unit.stop()?;
+
     let dir = &settings.data_dir;
-    let all_tokens =
-        Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
+    let all_tokens = Predecessor::read(dir)?.map(|old| old.inherited.token_names());
     let tokens = tokens::select(choice, &all_tokens.unwrap_or_default())?;
+
     *backup = Some(data_dir::replace(dir, owner, |new| {
         data_dir::copy_data(dir, new)
-            .map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
-        let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
-        member::recover(&options, &tokens).map_err(CliError::other)
+            .map_err(|error| CliError::other(format!("cannot copy {}: {error}", dir.display())))?;
+        let options = board::Options { data_dir: new.to_owned(), ..member_options(settings) };
+        startup::recover(&options, &tokens).map_err(CliError::other)
     })?);
     Ok(tokens)
 }
@@ -180,22 +208,25 @@ fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<
     if !tokens.is_empty() {
         errln!("These access tokens are still valid: {}.", tokens.join(", "));
         errln!(
-            "  A token that was revoked recently may be among them. Revoke it again with `solder access revoke NAME`."
+            "  A token that was revoked recently may be among them. Revoke it again with `solder \
+             access revoke NAME`."
         );
     }
+
     if !tokens.is_empty() && has_ca_key == Some(false) {
         errln!("This board did not have the CA key, so it created a new CA:");
         errln!(
-            "  Laptops with `solder login` keep working. If a laptop reports a certificate error, give it a \
-             new token with `solder access new NAME`."
+            "  Laptops with `solder login` keep working. If a laptop reports a certificate error, \
+             give it a new token with `solder access new NAME`."
         );
         errln!(
-            "  Phones and browsers must accept the new certificate. They need a new token if they have \
-             never opened this board's web UI."
+            "  Phones and browsers must accept the new certificate. They need a new token if they \
+             have never opened this board's web UI."
         );
-        let ca = member::tls_dir(dir).join("ca.crt");
+        let ca = board::tls_dir(dir).join("ca.crt");
         errln!("  curl and other programs need the new CA certificate, {}.", ca.display());
     }
+
     let names: Vec<&str> = probe.others.iter().map(|board| &*board.name).collect();
     let how = match has_ca_key {
         Some(_) => "run `solder invite` here, then `sudo solder join --fresh` on that board",

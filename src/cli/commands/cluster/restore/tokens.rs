@@ -3,8 +3,8 @@
 use solder_base::input;
 use solder_client::client::Client;
 
-use crate::CliResult;
 use crate::support::prompt;
+use crate::{CliError, CliResult};
 
 /// Prompts before the service is stopped, if the running server can list the tokens and
 /// `--accesses` is not `given`. Returns the choice, if there is one yet. Fails on a name that
@@ -46,17 +46,21 @@ pub(super) fn parse_choice(choice: &str, tokens: &[String]) -> CliResult<Vec<Str
 
     let names: Vec<String> = input::split_words(choice).map(str::to_owned).collect();
     match names.iter().find(|name| !tokens.contains(name)) {
-        Some(name) => {
-            Err(format!("unknown access token {name}. The tokens are: {}", tokens.join(", "))
-                .into())
-        }
+        Some(name) => Err(CliError::other(format!(
+            "unknown access token {name}. The tokens are: {}",
+            tokens.join(", ")
+        ))),
         None => Ok(names),
     }
 }
 
 /// Prompts for the tokens to keep. Returns `None` if there are no tokens or there is no terminal.
 pub(super) fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
-    let list = Some(tokens).filter(|tokens| !tokens.is_empty())?.join(", ");
+    if tokens.is_empty() {
+        return None;
+    }
+
+    let list = tokens.join(", ");
     prompt::read_reply(&format!(
         "Access tokens: {list}. Which should stay valid? [all, none, or names; default: all]"
     ))

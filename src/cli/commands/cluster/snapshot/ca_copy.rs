@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::{Bytes, ClusterId, Index, hex};
 use solder_core::snapshot;
-use solder_node::member::{self, CaBackup, ClusterSummary};
+use solder_node::board;
+use solder_node::member::CaBackup;
+use solder_node::startup::ClusterSummary;
 
 use crate::support::systemd;
 use crate::{CliError, CliResult, print_line};
@@ -38,13 +40,14 @@ impl LocalCa {
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of
 /// `solder serve`.
 pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
-    let dir = dir
-        .map_or_else(systemd::settings::data_dir, |dir| Ok(dir.to_owned()))
-        .map_err(CliError::other)?;
-    let cluster = member::cluster(&dir).map_err(CliError::other)?;
-    let (copy, member_key) =
-        CaBackup::from_key_dir(&member::tls_dir(&dir), cluster).map_err(CliError::other)?;
-    Ok(LocalCa { copy, member_key, incarnation: member::incarnation(&dir) })
+    let dir = match dir {
+        Some(dir) => dir.to_owned(),
+        None => systemd::settings::data_dir()?,
+    };
+
+    let cluster = board::cluster(&dir)?;
+    let (copy, member_key) = CaBackup::from_key_dir(&board::tls_dir(&dir), cluster)?;
+    Ok(LocalCa { copy, member_key, incarnation: board::incarnation(&dir) })
 }
 
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot.
@@ -54,14 +57,14 @@ pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
     let cluster = read_cluster(snapshot, local.copy.cluster())?;
     if !local.is_held_by_member_of(&cluster) {
         return Err(CliError::other(
-            "the CA was not saved, because the data directory's key does not belong to a member of the \
-             snapshot's cluster. Pass a member's data directory with --with-authority=DIR",
+            "the CA was not saved, because the data directory's key does not belong to a member \
+             of the snapshot's cluster. Pass a member's data directory with --with-authority=DIR",
         ));
     }
 
     let path = path(snapshot);
     local.copy.set_cluster_identity(cluster.identity());
-    local.copy.write(&path).map_err(CliError::other)?;
+    local.copy.write(&path)?;
     print_line(format!(
         "CA saved at {}. Keep this file secret: anyone with a copy can join the cluster",
         path.display()
@@ -70,7 +73,7 @@ pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
 
 /// Reads only the member rows of a snapshot, which are enough to identify its cluster.
 fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
-    let rows = snapshot::members(snapshot).map_err(CliError::other)?;
+    let rows = snapshot::members(snapshot)?;
     Ok(ClusterSummary::new(id, Index::default(), &rows))
 }
 
@@ -78,11 +81,11 @@ fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
 /// there.
 pub(crate) fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
     let path = path(snapshot);
-    let copy = CaBackup::read(&path).map_err(CliError::other)?;
+    let copy = CaBackup::read(&path)?;
     if !copy.belongs_to(cluster.id, &cluster.identity()) {
         return Err(CliError::other(format!(
-            "{} contains the CA of another cluster. Use the CA file that was saved with the snapshot, or \
-             move this file away",
+            "{} contains the CA of another cluster. Use the CA file that was saved with the \
+             snapshot, or move this file away",
             path.display()
         )));
     }
@@ -102,6 +105,6 @@ pub(super) fn print_status(snapshot: &Path, cluster: ClusterId) {
             path.display(),
             hex(copy.ca_fingerprint())
         ),
-        Err(error) => errln!("{}", error.reason()),
+        Err(error) => errln!("{error}"),
     }
 }

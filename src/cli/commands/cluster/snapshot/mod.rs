@@ -12,11 +12,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use ring::digest::{Context, SHA256};
+use solder_base::input::{SizeStyle, format_size};
 use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::{Bytes, ClusterId};
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotScope};
-use solder_node::member::{self, InheritedTokens};
+use solder_node::startup;
+use solder_node::startup::InheritedTokens;
 use solder_server::config;
 use solder_server::run::member_options;
 
@@ -105,7 +107,7 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
         SnapshotCommand::Save(args) => save(args, session).await,
         SnapshotCommand::Status { file } => {
             let skip_hash_check = false;
-            let summary = snapshot::verify(&file, skip_hash_check).map_err(CliError::other)?;
+            let summary = snapshot::verify(&file, skip_hash_check)?;
             session.print(&Response::Snapshot(&summary))?;
             ca_copy::print_status(&file, summary.cluster);
             Ok(())
@@ -118,22 +120,28 @@ async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
     let file = args.file.ok_or_else(|| CliError::usage("snapshot save expects one argument"))?;
     if file.is_dir() {
         let example = file.join("solder.snapshot");
-        let (file, example) = (file.display(), example.display());
         return Err(CliError::usage(format!(
-            "{file} is a directory. Pass a file name, such as {example}"
+            "{} is a directory. Pass a file name, such as {}",
+            file.display(),
+            example.display()
         )));
     }
-    let ca_dir = args.with_authority.map(|dir| dir.or_else(|| args.data_dir.clone()));
-    let ca_copy = ca_dir.map(|dir| ca_copy::read_local(dir.as_deref())).transpose()?;
+
+    let ca_copy = match &args.with_authority {
+        Some(dir) => Some(ca_copy::read_local(dir.as_deref().or(args.data_dir.as_deref()))?),
+        None => None,
+    };
+
     if let Some(data_dir) = &args.data_dir {
         let content =
             if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
         let _progress = Progress::start("snapshot");
-        snapshot::save_offline(data_dir, &file, content).map_err(CliError::other)?;
+        snapshot::save_offline(data_dir, &file, content)?;
     } else {
-        download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), args.is_backup, session)
-            .await?;
+        let ca_proof = ca_copy.as_ref().map(|local| local.copy.proof());
+        download(&file, ca_proof, args.is_backup, session).await?;
     }
+
     outln!("Snapshot saved at {}", file.display());
     ca_copy::save(ca_copy, &file)
 }
@@ -148,7 +156,7 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
         ("board", args.board),
     ]);
     // The settings that `serve` would use, including variables and a configuration file.
-    let settings = config::load(&flags).map_err(CliError::other)?;
+    let settings = config::load(&flags)?;
     let options = member_options(&settings);
 
     let backup = Backup::read(&args.file, args.skip_hash_check)?;
@@ -162,19 +170,18 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
     let undecided_tokens =
         if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
 
-    let restore_config = member::RestoreConfig {
+    let restore_config = startup::RestoreConfig {
         ca: copy.as_ref(),
         inherited: rewrites_tokens.then_some(&tokens),
         undecided_tokens: &undecided_tokens,
         bump_revision: args.bump_revision,
         mark_compacted: args.mark_compacted,
         skip_hash_check: args.skip_hash_check,
-        ..member::RestoreConfig::default()
+        ..startup::RestoreConfig::default()
     };
     let restored = progress::during("restoring", || {
-        member::restore(&args.file, &backup.cluster, &options, restore_config)
-    })
-    .map_err(CliError::other)?;
+        startup::restore(&args.file, &backup.cluster, &options, restore_config)
+    })?;
     let directory = options.data_dir.display();
     outln!("restored the snapshot to {directory}, at revision {}", restored.revision.0);
 
@@ -212,6 +219,7 @@ async fn download(
             session.endpoint_list()
         )));
     }
+
     // The file gets its name only when it is complete, verified and synced.
     let partial = with_suffix(file, ".part");
     // etcdctl's error names the temporary file.
@@ -223,13 +231,18 @@ async fn download(
             format!("could not open {path} ({})", go::reason(&error)),
         )
     })?;
+
     let unwritable = |error| {
         CliError::other(format!("cannot write {}: {}", partial.display(), go::reason(&error)))
     };
     let received = receive(BufWriter::new(output), ca_proof, session, &unwritable).await;
     let saved = received.and_then(|()| rename_durably(&partial, file).map_err(unwritable));
-    // A partial snapshot is of no use.
-    saved.inspect_err(|_| drop(fs::remove_file(&partial)))
+
+    if saved.is_err() {
+        // A partial snapshot is of no use.
+        let _ = fs::remove_file(&partial);
+    }
+    saved
 }
 
 /// Writes the server's snapshot to `output`, verifies its checksum, and syncs it.
@@ -244,17 +257,29 @@ async fn receive(
         Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
         None => session.client.snapshot().await?,
     };
+
     // `tail` holds back the last bytes, which are the checksum if no more follow.
-    let (mut hash, mut tail, mut bytes) = (Context::new(&SHA256), Vec::new(), 0_u64);
+    let mut tail = Vec::new();
+    let mut hash = Context::new(&SHA256);
+    let mut bytes = 0_u64;
     while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
         tail.extend_from_slice(&chunk.blob);
-        hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)).as_slice());
+        let content_bytes = tail.len().saturating_sub(HASH_BYTES);
+        hash.update(tail.drain(..content_bytes).as_slice());
         output.write_all(&chunk.blob).map_err(unwritable)?;
+
         bytes += chunk.blob.len() as u64;
-        progress.set_amount(go::size(bytes), go::size(bytes.saturating_add(chunk.remaining_bytes)));
+        progress.set_amount(
+            format_size(bytes, SizeStyle::Etcdctl),
+            format_size(bytes.saturating_add(chunk.remaining_bytes), SizeStyle::Etcdctl),
+        );
     }
+
     if hash.finish().as_ref() != tail {
-        return Err("the snapshot is corrupt or incomplete (checksum mismatch). Try again".into());
+        return Err(CliError::other(
+            "the snapshot is corrupt or incomplete (checksum mismatch). Try again",
+        ));
     }
-    output.flush().and_then(|()| output.get_ref().sync_all()).map_err(unwritable)
+    output.flush().map_err(unwritable)?;
+    output.get_ref().sync_all().map_err(unwritable)
 }

@@ -11,17 +11,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use solder_base::input;
-use solder_base::types::KeyRange;
-use solder_client::rpc::{DeleteRangeRequest, TxnRequest};
 use solder_control::device::{
-    Automation, AutomationStatus, Days, DeviceName, Gate, Gesture, IfUnknown, KeyPart, Overview,
-    Rule, Threshold, TimeOfDay, Trigger, Window, Wire,
+    Automation, AutomationError, AutomationStatus, Days, Gate, Gesture, IfUnknown, KeyPart,
+    Overview, Rule, Threshold, TimeOfDay, Trigger, Window, Wire,
 };
-use solder_edge::devices::parse_device_name;
 
+use super::automation_key::{AutomationKey, find_device};
 use super::list::filter_board;
-use super::{lookup, print_notes};
-use crate::{CliError, CliResult, Format, Output, Session, store, values};
+use crate::{CliError, CliResult, Format, Output, Session, values};
 
 const THRESHOLD: &str = "Thresholds";
 
@@ -74,15 +71,17 @@ pub(crate) struct RemoveArgs {
 
 /// A number, and the unit that was typed after it.
 #[derive(Clone)]
-struct Limit(f64, String);
+struct Limit {
+    value: f64,
+    unit: String,
+}
 
 impl Limit {
-    fn parse(given: &str) -> Result<Limit, String> {
+    fn parse(given: &str) -> Result<Limit, AutomationError> {
         let text = input::unquote(given);
-        let (number, unit) = text.split_at(
-            text.rfind(|char: char| char.is_ascii_digit()).map_or(text.len(), |at| at + 1),
-        );
-        Ok(Limit(Threshold::parse_limit(number)?, unit.trim().to_owned()))
+        let last_digit = text.rfind(|char: char| char.is_ascii_digit());
+        let (number, unit) = text.split_at(last_digit.map_or(text.len(), |at| at + 1));
+        Ok(Limit { value: Threshold::parse_limit(number)?, unit: unit.trim().to_owned() })
     }
 }
 
@@ -183,34 +182,42 @@ pub(super) fn print(
     is_all: bool,
     session: &Session,
 ) -> CliResult {
-    let (overview, mut rows, mut items) =
-        (filter_board(overview, args.board.as_deref()), Vec::new(), Vec::new());
+    let overview = filter_board(overview, args.board.as_deref());
+    let mut rows = vec![["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned)];
+    let mut items = Vec::new();
+
     for (output, state) in &overview.devices {
-        let schedule = state
-            .schedule
-            .iter()
-            .filter(|_| is_all)
-            .map(|rule| (KeyPart::Schedule.automation_id(), rule));
-        for (input, rule) in
-            state.wires.iter().map(|(input, rule)| (input.clone(), rule)).chain(schedule)
-        {
-            let progress = state.progress.get(&input).filter(|_| is_all);
+        let mut rules: Vec<_> =
+            state.wires.iter().map(|(input, rule)| (input.clone(), rule)).collect();
+        if is_all && let Some(schedule) = &state.schedule {
+            rules.push((KeyPart::Schedule.automation_id(), schedule));
+        }
+
+        for (input, rule) in rules {
+            let progress = if is_all { state.progress.get(&input) } else { None };
             let mut item = json!({ "input": input, "output": output, "does": rule });
-            progress.inspect(|progress| item["now"] = json!(progress));
+            if let Some(progress) = progress {
+                item["now"] = json!(progress);
+            }
             items.push(item);
+
             let now = progress.map_or_else(|| state.reason.clone(), describe);
             rows.push([input, output.clone(), rule.clone(), now]);
         }
     }
+
     let mut output = Output::new();
     if session.style.format == Format::Json {
         output.line(Value::from(items));
         return Ok(());
     }
-    rows.insert(0, ["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned));
+
     let columns = if is_all { 4 } else { 3 };
-    output.list(&Vec::from_iter(rows.iter().map(|row| &row[..columns])), session.style.format);
-    overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
+    let rows: Vec<&[String]> = rows.iter().map(|row| &row[..columns]).collect();
+    output.list(&rows, session.style.format);
+    for note in &overview.notes {
+        output.single_line(format_args!("Note: {note}"));
+    }
     Ok(())
 }
 
@@ -224,66 +231,91 @@ fn describe(AutomationStatus { wants, until, note }: &AutomationStatus) -> Strin
 
 impl WireArgs {
     /// Builds a threshold if `--below` or `--above` is given, and otherwise a plain wire.
-    fn rule(&self) -> Result<Rule, String> {
-        let if_unknown = self.if_unknown;
-        let Some(Limit(start, _)) = self.below.clone().or(self.above.clone()) else {
-            let trigger = self
-                .hold
-                .map_or(if self.toggle { Trigger::Toggle } else { Trigger::Follow }, Trigger::Hold);
-            let (gesture, debounce) =
-                (self.on.unwrap_or_default(), self.debounce.unwrap_or_default());
-            return Ok(Rule::Wire(Wire {
-                trigger,
-                gesture,
-                inverts: self.invert,
-                debounce,
-                if_unknown,
-            }));
+    fn rule(&self) -> CliResult<Rule> {
+        match self.below.as_ref().or(self.above.as_ref()) {
+            Some(start) => Ok(Rule::Threshold(self.threshold(start.value)?)),
+            None => Ok(Rule::Wire(self.wire())),
+        }
+    }
+
+    fn wire(&self) -> Wire {
+        let trigger = match self.hold {
+            Some(duration) => Trigger::Hold(duration),
+            None if self.toggle => Trigger::Toggle,
+            None => Trigger::Follow,
         };
-        // The error shows an example in the stored syntax. Rewrite its words as flags.
-        let as_flags =
-            |error: String| error.replace("example ", "example --").replace(" until ", " --until ");
-        Ok(Rule::Threshold(Threshold {
+
+        Wire {
+            trigger,
+            gesture: self.on.unwrap_or_default(),
+            inverts: self.invert,
+            debounce: self.debounce.unwrap_or_default(),
+            if_unknown: self.if_unknown,
+        }
+    }
+
+    fn threshold(&self, start: f64) -> CliResult<Threshold> {
+        let end = self.until.as_ref().map(|until| until.value);
+        let limits = Threshold::new(self.below.is_some(), start, end).map_err(|error| {
+            // The error shows an example in the stored syntax. Rewrite its words as flags.
+            let message = error.to_string().replace("example ", "example --");
+            CliError::usage(message.replace(" until ", " --until "))
+        })?;
+
+        Ok(Threshold {
             min_on: self.min_on.unwrap_or_default(),
             min_off: self.min_off.unwrap_or_default(),
-            if_unknown: if_unknown.unwrap_or(IfUnknown::Off),
-            ..Threshold::new(self.below.is_some(), start, self.until.as_ref().map(|until| until.0))
-                .map_err(as_flags)?
-        }))
+            if_unknown: self.if_unknown.unwrap_or(IfUnknown::Off),
+            ..limits
+        })
+    }
+
+    /// Rejects a limit whose unit differs from the sensor's unit, because values are not converted.
+    fn check_units(&self, sensor: &str, overview: &Overview) -> CliResult {
+        let unit = overview.devices.get(sensor).map_or("", |state| &state.unit);
+        if unit.is_empty() {
+            return Ok(());
+        }
+
+        let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
+        for limit in [&self.below, &self.above, &self.until].into_iter().flatten() {
+            let typed = normalize(&limit.unit);
+            if !typed.is_empty() && typed != normalize(unit) {
+                return Err(CliError::usage(format!(
+                    "{sensor} measures in {unit}, not in {}. Convert the values",
+                    limit.unit
+                )));
+            }
+        }
+        Ok(())
     }
 }
 
-/// Sets, pauses, resumes or removes the wire or threshold from an input to an output. A unit that
-/// was typed after a limit must match the sensor's unit, because values are not converted.
+/// Sets, pauses, resumes or removes the wire or threshold from an input to an output.
 pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session) -> CliResult {
-    let rule = args.rule().map_err(CliError::usage)?;
+    let rule = args.rule()?;
     let ChangeArgs { pause, resume, remove } = args.change;
     if (pause || resume) && rule != Rule::Wire(Wire::default()) {
         return Err(CliError::usage(
             "--pause and --resume cannot change other settings. Omit the other flags",
         ));
     }
+
     let part = match &*args.input {
         SCHEDULE_INPUT if pause || resume || remove => KeyPart::Schedule,
         input => KeyPart::Wire(find_device(input, remove, overview)?),
     };
-    let source = part.automation_id();
-    let unit = overview.devices.get(&source).map_or("", |sensor| &sensor.unit);
-    let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
-    let differs = |typed: &str| {
-        !normalize(typed).is_empty() && !unit.is_empty() && normalize(typed) != normalize(unit)
-    };
-    let limits = [&args.below, &args.above, &args.until];
-    if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
-        return Err(CliError::usage(format!(
-            "{source} measures in {unit}, not in {typed}. Convert the values"
-        )));
-    }
+    args.check_units(&part.automation_id(), overview)?;
+
     let key = AutomationKey::read(&args.output, part, remove, overview, session).await?;
-    let automation = match () {
-        () if remove => None,
-        () if pause || resume => Some(Automation { is_paused: pause, ..key.automation()? }),
-        () => Some(Automation { rule, gate: args.gate, is_paused: false }),
+    if remove {
+        return key.delete(session).await;
+    }
+
+    let automation = if pause || resume {
+        Automation { is_paused: pause, ..key.automation()? }
+    } else {
+        Automation { rule, gate: args.gate, is_paused: false }
     };
     key.write(automation, overview, session).await
 }
@@ -294,8 +326,9 @@ pub(super) async fn remove(args: RemoveArgs, overview: &Overview, session: &Sess
         SCHEDULE_INPUT => KeyPart::Schedule,
         input => KeyPart::Wire(find_device(input, allow_unknown, overview)?),
     };
+
     let key = AutomationKey::read(&args.output, part, allow_unknown, overview, session).await?;
-    key.write(None, overview, session).await
+    key.delete(session).await
 }
 
 /// Edits the schedule of an output.
@@ -314,17 +347,19 @@ pub(super) async fn schedule(
     let ScheduleArgs { output, from, to, days, gate, replace, change } = args;
     let window = from.zip(to).map(|(from, to)| Window::new(from, to, days.unwrap_or(Days::ALL)));
     let window = window.transpose().map_err(CliError::usage)?;
+
     let key =
         AutomationKey::read(&output, KeyPart::Schedule, change.remove, overview, session).await?;
     let mut automation = match window {
-        None if change.remove => return key.write(None, overview, session).await,
+        None if change.remove => return key.delete(session).await,
         None => Automation { is_paused: change.pause, ..key.automation()? },
-        Some(_) if replace || key.value.is_none() && !change.remove => {
+        Some(_) if replace || (key.value.is_none() && !change.remove) => {
             Automation { rule: Rule::Schedule(Vec::new()), gate: None, is_paused: false }
         }
         Some(_) => key.automation()?,
     };
     automation.gate = gate.or(automation.gate);
+
     if let (Rule::Schedule(windows), Some(window)) = (&mut automation.rule, window) {
         let days_for =
             |other: &Window| days.unwrap_or(if change.remove { other.days } else { Days::ALL });
@@ -334,139 +369,15 @@ pub(super) async fn schedule(
             (None, true) => {
                 return Err(CliError::other(format!("{} has no window {window}", key.output)));
             }
-            (Some(at), true) => _ = windows.remove(at),
+            (Some(index), true) => {
+                windows.remove(index);
+            }
             (Some(_), false) => {}
         }
     }
-    let has_windows = automation.rule != Rule::Schedule(Vec::new());
-    key.write(has_windows.then_some(automation), overview, session).await
-}
 
-/// Resolves a device name. `allow_unknown` also accepts unknown devices, so that their automations
-/// can be removed.
-fn find_device(given: &str, allow_unknown: bool, overview: &Overview) -> CliResult<DeviceName> {
-    match lookup(given, overview) {
-        Err(_) if allow_unknown => parse_device_name(given).map_err(CliError::usage),
-        found => found,
+    if automation.rule == Rule::Schedule(Vec::new()) {
+        return key.delete(session).await;
     }
-}
-
-/// The key that stores one automation, with the value and mod revision that were read.
-struct AutomationKey {
-    output: DeviceName,
-    part: KeyPart,
-    value: Option<String>,
-    revision: i64,
-}
-
-impl AutomationKey {
-    async fn read(
-        output: &str,
-        part: KeyPart,
-        allow_unknown: bool,
-        overview: &Overview,
-        session: &Session,
-    ) -> CliResult<AutomationKey> {
-        print_notes(overview.notes.iter().map(String::as_str));
-        let output = find_device(output, allow_unknown, overview)?;
-        let found = session.range(KeyRange::single(output.key(&part)), "devices").await?.kvs.pop();
-        let value = found.as_ref().map(|found| String::from_utf8_lossy(&found.value).into_owned());
-        Ok(AutomationKey {
-            output,
-            part,
-            value,
-            revision: found.map_or(0, |found| found.mod_revision),
-        })
-    }
-
-    fn not_found(&self) -> CliError {
-        match self.part.input() {
-            Some(input) => CliError::other(format!("{input} is not wired to {}", self.output)),
-            None => CliError::other(format!("{} has no schedule", self.output)),
-        }
-    }
-
-    fn automation(&self) -> CliResult<Automation> {
-        let invalid = |error| {
-            CliError::other(format!(
-                "the stored automation is invalid and must be removed: {error}"
-            ))
-        };
-        Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.not_found())?)
-            .map_err(invalid)
-    }
-
-    /// Writes or deletes the key, and prints the result.
-    ///
-    /// `None` deletes. Otherwise the automation is validated, and written only if the key has not
-    /// changed since `read`. Notes on standard error then point out behaviour that may surprise the
-    /// user.
-    async fn write(
-        &self,
-        automation: Option<Automation>,
-        overview: &Overview,
-        session: &Session,
-    ) -> CliResult {
-        let (key, output) = (self.output.key(&self.part), &self.output);
-        let source = self.part.input().map_or("the schedule".to_owned(), DeviceName::to_string);
-        let Some(mut automation) = automation else {
-            let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-            if session.client.delete_range(&request).await?.deleted == 0 {
-                return Err(self.not_found());
-            }
-            outln!("{source} no longer switches {output}");
-            if let Ok(Automation { rule: Rule::Wire(wire), .. }) = self.automation()
-                && matches!(wire.trigger, Trigger::Follow | Trigger::Toggle)
-            {
-                errln!(
-                    "{output} keeps its level. To switch it off, run `solder gpio set {output} off`."
-                );
-            }
-            return Ok(());
-        };
-        if let Some(gate) = &mut automation.gate {
-            gate.device = find_device(&gate.device.to_string(), false, overview)?;
-        }
-        let text = automation.to_string();
-        Automation::parse(&self.part, &text).map_err(CliError::usage)?;
-        overview.check_automation(output, &self.part, &automation).map_err(CliError::other)?;
-        let state = overview.devices.get(&output.to_string());
-        // A momentary output gives a pulse instead of keeping a level.
-        let is_momentary = state.is_some_and(|state| state.momentary);
-        let wire = if let Rule::Wire(wire) = automation.rule { Some(wire) } else { None };
-        if is_momentary && wire.is_some_and(|wire| wire.if_unknown.is_some()) {
-            return Err(CliError::other(format!(
-                "{output} is momentary, so only presses switch it. Leave out --if-unknown"
-            )));
-        }
-        let compare = vec![store::mod_revision_is(&key, self.revision)];
-        let request =
-            TxnRequest { compare, success: vec![store::put(key, &*text, 0)], failure: Vec::new() };
-        if !session.client.txn(&request).await?.succeeded {
-            return Err(CliError::other(
-                "another client has just changed this automation. Check it, and try again",
-            ));
-        }
-        outln!("{source} switches {output}: {text}");
-        let is_schedule = self.part == KeyPart::Schedule;
-        let is_other_kind =
-            |id: &String| (KeyPart::from_automation_id(id) == KeyPart::Schedule) != is_schedule;
-        // Whether a schedule was written for an output that has a threshold, or the reverse.
-        let has_both =
-            wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
-        if has_both && !automation.is_paused {
-            errln!(
-                "{output} has a schedule and a threshold. The threshold takes over an hour after each change of the schedule."
-            );
-        }
-        if wire.is_some_and(|wire| wire.trigger == Trigger::Follow && wire.if_unknown.is_none())
-            && !is_momentary
-            && !automation.is_paused
-        {
-            errln!(
-                "If {source} fails or goes offline, {output} will hold its level. Add --if-unknown off to switch it off instead."
-            );
-        }
-        Ok(())
-    }
+    key.write(automation, overview, session).await
 }

@@ -4,13 +4,14 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::types::{KeyRange, KeyRev, LeaseId, Revision};
+use solder_base::types::{KeyRange, KeyRev, LeaseId};
 use solder_client::rpc::KeyValue;
-use solder_control::device::{DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview, Report};
-use solder_core::store::RevRecord;
-use solder_edge::devices::level;
+use solder_control::device::{
+    Command, DEVICES, DeviceName, DeviceRegistry, KeyPart, KeyRow, Overview, Report, parse_level,
+};
 
 use super::lookup;
+use super::requests::UserCommand;
 use crate::{CliError, CliResult, Session, store};
 
 /// How long to wait for a board's report.
@@ -20,25 +21,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
     let mut registry = DeviceRegistry::new(None);
     let response = session.range(KeyRange::prefix(DEVICES.as_bytes()), "devices").await?;
-    response.kvs.iter().for_each(|kv| registry.apply(&record(kv)));
+    for kv in &response.kvs {
+        registry.apply(&key_row(kv));
+    }
     Ok(registry.overview())
 }
 
 /// Sends a command to the device called `name`. Returns a sentence that describes the result.
-pub(super) async fn set(name: &str, command: &str, session: &Session) -> CliResult<String> {
+pub(super) async fn set(name: &str, command: &UserCommand, session: &Session) -> CliResult<String> {
     let device = lookup(name, &overview(session).await?)?;
-    let text = match command {
-        "toggle" => {
+
+    // Version 0.1 knows only levels and `input ...`, which the board validates.
+    let text = match command.parsed {
+        Some(Command::Toggle) => {
             let devices = overview(session).await?.devices;
             let is_on = devices.get(&device.to_string()).and_then(|state| state.is_wanted_on());
-            let is_on =
-                is_on.ok_or_else(|| format!("the state of {device} is unknown. Use on or off"))?;
+            let is_on = is_on.ok_or_else(|| {
+                CliError::other(format!("the state of {device} is unknown. Use on or off"))
+            })?;
             if is_on { "off" } else { "on" }.to_owned()
         }
-        input if input.starts_with("input") => input.to_owned(),
-        text => level(text).map_err(CliError::usage)?.to_string(),
+        _ if command.text.starts_with("input") => command.text.clone(),
+        _ => parse_level(&command.text).map_err(CliError::usage)?.to_string(),
     };
-    Ok(format!("{device} is {}", write(&device, &KeyPart::Set, &text, session).await?.state))
+
+    let report = write(&device, &KeyPart::Set, &text, session).await?;
+    Ok(format!("{device} is {}", report.state))
 }
 
 /// Presses a simulated button for `held`. Returns its full name.
@@ -59,6 +67,7 @@ async fn write(
 ) -> CliResult<Report> {
     let response = session.client.put(&store::put_request(device.key(part), value)).await?;
     let revision = store::revision_of(&response.header).unsigned_abs();
+
     let started = Instant::now();
     while started.elapsed() < REPORT_TIMEOUT {
         let response =
@@ -70,20 +79,19 @@ async fn write(
             None => Timer::after(POLL_INTERVAL).await,
         };
     }
+
     Err(CliError::other(format!(
-        "{device}: {} has not responded yet. The board will apply the command when it is back online, unless \
-         a newer command replaces it",
+        "{device}: {} has not responded yet. The board will apply the command when it is back \
+         online, unless a newer command replaces it",
         device.board
     )))
 }
 
-fn record(kv: &KeyValue) -> RevRecord {
-    RevRecord {
+fn key_row(kv: &KeyValue) -> KeyRow {
+    KeyRow {
         rev: KeyRev::new(kv.mod_revision, 0),
         key: kv.key.clone(),
         value: kv.value.clone(),
-        create: Revision(kv.create_revision),
-        version: kv.version,
         lease: LeaseId(kv.lease),
         tombstone: false,
     }

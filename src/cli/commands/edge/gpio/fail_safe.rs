@@ -2,7 +2,7 @@
 
 use clap::Args;
 use solder_edge::devices::drive_to_safe_levels;
-use solder_node::member::is_in_use;
+use solder_node::board::is_in_use;
 use solder_server::config::{self, Flags, HostInfo, ProgramSettings};
 
 use super::run_device::service_settings;
@@ -25,18 +25,16 @@ pub(crate) struct FailSafeArgs {
 
 pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
     if let Some(signal) = args.after_signal {
-        if let Err(error) = finish_crash()
-            && let Some(message) = &error.message
-        {
-            errln!("{message}");
+        if let Err(error) = finish_crash() {
+            errln!("{}", error.line());
         }
         crash::die_of(signal);
     }
 
     let settings = load_settings(args).inspect_err(|_| {
         errln!(
-            "Warning: no output was switched, so some may still be on. Correct the config file, and run this \
-             again."
+            "Warning: no output was switched, so some may still be on. Correct the config file, \
+             and run this again."
         )
     })?;
     if settings.devices.is_none() {
@@ -51,15 +49,16 @@ pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
     }
     if !settings.data_dir.is_dir() {
         errln!(
-            "Warning: {data_dir} does not exist, so running timers are not known. Pass the server's --data-dir."
+            "Warning: {data_dir} does not exist, so running timers are not known. Pass the \
+             server's --data-dir."
         );
     }
     drive_outputs(&settings)
 }
 
 fn finish_crash() -> CliResult {
-    let sources =
-        crash::resume().map_err(|error| format!("cannot read the server's settings: {error}"))?;
+    let sources = crash::fail_safe::resume()
+        .map_err(|error| CliError::other(format!("cannot read the server's settings: {error}")))?;
     drive_outputs(&sources.program_settings()?)
 }
 
@@ -75,15 +74,20 @@ fn load_settings(args: &FailSafeArgs) -> CliResult<ProgramSettings> {
 
 fn drive_outputs(settings: &ProgramSettings) -> CliResult {
     let Some(devices) = &settings.devices else { return Ok(()) };
+
     let mut failed = Vec::new();
     for (name, result) in drive_to_safe_levels(devices, &settings.data_dir) {
         match result {
             Ok(level) => outln!("{name} is {level}"),
             Err(error) if !devices.devices.contains_key(&name) => {
-                failed.push(format!("{name} may still be on: it is not in the config file, and cannot be driven as a line ({error})"));
+                failed.push(format!(
+                    "{name} may still be on: it is not in the config file, and cannot be driven as \
+                     a line ({error})"
+                ));
             }
             Err(error) => failed.push(format!("cannot drive {name} to its safe level: {error}")),
         }
     }
+
     if failed.is_empty() { Ok(()) } else { Err(CliError::other(failed.join("\n"))) }
 }

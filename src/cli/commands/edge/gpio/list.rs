@@ -20,6 +20,7 @@ pub(super) fn print(
     if session.style.format == Format::Json {
         return print_line(serde_json::to_string(&overview).expect("texts and numbers"));
     }
+
     if overview.devices.is_empty() && overview.boards.is_empty() && !names.is_empty() {
         errln!(
             "No board named {:?} has devices or GPIO lines. Choose one of: {names}",
@@ -29,15 +30,18 @@ pub(super) fn print(
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
     {
         errln!(
-            "{} has published devices or GPIO lines. Set `gpio = \"auto\"` in a board's config file, or run \
-             `solder serve --gpio simulated` for simulated lines",
+            "{} has published devices or GPIO lines. Set `gpio = \"auto\"` in a board's config \
+             file, or run `solder serve --gpio simulated` for simulated lines",
             board.map_or("No board".to_owned(), |board| format!("No board named {board:?}"))
         );
     }
-    let (mut rows, mut free_lines) = (device_rows(&overview), free_line_rows(&overview));
+
+    let mut rows = device_rows(&overview);
+    let mut free_lines = free_line_rows(&overview);
     if all || overview.devices.is_empty() || !io::stdout().is_terminal() {
         rows.append(&mut free_lines);
     }
+
     let mut output = Output::new();
     output.list(&rows, session.style.format);
     if !free_lines.is_empty() {
@@ -46,7 +50,9 @@ pub(super) fn print(
     for (board, info) in overview.boards.iter().filter(|(_, info)| !info.sensors.is_empty()) {
         output.single_line(format_args!("Sensors found on {board}: {}", info.sensors.join(", ")));
     }
-    overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
+    for note in &overview.notes {
+        output.single_line(format_args!("Note: {note}"));
+    }
     Ok(())
 }
 
@@ -54,16 +60,17 @@ pub(super) fn print(
 /// case.
 pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview {
     let mut overview = overview.clone();
-    if let Some(board) = board {
-        let matches = |name: &str| name.to_lowercase() == board.to_lowercase();
-        let hosts = overview.boards.iter().filter(|(_, info)| matches(&info.host));
-        let hosts: Vec<String> = hosts.map(|(name, _)| name.clone()).collect();
-        let is_selected = |name: &str| matches(name) || hosts.iter().any(|host| host == name);
-        overview
-            .devices
-            .retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_selected(board)));
-        overview.boards.retain(|name, _| is_selected(name));
-    }
+    let Some(board) = board else { return overview };
+
+    let matches = |name: &str| name.to_lowercase() == board.to_lowercase();
+    let hosts = overview.boards.iter().filter(|(_, info)| matches(&info.host));
+    let hosts: Vec<String> = hosts.map(|(name, _)| name.clone()).collect();
+    let is_selected = |name: &str| matches(name) || hosts.iter().any(|host| host == name);
+
+    overview
+        .devices
+        .retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_selected(board)));
+    overview.boards.retain(|name, _| is_selected(name));
     overview
 }
 
@@ -71,6 +78,7 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
 fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows =
         vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
+
     // A line that is in use but not configured is named after the line. These follow the configured
     // devices.
     let mut devices = Vec::from_iter(&overview.devices);
@@ -80,6 +88,7 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     for (name, state) in devices {
         rows.push(row(name, state, user_column(state)));
     }
+
     // Also list the devices under the board's host name, which is the name that users look for.
     for (board, info) in overview.boards.iter().filter(|(_, info)| !info.host.is_empty()) {
         for (name, state) in &overview.devices {
@@ -101,15 +110,14 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
         let is_device = |line: &str, position: &str| {
             own().any(|(_, state)| state.line == line || state.line == position)
         };
+
         for line in info.lines.iter().filter(|line| !is_device(&line.name, &line.address)) {
-            let (device, name) = (format!("{board}/{}", line.name), line.name.clone());
-            let (direction, user_text) = (line.direction.clone(), line.consumer.clone());
             rows.push([
-                device,
+                format!("{board}/{}", line.name),
                 String::new(),
-                direction,
-                name,
-                user_text,
+                line.direction.clone(),
+                line.name.clone(),
+                line.consumer.clone(),
                 String::new(),
                 String::new(),
             ]);
@@ -119,9 +127,16 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
 }
 
 fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
-    let direction = if state.kind == DeviceKind::Output { "output" } else { "input" }.to_owned();
-    let (since, by) = (state.since.clone(), describe_cause(&state.by).to_owned());
-    [name.to_owned(), state.state.clone(), direction, state.line.clone(), user_text, since, by]
+    let direction = if state.kind == DeviceKind::Output { "output" } else { "input" };
+    [
+        name.to_owned(),
+        state.state.clone(),
+        direction.to_owned(),
+        state.line.clone(),
+        user_text,
+        state.since.clone(),
+        describe_cause(&state.by).to_owned(),
+    ]
 }
 
 /// Translates a stored cause for display. The stored values are shared with older versions, so they
@@ -139,16 +154,15 @@ fn describe_cause(by: &str) -> &str {
 /// The `USER` column of a device: `solder`, followed by any notes about its state.
 fn user_column(state: &DeviceState) -> String {
     let mut notes = Vec::new();
-    match state.health {
-        Health::Away if state.is_known() => {
-            notes.push(format!("{} (last known state)", state.reason))
-        }
-        _ if !state.reason.is_empty() => notes.push(state.reason.clone()),
-        _ => {}
+    if state.health == Health::Away && state.is_known() {
+        notes.push(format!("{} (last known state)", state.reason));
+    } else if !state.reason.is_empty() {
+        notes.push(state.reason.clone());
     }
     if state.throttled {
         notes.push("throttled: it changes too often".to_owned());
     }
+
     if let Some(wanted) = &state.wanted {
         let by = if wanted.by.is_empty() {
             String::new()
@@ -160,9 +174,11 @@ fn user_column(state: &DeviceState) -> String {
         } else {
             format!("'{}' was requested", wanted.level)
         };
+
         let is_repeated =
             wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
         notes.push(if is_repeated { text } else { format!("{text}: {}", wanted.why) });
     }
+
     if notes.is_empty() { "solder".to_owned() } else { format!("solder: {}", notes.join("; ")) }
 }

@@ -7,6 +7,7 @@
 //! line that is not configured as a device. A *wire* lets an input switch an output. A board is
 //! *away* while it is offline.
 
+mod automation_key;
 mod automations;
 mod compat;
 pub(crate) mod fail_safe;
@@ -17,12 +18,12 @@ pub(crate) mod run_device;
 use std::time::Duration;
 
 use clap::Subcommand;
-use solder_base::input;
-use solder_control::device::{Action, DeviceName, DeviceState, Health, Overview};
+use solder_control::device::{DeviceName, DeviceState, Health, Overview};
 use solder_edge::devices::{check_hardware, parse_device_name, resolve_device};
-use solder_server::config::{self, Flags, HostInfo};
+use solder_server::config::{self, ConfigError, Flags, HostInfo};
 
 use self::automations::{ListArgs, NewRule, RulesCommand, WiresCommand, remove, schedule, wire};
+use self::requests::UserCommand;
 use crate::{CliError, CliResult, Format, Session, print_line, values};
 
 #[derive(Subcommand)]
@@ -122,6 +123,7 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
         Format::Json if matches!(command, GpioCommand::Get { .. }) => {}
         format => return Err(format.unsupported()),
     }
+
     let overview = async || requests::overview(session).await;
     match command {
         GpioCommand::List { board, all } => {
@@ -150,24 +152,20 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
         }
         GpioCommand::Get { device } => get(&device, &overview().await?, session),
         GpioCommand::Set { device, value, when_back, duration } => {
-            let mut text = input::unquote(&value).to_ascii_lowercase();
-            if let Some(duration) = duration {
-                text = format!("{text} for {}", input::write_duration(duration));
-                Action::parse(&text)
-                    .map_err(|_| CliError::usage("--for needs on, off or a level such as 40%"))?;
-            }
-            print_line(requests::send_command(session, &device, &text, when_back).await?)
+            let command = UserCommand::parse(&value, duration)?;
+            print_line(requests::send_command(session, &device, &command, when_back).await?)
         }
-        GpioCommand::Pulse { device } => {
-            print_line(requests::send_command(session, &device, "pulse", false).await?)
-        }
+        GpioCommand::Pulse { device } => print_line(
+            requests::send_command(session, &device, &UserCommand::pulse(), false).await?,
+        ),
         GpioCommand::Press { device, held } => {
-            print_line(format!("{} was pressed", requests::press(session, &device, held).await?))
+            let device = requests::press(session, &device, held).await?;
+            print_line(format!("{device} was pressed"))
         }
-        GpioCommand::Cancel { device } => print_line(format!(
-            "{} no longer has a pending command",
-            requests::cancel(session, &device).await?
-        )),
+        GpioCommand::Cancel { device } => {
+            let device = requests::cancel(session, &device).await?;
+            print_line(format!("{device} no longer has a pending command"))
+        }
         GpioCommand::Wire(args) => wire(args, &overview().await?, session).await,
         GpioCommand::Schedule(args) => schedule(args, &overview().await?, session).await,
     }
@@ -176,7 +174,9 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
 /// Prints notes, such as references to missing devices, to standard error. They are easy to
 /// overlook in a list.
 fn print_notes<'a>(notes: impl IntoIterator<Item = &'a str>) {
-    notes.into_iter().for_each(|note| errln!("Note: {note}"));
+    for note in notes {
+        errln!("Note: {note}");
+    }
 }
 
 /// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,
@@ -188,10 +188,12 @@ fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
 
 fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     print_notes(overview.notes.iter().map(String::as_str));
+
     let device = lookup(name, overview)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
         return Err(CliError::other(format!("{device} is a free line, not a device")));
     };
+
     if session.style.format == Format::Json {
         return print_line(serde_json::to_string(state).expect("texts and numbers"));
     }
@@ -219,10 +221,12 @@ fn with_unit(state: &DeviceState) -> String {
 /// Lists the hardware that the configured devices need but this machine lacks, as comments to print
 /// after the settings. Missing hardware is only a warning: the server starts anyway, and the config
 /// may be meant for another machine.
-pub(crate) fn hardware_warnings(flags: &Flags, host: &HostInfo) -> Result<String, String> {
+pub(crate) fn hardware_warnings(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
     let settings = config::resolve(flags, host)?;
-    let warnings = settings.devices.iter().flat_map(check_hardware);
-    let warnings: String =
-        warnings.map(|problem| format!("# warning: {}\n", problem.replace('\n', " "))).collect();
+
+    let mut warnings = String::new();
+    for problem in settings.devices.iter().flat_map(check_hardware) {
+        warnings += &format!("# warning: {}\n", problem.to_string().replace('\n', " "));
+    }
     Ok(if warnings.is_empty() { warnings } else { format!("\n# This machine\n{warnings}") })
 }

@@ -10,7 +10,8 @@ use clap::Args;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
-use solder_edge::devices::{HardwareKind, SensorSource, level};
+use solder_control::device::parse_level;
+use solder_edge::devices::{HardwareKind, SensorSource};
 use solder_edge::programs::{self, Program, alert, encode_response};
 use solder_edge::services::HealthCheck;
 use solder_server::config::{Flags, HostInfo, ProgramSettings, Sources};
@@ -68,8 +69,9 @@ pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
 
     let mut request = String::new();
     let read = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut request);
-    read.map_err(|error| format!("cannot read standard input: {error}"))?;
+    read.map_err(|error| CliError::other(format!("cannot read standard input: {error}")))?;
     exit_with_server();
+
     let (device, level) = request.trim().split_once(' ').unwrap_or((request.trim(), ""));
     let result = run_program(&settings, device, Some(level).filter(|level| !level.is_empty()));
     if let Err(error) = &result {
@@ -95,18 +97,19 @@ fn stdin_socket_path() -> Option<PathBuf> {
 /// Exits if the server closes the socket on standard input, for example because it has crashed.
 /// That kills the program.
 fn exit_with_server() {
-    if fstat(io::stdin())
-        .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Socket)
-    {
-        std::thread::spawn(|| {
-            // Without requested events, only a hangup or an error ends the wait.
-            if retry_on_intr(|| poll(&mut [PollFd::new(&io::stdin(), PollFlags::empty())], None))
-                .is_ok()
-            {
-                std::process::exit(1);
-            }
-        });
+    let file_type = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
+    if file_type != Ok(FileType::Socket) {
+        return;
     }
+
+    std::thread::spawn(|| {
+        // Without requested events, only a hangup or an error ends the wait.
+        let stdin = io::stdin();
+        let mut fds = [PollFd::new(&stdin, PollFlags::empty())];
+        if retry_on_intr(|| poll(&mut fds, None)).is_ok() {
+            std::process::exit(1);
+        }
+    });
 }
 
 /// The prefix that distinguishes a service from a device of the same name.
@@ -116,45 +119,62 @@ fn run_program(
     settings: &ProgramSettings,
     name: &str,
     argument: Option<&str>,
-) -> Result<String, String> {
+) -> CliResult<String> {
     if name == alert::NAME {
-        let program =
-            settings.on_alert.as_ref().ok_or("this board's config file has no `on-alert`")?;
+        let program = settings
+            .on_alert
+            .as_ref()
+            .ok_or_else(|| CliError::other("this board's config file has no `on-alert`"))?;
         let test = serde_json::json!({
-            "code": "test", "severity": "warning", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
+            "code": "test",
+            "severity": "warning",
+            "subject": settings.name,
+            "board": settings.name,
+            "details": "this is a test alert",
         });
-        return smol::block_on(alert::run(program, argument.unwrap_or(&test.to_string())));
+        return Ok(smol::block_on(alert::run(program, argument.unwrap_or(&test.to_string())))?);
     }
+
     if let Some(name) = name.strip_prefix(SERVICE_PREFIX) {
         let service = settings.services.services.get(name);
         return match service.map(|service| &service.check) {
-            Some(HealthCheck::Program(program)) => smol::block_on(programs::run(program, None)),
-            _ => Err(format!(
+            Some(HealthCheck::Program(program)) => {
+                Ok(smol::block_on(programs::run(program, None))?)
+            }
+            _ => Err(CliError::other(format!(
                 "this board's config file has no service {name:?} with a check-command"
-            )),
+            ))),
         };
     }
+
     let devices = settings.devices.as_ref().map(|settings| &settings.devices);
     let device = devices.and_then(|devices| devices.get(name));
-    let device =
-        device.ok_or_else(|| format!("this board's config file has no device {name:?}"))?;
+    let device = device.ok_or_else(|| {
+        CliError::other(format!("this board's config file has no device {name:?}"))
+    })?;
     let (program, level): (&Program, Option<String>) = match (&device.kind, argument) {
         (HardwareKind::Program(program), Some(argument)) => {
-            (program, Some(level(argument)?.to_string()))
+            (program, Some(parse_level(argument)?.to_string()))
         }
         (HardwareKind::Program(_), None) => {
-            return Err(format!("{name} is an output. Add a level, for example `{name} on`"));
+            return Err(CliError::other(format!(
+                "{name} is an output. Add a level, for example `{name} on`"
+            )));
         }
         (HardwareKind::Sensor(sensor), argument) => match (&sensor.source, argument) {
             (SensorSource::Program(program), None) => (program, None),
             (SensorSource::Program(_), Some(_)) => {
-                return Err(format!("{name} is a sensor, which cannot be set"));
+                return Err(CliError::other(format!("{name} is a sensor, which cannot be set")));
             }
             (SensorSource::File(file), _) => {
-                return Err(format!("{name} is the file {}, not a program", file.display()));
+                return Err(CliError::other(format!(
+                    "{name} is the file {}, not a program",
+                    file.display()
+                )));
             }
         },
-        _ => return Err(format!("{name} is {}, not a program", device.line)),
+        _ => return Err(CliError::other(format!("{name} is {}, not a program", device.line))),
     };
-    smol::block_on(programs::run(program, level.as_deref()))
+
+    Ok(smol::block_on(programs::run(program, level.as_deref()))?)
 }

@@ -10,16 +10,18 @@ pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
         "Write a comparison such as value(\"lamp\") = \"on\", with spaces around =, !=, > or <";
     let invalid = |text: String| CliError::invalid_input(format!("{text}. {HINT}"));
     let printable = String::from_utf8_lossy(line);
+
     let Some(open) = line.iter().position(|byte| *byte == b'(') else {
         return Err(invalid(format!("malformed comparison: {printable}")));
     };
     let target = String::from_utf8_lossy(&line[..open]);
+
     // The rest has the form `"key") = "value"`. If one part is malformed, it and all later parts
     // are empty.
     let (key, rest) = go::unquote(line[open + 1..].trim_ascii_start()).unwrap_or_default();
     let rest = rest.strip_prefix(b")").and_then(skip_whitespace).unwrap_or_default();
-    let (operator, rest) =
-        rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
+    let operator_end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
+    let (operator, rest) = rest.split_at(operator_end);
     let operator = String::from_utf8_lossy(operator);
     let Some((value, _)) = skip_whitespace(rest).and_then(go::unquote) else {
         let key = go::quote(&key);
@@ -27,6 +29,7 @@ pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
             "malformed comparison: {printable}; got {target}({key}) {operator} \"\""
         )));
     };
+
     let Some((target, operand)) = operand(&target, &value) else {
         return Err(invalid(format!(
             "malformed comparison: {printable} (unknown target {target})"
@@ -34,6 +37,7 @@ pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
     };
     let operand =
         operand.ok_or_else(|| invalid(format!("invalid txn compare request: {printable}")))?;
+
     let result = match &*operator {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
@@ -54,6 +58,7 @@ fn operand(target: &str, value: &[u8]) -> Option<(CompareTarget, Option<CompareO
     let text = str::from_utf8(value).unwrap_or_default();
     let number = go::parse_int(text, 10).ok();
     let lease = go::parse_int(input::strip_hex_prefix(text), 16).ok();
+
     Some(match target.to_ascii_lowercase().as_str() {
         "ver" | "version" => (CompareTarget::Version, number.map(CompareOperand::Version)),
         "c" | "create" => (CompareTarget::Create, number.map(CompareOperand::CreateRevision)),

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use clap::Args;
 use solder_client::rpc::TxnRequest;
 
-use self::script::Script;
+use self::script::{Script, Source};
 use crate::{CliError, CliResult, Response, Session, go};
 
 #[derive(Args)]
@@ -29,32 +29,37 @@ pub(crate) struct TxnArgs {
 pub(crate) async fn run(args: TxnArgs, session: &Session) -> CliResult {
     let input: Box<dyn BufRead> = match &args.file {
         None => Box::new(io::stdin().lock()),
-        Some(file) => {
-            let unreadable = |error| {
-                CliError::invalid_input(format!(
-                    "cannot read {}: {}",
-                    file.display(),
-                    go::reason(&error)
-                ))
-            };
-            Box::new(BufReader::new(File::open(file).map_err(unreadable)?))
+        Some(path) => {
+            let file = File::open(path).map_err(|error| {
+                let reason = go::reason(&error);
+                CliError::invalid_input(format!("cannot read {}: {reason}", path.display()))
+            })?;
+            Box::new(BufReader::new(file))
         }
     };
     let is_file = args.file.is_some() || is_file(io::stdin());
-    let request = read(Script::new(input, args.interactive, is_file))?;
+    let source = Source { is_interactive: args.interactive, is_file };
+
+    let request = read(Script::new(input, source))?;
     let response = session.client.txn(&request).await?;
     session.print(&Response::Txn(&response))
 }
 
 /// Whether standard input is a regular file. Input from a pipe may be truncated.
 fn is_file(input: io::Stdin) -> bool {
-    let copy = input.as_fd().try_clone_to_owned().map(File::from);
-    copy.and_then(|file| file.metadata()).is_ok_and(|metadata| metadata.is_file())
+    let Ok(descriptor) = input.as_fd().try_clone_to_owned() else { return false };
+    File::from(descriptor).metadata().is_ok_and(|metadata| metadata.is_file())
 }
 
-/// Parses a transaction without contacting a server. The error explains why the text is invalid.
-pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
-    read(Script::new(Box::new(text), false, false)).map_err(CliError::into_message)
+/// The line that `solder txn` prints for an invalid transaction.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ParseTxnError(String);
+
+/// Parses a transaction without contacting a server.
+pub fn parse(text: &[u8]) -> Result<TxnRequest, ParseTxnError> {
+    let script = Script::new(Box::new(text), Source::default());
+    read(script).map_err(|error| ParseTxnError(error.line()))
 }
 
 fn read(mut script: Script<'_>) -> CliResult<TxnRequest> {
@@ -74,8 +79,8 @@ mod tests {
     use crate::Status;
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
-        read(Script::new(Box::new(text.as_bytes()), false, false))
-            .map_err(|failure| (failure.status, failure.into_message().replacen("Error: ", "", 1)))
+        read(Script::new(Box::new(text.as_bytes()), Source::default()))
+            .map_err(|error| (error.status, error.to_string()))
     }
 
     #[test]
@@ -117,8 +122,13 @@ mod tests {
             assert_eq!(parsed(text).as_ref(), Ok(&whole), "{text:?}");
         }
         // Editors strip the empty lines at the end of a file.
-        let file =
-            |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true)).ok();
+        let file = |text: &'static str| {
+            read(Script::new(
+                Box::new(text.as_bytes()),
+                Source { is_file: true, ..Source::default() },
+            ))
+            .ok()
+        };
         assert_eq!(file("\nput a b"), parsed("\nput a b\n\n\n").ok());
         assert_eq!(file("mod(\"k\") = \"1\""), None, "no operation at all");
     }
@@ -149,6 +159,7 @@ mod tests {
         assert!(
             parse(b"\nput k K\xfcche\n\n\n")
                 .expect_err("cp1252")
+                .to_string()
                 .contains("line 2: invalid UTF-8 after \"put k K\"")
         );
     }
@@ -170,7 +181,7 @@ mod tests {
             ["a\n\nb: “c”", "x\n\"y"]
         );
         assert_eq!(put("\nput k \"a\nb\" --lease \"1\"\nput l -5\n\n\n"), ["a\nb", "-5"]);
-        let refused = parse(b"\nput k 'a\nb' c\n\n\n").expect_err("three words");
+        let refused = parse(b"\nput k 'a\nb' c\n\n\n").expect_err("three words").to_string();
         assert!(
             refused.starts_with("Error: invalid txn request: put k 'a\\nb' c. Write "),
             "{refused}"

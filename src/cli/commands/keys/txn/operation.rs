@@ -24,9 +24,11 @@ pub(super) fn parse(line: &[u8]) -> CliResult<RequestOp> {
         return Err(CliError::invalid_input(format!("invalid txn compare request: {printable}")));
     }
     words[0].make_ascii_lowercase();
+
     let command = values::use_config_parsers(Operation::command());
     let words = flags::normalize_dashes(words.into_iter(), &command);
     let command = values::allow_dashes(command, &words);
+
     let matches = command.try_get_matches_from(words);
     let parsed = matches.and_then(|matches| Operation::from_arg_matches(&matches));
     let operation = parsed.map_err(|_| {
@@ -35,6 +37,7 @@ pub(super) fn parse(line: &[u8]) -> CliResult<RequestOp> {
              Put \"quotation marks\" around arguments that contain spaces"
         ))
     })?;
+
     Ok(match operation {
         // Standard input carries the transaction, so the value cannot come from there.
         Operation::Put(put) => RequestOp::Put(put.request(None)?),

@@ -12,22 +12,24 @@ pub(super) struct Script<'a> {
     lines: LineReader<Box<dyn BufRead + 'a>>,
     /// Lines that were read ahead.
     lookahead: VecDeque<Line>,
-    /// The input is interactive, so a statement cannot continue on the next line.
-    is_interactive: bool,
-    /// The input is a file, so its end is the end of the transaction. A pipe may have ended early,
-    /// and an incomplete transaction must not be run.
-    is_file: bool,
+    source: Source,
     parts_read: usize,
 }
 
+/// Where a transaction comes from. The default is a pipe.
+#[derive(Default)]
+pub(super) struct Source {
+    /// The input is interactive, so a statement cannot continue on the next line.
+    pub(super) is_interactive: bool,
+    /// The input is a file, so its end is the end of the transaction. A pipe may have ended early,
+    /// and an incomplete transaction must not be run.
+    pub(super) is_file: bool,
+}
+
 impl<'a> Script<'a> {
-    pub(super) fn new(
-        input: Box<dyn BufRead + 'a>,
-        is_interactive: bool,
-        is_file: bool,
-    ) -> Script<'a> {
+    pub(super) fn new(input: Box<dyn BufRead + 'a>, source: Source) -> Script<'a> {
         let lines = LineReader::new(input);
-        Script { lines, lookahead: VecDeque::new(), is_interactive, is_file, parts_read: 0 }
+        Script { lines, lookahead: VecDeque::new(), source, parts_read: 0 }
     }
 
     /// Parses the next part: the lines up to an empty one. Prints `prompt` first if the input is
@@ -37,18 +39,25 @@ impl<'a> Script<'a> {
         prompt: &str,
         parse: fn(&[u8]) -> CliResult<T>,
     ) -> CliResult<Vec<T>> {
-        if self.is_interactive {
+        if self.source.is_interactive {
             outln!("{prompt}");
         }
+
         self.parts_read += 1;
-        let may_end = self.parts_read > 2 || self.parts_read == 2 && self.is_file;
+        let may_end = self.parts_read > 2 || (self.parts_read == 2 && self.source.is_file);
+
         let mut items = Vec::new();
         loop {
-            let Some(line) = self.statement()?.filter(|line| may_end || !line.is_unterminated)
-            else {
-                let text = "EOF: each of the three parts must end with an empty line";
-                return if may_end { Ok(items) } else { Err(CliError::invalid_input(text)) };
+            let line = match self.statement()? {
+                Some(line) if may_end || !line.is_unterminated => line,
+                None if may_end => return Ok(items),
+                _ => {
+                    return Err(CliError::invalid_input(
+                        "EOF: each of the three parts must end with an empty line",
+                    ));
+                }
             };
+
             match input::straighten_quotes(&line.content).trim() {
                 "" => return Ok(items),
                 line => items.push(parse(line.as_bytes()).map_err(escape_newlines)?),
@@ -59,20 +68,13 @@ impl<'a> Script<'a> {
     /// Reads a line, with further lines if a quoted value continues there.
     fn statement(&mut self) -> CliResult<Option<Line>> {
         let Some(mut line) = self.line()? else { return Ok(None) };
-        while let Some(quote) = words::open_quote(&line.content).filter(|_| !self.is_interactive) {
-            let mut more = Vec::new();
-            let is_closed = loop {
-                let Some(next) = self.line()? else { break false };
-                let closes = words::closes(&next.content, quote);
-                more.push(next);
-                if closes {
-                    break true;
-                }
-            };
-            if !is_closed {
-                more.into_iter().rev().for_each(|line| self.lookahead.push_front(line));
-                break;
-            }
+        if self.source.is_interactive {
+            return Ok(Some(line));
+        }
+
+        while let Some(quote) = words::open_quote(&line.content) {
+            let Some(more) = self.lines_until_closed(quote)? else { break };
+
             // In double quotes a line end is written as an escape, as in Go.
             let end = if quote == '"' { "\\n" } else { "\n" };
             for next in more {
@@ -80,6 +82,21 @@ impl<'a> Script<'a> {
             }
         }
         Ok(Some(line))
+    }
+
+    /// Reads up to the line that closes `quote`. If no line does, puts the lines back.
+    fn lines_until_closed(&mut self, quote: char) -> CliResult<Option<Vec<Line>>> {
+        let mut lines = Vec::new();
+        while let Some(line) = self.line()? {
+            let is_last = words::closes(&line.content, quote);
+            lines.push(line);
+            if is_last {
+                return Ok(Some(lines));
+            }
+        }
+
+        self.lookahead.extend(lines);
+        Ok(None)
     }
 
     fn line(&mut self) -> CliResult<Option<Line>> {

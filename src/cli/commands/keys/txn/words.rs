@@ -12,16 +12,17 @@ use crate::go;
 pub(crate) fn split(line: &[u8]) -> Option<Vec<OsString>> {
     let mut words = Vec::new();
     let mut rest = line;
+
     while let [first, after @ ..] = rest {
         rest = match first {
             b'"' | b'\'' => match closing_quote(after, char::from(*first)) {
+                Some(end) if *first == b'\'' => {
+                    words.push(after[..end].to_vec());
+                    &after[end + 1..]
+                }
                 Some(end) => {
-                    let is_raw = *first == b'\'';
-                    words.push(if is_raw {
-                        after[..end].to_vec()
-                    } else {
-                        go::unquote(&rest[..end + 2])?.0
-                    });
+                    let (word, _) = go::unquote(&rest[..end + 2])?;
+                    words.push(word);
                     &after[end + 1..]
                 }
                 None => after,
@@ -34,6 +35,7 @@ pub(crate) fn split(line: &[u8]) -> Option<Vec<OsString>> {
             }
         };
     }
+
     Some(words.into_iter().map(OsString::from_vec).collect())
 }
 
@@ -43,16 +45,17 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
     loop {
         rest = rest.trim_start();
         let first = rest.chars().next()?;
-        let (inner, is_quote) = (&rest[first.len_utf8()..], matches!(first, '"' | '\''));
-        rest = if is_quote {
+
+        rest = if matches!(first, '"' | '\'') {
+            let inner = &rest[1..];
             match closing_quote(inner.as_bytes(), first) {
                 Some(end) => &inner[end + 1..],
                 None => return Some(first),
             }
         } else {
             // In `value("k")`, a quote can also start right after a parenthesis.
-            let after =
-                &rest[rest.find(|c: char| c.is_whitespace() || c == '(').unwrap_or(rest.len())..];
+            let end = rest.find(|c: char| c.is_whitespace() || c == '(').unwrap_or(rest.len());
+            let after = &rest[end..];
             after.strip_prefix('(').unwrap_or(after)
         };
     }
@@ -60,9 +63,9 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
 
 /// Whether a quote from an earlier line is closed on this line, at the end of a word.
 pub(super) fn closes(line: &str, quote: char) -> bool {
-    closing_quote(line.as_bytes(), quote).is_some_and(|end| {
-        line[end + 1..].chars().next().is_none_or(|after| after.is_whitespace() || after == ')')
-    })
+    let Some(end) = closing_quote(line.as_bytes(), quote) else { return false };
+    let next = line[end + 1..].chars().next();
+    next.is_none_or(|next| next.is_whitespace() || next == ')')
 }
 
 fn is_space(byte: &u8) -> bool {

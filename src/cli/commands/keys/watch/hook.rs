@@ -74,23 +74,25 @@ impl Hook {
         if self.command.is_empty() {
             return Ok(());
         }
+
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         for event in &response.events {
             let key = event.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
             self.retries.remove(&key);
-            let due = self
-                .pending
-                .take()
-                .map_or_else(|| Instant::now() + jitter(self.splay), |run| run.due);
+
+            let due = match self.pending.take() {
+                Some(pending) => pending.due,
+                None => Instant::now() + jitter(self.splay),
+            };
             let run =
                 Invocation { due, key, variables: variables(revision, event), backoff: RERUN };
-            match self.splay {
-                None => self.execute(run).await?,
-                Some(_) => {
-                    // One run covers all earlier changes.
-                    self.retries.clear();
-                    self.pending = Some(run);
-                }
+
+            if self.splay.is_some() {
+                // One run covers all earlier changes.
+                self.retries.clear();
+                self.pending = Some(run);
+            } else {
+                self.execute(run).await?;
             }
         }
         Ok(())
@@ -132,19 +134,24 @@ impl Hook {
             Ok(status) => (go::exit_status(status), self.on_failure),
             Err(error) => (go::reason(&error), OnFailure::Exit),
         };
+
         let words: Vec<String> =
             self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
         let next = if on_failure == OnFailure::Retry { self.retry(run) } else { String::new() };
         errln!("command [{}] error ({problem}){next}", words.join(" "));
+
         if on_failure == OnFailure::Exit { Err(CliError::silent(Status::Error)) } else { Ok(()) }
     }
 
     /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.
     fn retry(&mut self, mut run: Invocation) -> String {
-        let (key, delay) = (go::quote(&run.key), run.backoff.next_pause());
-        if self.retries.values().map(Invocation::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
+        let key = go::quote(&run.key);
+        let pending_bytes: usize = self.retries.values().map(Invocation::bytes).sum();
+        if pending_bytes > RETRIES_BYTES_MAX {
             return format!(". Not retrying {key}, because too many retries are pending");
         }
+
+        let delay = run.backoff.next_pause();
         self.retries.insert(run.key.clone(), Invocation { due: Instant::now() + delay, ..run });
         format!(". Retrying {key} in {}", go::duration(delay))
     }
@@ -155,6 +162,7 @@ impl Hook {
 fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
+
     let mut omitted = None;
     for (name, value) in variables {
         if value.as_bytes().contains(&0) {
@@ -165,19 +173,21 @@ fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus
             command.env(name, value);
         }
     }
+
     let mut status = command.status();
     if status.as_ref().is_err_and(|error| error.kind() == ErrorKind::ArgumentListTooLong) {
         status = command.env_remove(VALUE_VAR).env_remove("ETCD_WATCH_VALUE").status();
         omitted = Some(VALUE_VAR);
     }
+
     if let Some(name) = omitted {
         let key = variables
             .iter()
             .find(|(name, _)| *name == "ETCD_WATCH_KEY")
             .map(|(_, key)| key.display());
         errln!(
-            "{name} is not set for the key {}, because the text is too long or contains a NUL byte. \
-             The command can read the value with `solder get`",
+            "{name} is not set for the key {}, because the text is too long or contains a NUL \
+             byte. The command can read the value with `solder get`",
             key.unwrap_or(OsStr::new("").display())
         );
     }
@@ -189,6 +199,7 @@ fn variables(revision: i64, event: &Event) -> HookEnv {
     let kv = event.kv.clone().unwrap_or_default();
     let kind = event.kind.name().unwrap_or_default();
     let raw = |bytes: &[u8]| OsStr::from_bytes(bytes).to_owned();
+
     [
         ("ETCD_WATCH_REVISION", revision.to_string().into()),
         ("ETCD_WATCH_EVENT_TYPE", go::quote(kind.as_bytes()).into()),

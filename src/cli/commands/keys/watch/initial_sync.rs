@@ -43,25 +43,30 @@ pub(super) async fn run(
         let (revision, seen) = sync_current(&request, &mut handled, &mut watcher, session).await?;
         let request = WatchCreateRequest { start_revision: revision + 1, ..request.clone() };
         watcher.watch = session.client.watch(request).after(seen).patient(warn_disconnected);
+
         loop {
             let response = match watcher.next().await? {
                 Ok(response) => watcher.handle(response, session).await?,
                 Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
                     errln!("{error}");
                     // Equal revisions no longer mean equal values.
-                    handled.values_mut().for_each(|revision| *revision = 0);
+                    for revision in handled.values_mut() {
+                        *revision = 0;
+                    }
                     break;
                 }
                 Err(error) => return Err(error.into()),
             };
+
             record_events(&mut handled, &response);
-            match response {
-                response if response.canceled && response.compact_revision > 0 => break,
-                response if response.canceled => return Err(canceled_error(&response)),
-                response if once && !response.events.is_empty() => {
-                    return watcher.hook.finish().await;
-                }
-                _ => {}
+            if response.canceled && response.compact_revision > 0 {
+                break;
+            }
+            if response.canceled {
+                return Err(canceled_error(&response));
+            }
+            if once && !response.events.is_empty() {
+                return watcher.hook.finish().await;
             }
         }
         errln!("continuing with the current keys");
@@ -88,9 +93,14 @@ async fn sync_current(
 ) -> CliResult<(i64, Seen)> {
     let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
     let all = RangeRequest { limit: PAGE_KEYS, ..store::range_at(keys, 0) };
+
     // Keys that still exist move from `handled` to `current`, page by page.
-    let (mut range, mut first_header, mut current) = (all.clone(), None, HandledKeys::new());
-    let (mut backoff, mut seen) = (None, Seen::default());
+    let mut current = HandledKeys::new();
+    let mut range = all.clone();
+    let mut first_header = None;
+    let mut backoff = None;
+    let mut seen = Seen::default();
+
     loop {
         let page = match read(&range, session).await {
             Ok(page) => page,
@@ -98,7 +108,9 @@ async fn sync_current(
             // everything again.
             Err(error) if store::is_retryable(&error) => {
                 handled.append(&mut current);
-                (range, first_header) = (all.clone(), None);
+                range = all.clone();
+                first_header = None;
+
                 if backoff.is_none() {
                     warn_disconnected(&error);
                 }
@@ -110,6 +122,7 @@ async fn sync_current(
         seen.note(page.header.as_ref(), page.kvs.iter());
         let header = first_header.get_or_insert(page.header.unwrap_or_default()).clone();
         let last = page.kvs.last().map(|kv| kv.key.clone());
+
         for kv in page.kvs {
             let before = handled.remove(&kv.key);
             current.insert(kv.key.clone(), kv.mod_revision);
@@ -117,11 +130,15 @@ async fn sync_current(
                 watcher.handle(event(&header, EventType::Put, kv), session).await?;
             }
         }
-        if let Some(last) = last.filter(|_| page.more) {
+
+        if page.more
+            && let Some(last) = last
+        {
             range.revision = header.revision;
             range.key = KeyRange::key_after(&last);
             continue;
         }
+
         // The keys that are left in `handled` were not found, so they have been deleted.
         for key in std::mem::replace(handled, current).into_keys() {
             let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };

@@ -26,6 +26,7 @@ pub(super) async fn run(session: &Session, defaults: &DefaultRange) -> CliResult
     let executor = LocalExecutor::new();
     let (errors, failures) = bounded(1);
     let mut watches = Watches { session, executor: &executor, errors, progress: Vec::new() };
+
     let fatal =
         async { Err(failures.recv().await.unwrap_or_else(|_| CliError::silent(Status::Error))) };
     executor.run(watches.read(defaults).or(fatal)).await
@@ -47,6 +48,7 @@ impl<'a> Watches<'a, '_> {
         let read_error = |problem: &dyn Display| {
             CliError::invalid_input(format!("error reading watch request line: {problem}"))
         };
+
         loop {
             let mut line = Vec::new();
             match input.read_until(b'\n', &mut line).await {
@@ -64,6 +66,7 @@ impl<'a> Watches<'a, '_> {
             errln!("Invalid command: {printable} (watch and progress supported)");
             return Ok(());
         };
+
         match first.to_str() {
             Some("watch") if rest.is_empty() && defaults.key.is_none() => {
                 errln!("Invalid command {printable} (command type or key is not provided)");
@@ -74,8 +77,9 @@ impl<'a> Watches<'a, '_> {
                     let first_line = text.lines().next().unwrap_or_default();
                     CliError::usage(first_line.trim_start_matches("error: "))
                 })?;
-                let request =
-                    line.basic.request(defaults, rest.last().is_some_and(|last| last == "--"))?;
+                let ends_with_separator = rest.last().is_some_and(|last| last == "--");
+                let request = line.basic.request(defaults, ends_with_separator)?;
+
                 let watch = self.session.client.watch(request);
                 let hook = Hook::new(line.basic.command, None, super::OnFailure::Exit);
                 self.spawn(Watcher { watch, hook, events_max: usize::MAX });
@@ -92,7 +96,9 @@ impl<'a> Watches<'a, '_> {
     fn spawn(&mut self, watcher: Watcher<'a>) {
         let (sender, progress_requests) = bounded(1);
         self.progress.push(sender);
-        let (session, failed) = (self.session, self.errors.clone());
+
+        let session = self.session;
+        let failed = self.errors.clone();
         let task = self.executor.spawn(async move {
             if let Err(error) = follow(watcher, session, progress_requests).await {
                 let _ = failed.try_send(error);

@@ -11,7 +11,7 @@ use clap::Args;
 use futures_lite::FutureExt as _;
 use solder_base::signal::returning;
 use solder_base::types::{AuthError, KeyRange};
-use solder_client::client::{ClientError, Watch};
+use solder_client::client::{ClientError, ErrorKind, Watch};
 use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 
 use self::hook::{Hook, OnFailure};
@@ -71,13 +71,15 @@ pub(crate) struct WatchArgs {
 }
 
 pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
-    let defaults =
-        DefaultRange::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
+    let prefix = if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" };
+    let defaults = DefaultRange::from_environment(prefix)?;
     if args.interactive {
         return interactive::run(session, &defaults).await;
     }
+
     let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
     let request = args.basic.request(&defaults, separator)?;
+
     // A failed command ends the watch, unless `--now` or `--retry` is given without `--once`. Then
     // the command is retried, or skipped with `--no-retry`.
     let on_failure = match args {
@@ -87,12 +89,14 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
         WatchArgs { no_retry: true, .. } => OnFailure::Continue,
         _ => OnFailure::Retry,
     };
+
     let hook = Hook::new(args.basic.command, args.splay, on_failure);
     let events_max = if args.once { 1 } else { usize::MAX };
     let mut watcher = Watcher { watch: session.client.watch(request.clone()), hook, events_max };
     if args.now {
         return initial_sync::run(request, watcher, args.once, session).await;
     }
+
     loop {
         let response = watcher.step(session).await?;
         if response.canceled {
@@ -107,13 +111,14 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
 /// Builds the error for a canceled watch. The server's reason is already printed. The advice is
 /// added here, because a watch stream has no field for it.
 fn canceled_error(response: &WatchResponse) -> CliError {
-    let is_caused_by = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
-    let advice = if is_caused_by(AuthError::UserNameEmpty) {
-        ". Log in with --user NAME:PASSWORD, or run `solder login` with an access token"
-    } else if is_caused_by(AuthError::Denied) {
-        ". The user or access token does not have permission to read all of these keys"
-    } else {
-        ""
+    let advice = match ErrorKind::of_cancel_reason(&response.cancel_reason) {
+        ErrorKind::Auth(AuthError::UserNameEmpty) => {
+            ". Log in with --user NAME:PASSWORD, or run `solder login` with an access token"
+        }
+        ErrorKind::Auth(AuthError::Denied) => {
+            ". The user or access token does not have permission to read all of these keys"
+        }
+        _ => "",
     };
     CliError::new(Status::Interrupted, format!("watch is canceled by the server{advice}"))
 }
@@ -129,12 +134,15 @@ impl DefaultRange {
     fn from_environment(prefix: &str) -> CliResult<DefaultRange> {
         // In a command that was run by a watch, these variables describe that watch's event.
         let is_hook = std::env::var_os(hook::EVENT_VAR).is_some();
+        if is_hook && prefix == "SOLDER" {
+            return Ok(DefaultRange { key: None, range_end: None });
+        }
+
         let get = |name: &str| {
-            let value =
-                std::env::var_os(format!("{prefix}_{name}")).filter(|value| !value.is_empty());
-            value.filter(|_| !is_hook || prefix != "SOLDER")
+            std::env::var_os(format!("{prefix}_{name}")).filter(|value| !value.is_empty())
         };
-        let (key, range_end) = (get("WATCH_KEY"), get("WATCH_RANGE_END"));
+        let key = get("WATCH_KEY");
+        let range_end = get("WATCH_RANGE_END");
         if let (None, Some(end)) = (&key, &range_end) {
             let end = go::quote(&os_bytes(end));
             let text =
@@ -152,6 +160,7 @@ impl WatchOpArgs {
         if separator && self.command.is_empty() {
             return Err(bad_count(" (found separator --, but no commands)"));
         }
+
         let (key, range_end) = match (&self.key, &defaults.key) {
             (Some(_), Some(_)) => return Err(bad_count(" (found conflicting environment key)")),
             (Some(key), None) => (key, &self.range_end),
@@ -166,6 +175,7 @@ impl WatchOpArgs {
             None if self.prefix => KeyRange::prefix(&os_bytes(key)),
             None => KeyRange::single(os_bytes(key)),
         };
+
         let WatchOpArgs { progress_notify, prev_kv, rev, .. } = *self;
         Ok(WatchCreateRequest { progress_notify, prev_kv, ..store::watch(range, rev) })
     }
@@ -194,7 +204,10 @@ impl Watcher<'_> {
                 self.hook.run_next().await?;
                 continue;
             };
-            result.iter_mut().for_each(|response| response.events.truncate(self.events_max));
+
+            if let Ok(response) = &mut result {
+                response.events.truncate(self.events_max);
+            }
             return Ok(result);
         }
     }

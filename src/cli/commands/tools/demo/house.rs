@@ -26,8 +26,14 @@ struct ExampleBoard {
     config: &'static str,
     /// Names of devices, with their labels.
     labels: &'static [(&'static str, &'static str)],
-    /// The mean temperature, its daily amplitude, and the warmest hour.
-    climate: (f64, f64, f64),
+    climate: Climate,
+}
+
+/// The daily course of a simulated temperature.
+struct Climate {
+    mean: f64,
+    amplitude: f64,
+    warmest_hour: f64,
 }
 
 const BOARDS: [ExampleBoard; 3] = [
@@ -42,7 +48,7 @@ const BOARDS: [ExampleBoard; 3] = [
             ("button", r#"{"name":"Wall button","room":"Kitchen","picture":"button"}"#),
             ("temperature", r#"{"name":"Temperature","room":"Kitchen"}"#),
         ],
-        climate: (20.8, 0.7, 18.0),
+        climate: Climate { mean: 20.8, amplitude: 0.7, warmest_hour: 18.0 },
     },
     ExampleBoard {
         config: "[devices.shelf]\npwm = \"pwmchip0:0\"\n\n[devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n",
@@ -53,7 +59,7 @@ const BOARDS: [ExampleBoard; 3] = [
             ("button", r#"{"name":"Door bell","room":"Hall","picture":"button"}"#),
             ("temperature", r#"{"name":"Temperature","room":"Living room"}"#),
         ],
-        climate: (20.1, 0.4, 20.0),
+        climate: Climate { mean: 20.1, amplitude: 0.4, warmest_hour: 20.0 },
     },
     ExampleBoard {
         config: "[devices.pump]\nline = \"GPIO22\"\ndirection = \"output\"\nlongest-on = \"20m\"\n",
@@ -63,7 +69,7 @@ const BOARDS: [ExampleBoard; 3] = [
             ("button", r#"{"name":"Gate","room":"Garden","picture":"door"}"#),
             ("temperature", r#"{"name":"Outside","room":"Garden"}"#),
         ],
-        climate: (5.2, 3.6, 14.0),
+        climate: Climate { mean: 5.2, amplitude: 3.6, warmest_hour: 14.0 },
     },
 ];
 
@@ -107,9 +113,9 @@ pub(super) fn now_s() -> i64 {
 
 /// A board's simulated temperature at time `at_s`, rounded to a tenth of a degree.
 pub(super) fn temperature(board: usize, at_s: i64) -> f64 {
-    let (mean, amplitude, warmest) = BOARDS[board].climate;
+    let Climate { mean, amplitude, warmest_hour } = BOARDS[board].climate;
     let hour = (at_s % DAY_S) as f64 / 3600.0;
-    let day = amplitude * ((hour - warmest) / 12.0 * std::f64::consts::PI).cos();
+    let day = amplitude * ((hour - warmest_hour) / 12.0 * std::f64::consts::PI).cos();
     let noise = 0.25 * (at_s as f64 / 1300.0).sin() + 0.1 * (at_s as f64 / 170.0).sin();
     ((mean + day + noise) * 10.0).round() / 10.0
 }

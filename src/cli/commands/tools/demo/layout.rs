@@ -13,6 +13,7 @@ use std::process::{Command, Stdio};
 use super::house;
 use crate::commands::server::serve::PARENT_PID_VAR;
 use crate::commands::tools::render::quote;
+use crate::{CliError, CliResult};
 
 /// A file in the directory with the ports, so that a later demo with the same data uses the same
 /// ones.
@@ -31,17 +32,19 @@ pub(super) struct DemoLayout {
 }
 
 impl DemoLayout {
-    /// Uses the directory `dir_arg`, or creates a temporary directory. An error is a one-line
-    /// message for the user.
-    pub(super) fn create(dir_arg: Option<PathBuf>, members: usize) -> Result<DemoLayout, String> {
-        let binary =
-            std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
+    /// Uses the directory `dir_arg`, or creates a temporary directory.
+    pub(super) fn create(dir_arg: Option<PathBuf>, members: usize) -> CliResult<DemoLayout> {
+        let binary = std::env::current_exe()
+            .map_err(|error| CliError::other(format!("cannot find this binary: {error}")))?;
         let keep_dir = dir_arg.is_some();
         let dir = dir_arg.unwrap_or_else(|| {
             std::env::temp_dir().join(format!("solder-demo-{}", std::process::id()))
         });
         let failed = |error: io::Error| {
-            format!("{}: {error}. Choose another directory with --dir", dir.display())
+            CliError::other(format!(
+                "{}: {error}. Choose another directory with --dir",
+                dir.display()
+            ))
         };
         // An existing directory of this name is not ours.
         DirBuilder::new().mode(0o700).recursive(keep_dir).create(&dir).map_err(failed)?;
@@ -55,7 +58,7 @@ impl DemoLayout {
         };
         layout.ports = layout.load_or_pick_ports(members)?;
         if cfg!(feature = "gpio") {
-            layout.write_configs().map_err(|error| format!("{}: {error}", layout.dir.display()))?;
+            layout.write_configs().map_err(|error| CliError::file(&layout.dir, &error))?;
         }
         Ok(layout)
     }
@@ -69,31 +72,35 @@ impl DemoLayout {
         Ok(())
     }
 
-    fn load_or_pick_ports(&self, members: usize) -> Result<Vec<[u16; 2]>, String> {
+    fn load_or_pick_ports(&self, members: usize) -> CliResult<Vec<[u16; 2]>> {
         let path = self.dir.join(PORTS_FILE);
-        let failed = |error: io::Error| format!("{}: {error}", path.display());
+        let failed = |error: io::Error| CliError::file(&path, &error);
         match fs::read_to_string(&path) {
             Ok(text) => {
                 let ports = parse_ports(&text).ok_or_else(|| {
-                    format!("{} is corrupt. Remove {}", path.display(), self.dir.display())
+                    CliError::other(format!(
+                        "{} is corrupt. Remove {}",
+                        path.display(),
+                        self.dir.display()
+                    ))
                 })?;
                 if ports.len() == members {
                     return Ok(ports);
                 }
                 let (dir, size) = (self.dir.display(), ports.len());
-                Err(format!(
+                Err(CliError::other(format!(
                     "{dir} holds a demo of a different size. Pass --size {size}, or another --dir"
-                ))
+                )))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if fs::read_dir(&self.dir).map_err(failed)?.next().is_some() {
-                    return Err(format!(
+                    return Err(CliError::other(format!(
                         "{} is not empty. Choose another --dir",
                         self.dir.display()
-                    ));
+                    )));
                 }
-                let ports =
-                    free_ports(members).map_err(|error| format!("no free ports: {error}"))?;
+                let ports = free_ports(members)
+                    .map_err(|error| CliError::other(format!("no free ports: {error}")))?;
                 let lines: String =
                     ports.iter().map(|[client, peer]| format!("{client} {peer}\n")).collect();
                 fs::write(&path, lines).map_err(failed)?;
@@ -201,10 +208,10 @@ impl DemoLayout {
             }
         };
         format!(
-            "\nThe demo is running. Press Ctrl-C to stop it. {end}.\n\nOpen the web UI:\n\n  {}\n\nIn \
-             another terminal:\n\n  export SOLDER_ENDPOINTS={}\n  solder put \
-             greeting hello\n  solder get greeting\n  solder endpoint status -w table\n  \
-             curl {}/kv/greeting{devices}\n\n{failover}\n\n",
+            "\nThe demo is running. Press Ctrl-C to stop it. {end}.\n\nOpen the web UI:\n\n  \
+             {}\n\nIn another terminal:\n\n  export SOLDER_ENDPOINTS={}\n  solder put greeting \
+             hello\n  solder get greeting\n  solder endpoint status -w table\n  curl \
+             {}/kv/greeting{devices}\n\n{failover}\n\n",
             self.web_ui_url(),
             all.join(","),
             all[0],

@@ -1,6 +1,6 @@
 //! Starts and stops one member process of the demo cluster, and forwards its output line by line.
 
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::process::{Child, ExitStatus};
 use std::thread::{self, JoinHandle};
 
@@ -12,6 +12,14 @@ use super::layout::DemoLayout;
 /// The longest output line of a member. Longer lines are split.
 const LINE_BYTES_MAX: u64 = 16 << 10;
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartError {
+    #[error("cannot start a member: {0}")]
+    Process(io::Error),
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+}
+
 pub(super) struct OutputLine {
     pub(super) member: usize,
     pub(super) text: String,
@@ -22,6 +30,11 @@ impl OutputLine {
     /// routine, because members warn about each other whenever one starts or stops.
     pub(super) fn is_routine(&self) -> bool {
         matches!(self.text.split(' ').nth(1), Some("debug" | "info" | "warn"))
+    }
+
+    /// Whether the member reports that it has started to serve.
+    pub(super) fn reports_serving(&self) -> bool {
+        self.text.contains("serving clients at")
     }
 }
 
@@ -37,18 +50,19 @@ impl MemberProcess {
         layout: &DemoLayout,
         index: usize,
         sender: &Sender<OutputLine>,
-    ) -> Result<Self, String> {
-        let mut command = layout.command(index);
-        let mut child =
-            command.spawn().map_err(|error| format!("cannot start a member: {error}"))?;
-        let (out, errors) = (child.stdout.take(), child.stderr.take());
+    ) -> Result<Self, StartError> {
+        let mut child = layout.command(index).spawn().map_err(StartError::Process)?;
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
+
+        // From here on, an error kills the process.
         let mut member = MemberProcess { child: Some(child), forwarders: Vec::new() };
-        member
-            .forwarders
-            .extend(out.map(|out| forward_output(index, out, sender.clone())).transpose()?);
-        member.forwarders.extend(
-            errors.map(|errors| forward_output(index, errors, sender.clone())).transpose()?,
-        );
+        if let Some(stdout) = stdout {
+            member.forwarders.push(forward_output(index, stdout, sender.clone())?);
+        }
+        if let Some(stderr) = stderr {
+            member.forwarders.push(forward_output(index, stderr, sender.clone())?);
+        }
         Ok(member)
     }
 
@@ -103,7 +117,7 @@ fn forward_output(
     index: usize,
     stream: impl Read + Send + 'static,
     sender: Sender<OutputLine>,
-) -> Result<JoinHandle<()>, String> {
+) -> Result<JoinHandle<()>, StartError> {
     let mut stream = BufReader::new(stream);
     let forward = move || {
         loop {
@@ -118,5 +132,5 @@ fn forward_output(
         }
     };
     let thread = thread::Builder::new().name(format!("n{}", index + 1)).spawn(forward);
-    thread.map_err(|error| format!("cannot start a thread: {error}"))
+    thread.map_err(StartError::Thread)
 }

@@ -32,7 +32,7 @@ use solder_base::signal::{Job, finished, returning, within};
 
 use self::layout::DemoLayout;
 use self::member::{MemberProcess, OutputLine};
-use crate::{child, values};
+use crate::{CliError, CliResult, child, values};
 
 #[derive(Args)]
 pub(crate) struct DemoArgs {
@@ -57,10 +57,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any clean stop takes.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn run(args: DemoArgs) -> Result<(), String> {
+pub(crate) fn run(args: DemoArgs) -> CliResult {
     let layout = DemoLayout::create(args.dir, usize::from(args.size))?;
     // Installed before any process is started.
-    let signals = child::stop_signals().map_err(crate::CliError::into_message)?;
+    let signals = child::stop_signals()?;
     let (sender, lines) = bounded(LINES_MAX);
     let mut cluster = DemoCluster {
         members: Vec::new(),
@@ -78,7 +78,7 @@ pub(crate) fn run(args: DemoArgs) -> Result<(), String> {
     }
     let result = async_io::block_on(cluster.run(&layout, signals));
     let stopped = async_io::block_on(cluster.stop());
-    result.and(stopped).map_err(|error| format!("cannot print: {error}"))
+    result.and(stopped).map_err(|error| CliError::other(format!("cannot print: {error}")))
 }
 
 /// The running demo cluster. Dropping it kills any remaining member processes.
@@ -180,7 +180,7 @@ impl DemoCluster {
 
     fn handle_output(&mut self, layout: &DemoLayout, line: &OutputLine) -> io::Result<()> {
         self.print(line)?;
-        if self.serving < self.members.len() && line.text.contains("serving clients at") {
+        if self.serving < self.members.len() && line.reports_serving() {
             self.serving += 1;
             if self.serving == self.members.len() {
                 if layout.is_new {

@@ -16,7 +16,7 @@ use super::checkpoint::{self, Checkpoint, Sample};
 use super::writer::{BatchWriter, fits_transaction};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, is_copied};
 use crate::store::{self, RangeCursor};
-use crate::{Progress, go};
+use crate::{CliError, Progress, go};
 
 /// A watch that is idle for this long has probably sent all history.
 const CATCH_UP_IDLE: Duration = Duration::from_millis(300);
@@ -99,8 +99,8 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
     }
     if let (count, Some(key)) = kept {
         errln!(
-            "Warning: {} has keys that other clients wrote ({count}, such as {}). The mirror keeps them. \
-             Pass --overwrite to delete them",
+            "Warning: {} has keys that other clients wrote ({count}, such as {}). The mirror \
+             keeps them. Pass --overwrite to delete them",
             target.name,
             go::quote(&key)
         );
@@ -205,7 +205,7 @@ async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
     source.header(range).await?;
     if source.client.moves() != failovers {
         let reason = format!("{}: the watched member is not responding", source.name);
-        return Err(MirrorError::Retry(reason));
+        return Err(MirrorError::Retry(CliError::other(reason)));
     }
     let stored = store::get(&target.client, &checkpoint::key(prefix), 0).await.on(target)?;
     let is_unchanged = stored.is_some_and(|kv| kv.mod_revision == writer.checkpoint.stored_at);

@@ -11,7 +11,7 @@ use solder_client::rpc::{
 };
 
 use super::{MirrorError, MirrorResult, OnSide as _, Route};
-use crate::store;
+use crate::{CliError, store};
 
 /// The gRPC status code for granting a lease that already exists.
 const FAILED_PRECONDITION: u32 = 9;
@@ -66,11 +66,11 @@ impl<'a> LeaseCopier<'a> {
                 let target_ttl =
                     target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
                 if (1..ttl).contains(&target_ttl) {
-                    return Err(MirrorError::Fatal(format!(
-                        "{} already has lease {id:x}, with a TTL of {target_ttl} s instead of {ttl} s. \
-                         Revoke the lease, or wait until it expires",
+                    return Err(MirrorError::Fatal(CliError::other(format!(
+                        "{} already has lease {id:x}, with a TTL of {target_ttl} s instead of \
+                         {ttl} s. Revoke the lease, or wait until it expires",
                         target.name
-                    )));
+                    ))));
                 }
                 self.renew(&[id]).await?;
             }
@@ -130,7 +130,9 @@ impl<'a> LeaseCopier<'a> {
     async fn renew(&mut self, mut ids: &[i64]) -> MirrorResult {
         let target = &self.route.target;
         let timeout = target.client.options().command_timeout;
-        let retry = |reason: String| MirrorError::Retry(format!("{}: {reason}", target.name));
+        let retry = |reason: String| {
+            MirrorError::Retry(CliError::other(format!("{}: {reason}", target.name)))
+        };
         while !ids.is_empty() {
             let batch = &ids[..ids.len().min(self.batch_len)];
             let body: Vec<u8> = batch

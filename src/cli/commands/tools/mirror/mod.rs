@@ -30,8 +30,8 @@ use std::ffi::OsString;
 use async_io::Timer;
 use clap::Args;
 use futures_lite::future::or;
-use solder_base::types::{Bytes, KeyRange};
-use solder_client::client::{Client, ClientError, Options};
+use solder_base::types::{AuthError, Bytes, KeyRange};
+use solder_client::client::{Client, ClientError, ErrorKind, Options};
 use solder_client::rpc::{RangeRequest, ResponseHeader};
 use solder_edge::programs::alert::ALERTS;
 use solder_edge::services::TASK_ERRORS_PREFIX;
@@ -77,12 +77,12 @@ pub(crate) struct MirrorArgs {
 /// Why an attempt to mirror stopped.
 enum MirrorError {
     /// A transient error. The mirror reports it and retries after a delay.
-    Retry(String),
+    Retry(CliError),
     /// A second mirror, or a write whose response was lost, changed the checkpoint. The mirror
     /// restarts silently.
     Conflict,
     /// A permanent error. The command exits.
-    Fatal(String),
+    Fatal(CliError),
 }
 
 type MirrorResult<T = ()> = Result<T, MirrorError>;
@@ -107,25 +107,29 @@ impl Side {
     /// Decides whether `error` is worth a retry, and adds the cluster's name and any matching
     /// advice to its message.
     fn classify(&self, error: ClientError) -> MirrorError {
-        let text = error.to_string();
-        let remote = if self.is_remote { &remote::ADVICE[..] } else { &[] };
-        let general = [("too many operations", ". That cluster needs --max-txn-ops 128")];
-        let initial = if self.is_remote && !self.has_responded.get() {
-            &remote::FIRST_CONTACT_ADVICE[..]
-        } else {
-            &[]
+        let kind = store::error_kind(&error);
+        let message = match self.advice(kind) {
+            Some(advice) => format!("{}: {error}. {advice}", self.name),
+            None => format!("{}: {error}", self.name),
         };
-        let advice =
-            remote.iter().chain(initial).chain(&general).find(|(cause, _)| text.contains(cause));
-        let reason = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
+
         // These errors are transient: a full store may get free space, a lease can be granted
-        // again, and a new login gives a new token. Code 2 (UNKNOWN) stands for any response from a
-        // proxy.
-        let codes = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2];
+        // again, and a new login gives a new token. UNKNOWN stands for any response from a proxy.
+        let codes = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, store::UNKNOWN];
         let is_transient = store::is_retryable(&error)
             || codes.iter().any(|code| store::has_code(&error, *code))
-            || ["invalid auth token", "auth store is old"].iter().any(|text| reason.contains(text));
-        if is_transient { MirrorError::Retry(reason) } else { MirrorError::Fatal(reason) }
+            || matches!(kind, ErrorKind::Auth(AuthError::InvalidToken | AuthError::OldRevision));
+
+        let error = CliError::other(message).caused_by(error);
+        if is_transient { MirrorError::Retry(error) } else { MirrorError::Fatal(error) }
+    }
+
+    fn advice(&self, kind: ErrorKind) -> Option<&'static str> {
+        match kind {
+            ErrorKind::TooManyOps => Some("That cluster needs --max-txn-ops 128"),
+            _ if self.is_remote => remote::advice(kind, self.has_responded.get()),
+            _ => None,
+        }
     }
 
     /// Returns the cluster's ID and newest revision, using a linearizable read.
@@ -232,15 +236,13 @@ impl Mirror<'_> {
             let is_last = self.args.once && attempts >= ATTEMPTS_MAX;
             match self.attempt().await {
                 Ok(()) => return Ok(()),
-                Err(MirrorError::Fatal(reason)) => return Err(reason.into()),
-                Err(MirrorError::Retry(reason)) if self.args.once && !self.has_started.get() => {
-                    return Err(reason.into());
+                Err(MirrorError::Fatal(error)) => return Err(error),
+                Err(MirrorError::Retry(error)) if self.args.once && !self.has_started.get() => {
+                    return Err(error);
                 }
-                Err(MirrorError::Retry(reason)) if is_last => {
-                    return Err(format!(
-                        "{reason}. The copy is incomplete. Run the command again to resume"
-                    )
-                    .into());
+                Err(MirrorError::Retry(error)) if is_last => {
+                    let advice = "The copy is incomplete. Run the command again to resume";
+                    return Err(error.map_message(|message| format!("{message}. {advice}")));
                 }
                 Err(MirrorError::Conflict) if is_last => {
                     return Err(CliError::other(

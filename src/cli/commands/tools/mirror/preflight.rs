@@ -17,7 +17,7 @@ use solder_node::auth::MIRROR_PREFIX;
 
 use super::checkpoint::{self, Checkpoint, HistoryMark, Sample};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys, is_copied};
-use crate::{go, store};
+use crate::{CliError, go, store};
 
 /// What to do about keys of the target that did not come from this source.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,13 +81,13 @@ pub(super) async fn check(
         let reason = format!(
             "{source} and {target} are the same cluster. Pass the URL of a different cluster"
         );
-        return Err(MirrorError::Fatal(reason));
+        return Err(MirrorError::Fatal(CliError::other(reason)));
     }
     if let Some(reason) = obstacle.filter(|_| existing == ExistingKeys::Refuse) {
-        return Err(MirrorError::Fatal(format!(
-            "{reason}. Nothing was changed. Pass --overwrite to delete the keys that only the target has, or \
-             --merge to keep them"
-        )));
+        return Err(MirrorError::Fatal(CliError::other(format!(
+            "{reason}. Nothing was changed. Pass --overwrite to delete the keys that only the \
+             target has, or --merge to keep them"
+        ))));
     }
     // Keys newer than `written` count as other clients' keys, which the mirror keeps. So 0 keeps
     // all existing keys.
@@ -122,22 +122,22 @@ async fn mirrors_into(side: &Side, prefix: &[u8]) -> MirrorResult<Option<Vec<Key
 fn conflict(side: &Side, other: &KeyValue, how: &str) -> MirrorError {
     let keys = describe_keys(other.key.get(MIRROR_PREFIX.len()..).unwrap_or_default());
     let key = go::quote(&other.key);
-    MirrorError::Fatal(format!(
+    MirrorError::Fatal(CliError::other(format!(
         "{} already receives {keys} {how}. A prefix can have only one source. \
          Choose another --prefix, or stop that mirror and delete the key {key} on that cluster",
         side.name
-    ))
+    )))
 }
 
 async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {
     let (target, own) = (&route.target, checkpoint::key(&route.prefix));
     let mut mirrors = mirrors_into(target, &route.prefix).await?.ok_or_else(|| {
         let (keys, own) = (describe_keys(&route.prefix), go::quote(&own));
-        MirrorError::Fatal(format!(
-            "{}: permission denied. The mirror needs permission to read and write {keys} and the prefix \
-             {own}",
+        MirrorError::Fatal(CliError::other(format!(
+            "{}: permission denied. The mirror needs permission to read and write {keys} and the \
+             prefix {own}",
             target.name
-        ))
+        )))
     })?;
     match mirrors.iter().find(|kv| kv.key != own) {
         Some(other) => Err(conflict(target, other, "from another mirror")),

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use clap::Args;
 use solder_base::tls::{self, Trust};
-use solder_client::client::{Client, Endpoint, Options, Security};
+use solder_base::types::AuthError;
+use solder_client::client::{Client, Endpoint, ErrorKind, Options, Security};
 use solder_client::rpc::AuthenticateRequest;
 
 use super::{MirrorResult, OnSide as _, Side};
-use crate::commands::cluster::users;
+use crate::support::prompt;
 use crate::support::session::Endpoints;
 use crate::{CliError, CliResult, GlobalArgs};
 
@@ -34,37 +35,35 @@ pub(super) struct RemoteArgs {
     remote_user: Option<String>,
 }
 
-/// Parts of error texts, and the advice for each.
-pub(super) const ADVICE: [(&str, &str); 6] = [
-    ("from another CA", ". Use an access token URL, or pass the CA with --remote-cacert"),
-    ("CertificateRequired", ". Pass --remote-cert and --remote-key"),
-    ("user name is empty", ". Log in to that cluster with --remote-user NAME:PASSWORD"),
-    (
-        "permission denied",
-        ". The access token or --remote-user needs permission for the keys under --prefix",
-    ),
-    (
-        "answered 404",
-        ". If this is etcd 3.4 or newer, its JSON gateway is turned off: start it with --enable-grpc-gateway=true. Otherwise check that \
-         this is the client port",
-    ),
-    (
-        "CommonName of client",
-        ". etcd's JSON gateway rejects certificates that have a common name (CN). Use one without a CN, and log in with --remote-user",
-    ),
-];
-
-/// Like `ADVICE`, but only for a cluster that has never responded. A gRPC-only server ends an
-/// HTTP/1.1 connection in one of these ways.
-pub(super) const FIRST_CONTACT_ADVICE: [(&str, &str); 4] = [
-    ("does not speak HTTP/1.1", GRPC_ONLY),
-    ("the server closed the connection", GRPC_ONLY),
-    ("reset by peer", GRPC_ONLY),
-    ("NoApplicationProtocol", GRPC_ONLY),
-];
-
-const GRPC_ONLY: &str = ". If this is an etcd that serves only gRPC on this port, give the URL of its JSON gateway, which \
-                         --listen-client-http-urls sets (port 2382 in k3s)";
+/// Returns advice for an error from the remote cluster.
+pub(super) fn advice(kind: ErrorKind, has_responded: bool) -> Option<&'static str> {
+    Some(match kind {
+        ErrorKind::UnknownAuthority => {
+            "Use an access token URL, or pass the CA with --remote-cacert"
+        }
+        ErrorKind::ClientCertificateRequired => "Pass --remote-cert and --remote-key",
+        ErrorKind::Auth(AuthError::UserNameEmpty) => {
+            "Log in to that cluster with --remote-user NAME:PASSWORD"
+        }
+        ErrorKind::Auth(AuthError::Denied) | ErrorKind::PrivateKeys => {
+            "The access token or --remote-user needs permission for the keys under --prefix"
+        }
+        ErrorKind::HttpStatus(404) => {
+            "If this is etcd 3.4 or newer, its JSON gateway is turned off: start it with \
+             --enable-grpc-gateway=true. Otherwise check that this is the client port"
+        }
+        ErrorKind::CommonNameRejected => {
+            "etcd's JSON gateway rejects certificates that have a common name (CN). Use one \
+             without a CN, and log in with --remote-user"
+        }
+        // A server that serves only gRPC ends every HTTP/1.1 connection.
+        ErrorKind::NoHttpResponse if !has_responded => {
+            "If this is an etcd that serves only gRPC on this port, give the URL of its JSON \
+             gateway, which --listen-client-http-urls sets (port 2382 in k3s)"
+        }
+        _ => return None,
+    })
+}
 
 pub(super) struct Remote {
     options: Options,
@@ -79,7 +78,7 @@ impl Remote {
             endpoints = endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect();
         }
         let user =
-            args.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
+            args.remote_user.as_deref().map(|user| prompt::credential(user, None)).transpose()?;
         let login = user.as_deref().and_then(|user| user.split_once(':'));
         let login = login.map(|(name, password)| AuthenticateRequest {
             name: name.into(),
@@ -108,5 +107,5 @@ fn security(args: &RemoteArgs, globals: &GlobalArgs) -> CliResult<Security> {
         (None, Some(trust)) => trust,
         (None, None) => Trust::Authorities(tls::system_authorities()?),
     };
-    Ok(globals.security(&trust, args.remote_cert.as_deref().zip(args.remote_key.as_deref()))?)
+    globals.security(&trust, args.remote_cert.as_deref().zip(args.remote_key.as_deref()))
 }

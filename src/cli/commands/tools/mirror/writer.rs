@@ -14,7 +14,7 @@ use solder_client::rpc::{KeyValue, RangeRequest, RequestOp};
 use super::checkpoint::{Checkpoint, FOREIGN_MAX};
 use super::leases::LeaseCopier;
 use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied};
-use crate::{go, store};
+use crate::{CliError, go, store};
 
 /// One operation of each transaction is reserved for the checkpoint.
 const CHANGES_MAX: usize = TXN_OPS_MAX - 1;
@@ -123,7 +123,9 @@ impl<'a> BatchWriter<'a> {
             // interrupted right after the put, it writes the value again, which is harmless.
             RequestOp::Put(put) if key.len() + value_bytes > BYTES_MAX => {
                 match self.route.target.client.put(&put).await.on(&self.route.target) {
-                    Err(MirrorError::Fatal(reason)) => return self.reject_key(&key, &reason).await,
+                    Err(MirrorError::Fatal(reason)) => {
+                        return self.reject_key(&key, &reason.to_string()).await;
+                    }
                     done => self.checkpoint.record_write(store::revision_of(&done?.header)),
                 }
                 self.count(1, 0);
@@ -140,9 +142,9 @@ impl<'a> BatchWriter<'a> {
         self.checkpoint.is_comparing = true;
         self.save().await?;
         let name = go::quote(&key[..key.len().min(100)]);
-        Err(MirrorError::Fatal(format!(
+        Err(MirrorError::Fatal(CliError::other(format!(
             "the key {name} cannot be copied: {reason}. Delete it at the source, and run this again"
-        )))
+        ))))
     }
 
     pub(super) async fn flush(&mut self) -> MirrorResult {

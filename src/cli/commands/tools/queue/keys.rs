@@ -40,19 +40,44 @@ pub(super) const UNMOVABLE: &str = "failed";
 /// into transactions.
 const REASON_CHARS_MAX: usize = 500;
 
+/// The part of a key after the queue's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyKind {
+    Jobs,
+    Taken,
+    Tries,
+    Failed,
+    Workers,
+}
+
+impl KeyKind {
+    pub(super) fn segment(self) -> &'static str {
+        match self {
+            KeyKind::Jobs => "jobs",
+            KeyKind::Taken => "taken",
+            KeyKind::Tries => "tries",
+            KeyKind::Failed => "failed",
+            KeyKind::Workers => "takers",
+        }
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct QueueName(pub(super) String);
 
-impl FromStr for QueueName {
-    type Err = &'static str;
+#[derive(Debug, thiserror::Error)]
+#[error("a queue name must be a word without a slash, such as photos")]
+pub(crate) struct QueueNameError;
 
-    fn from_str(name: &str) -> Result<QueueName, &'static str> {
-        match name.trim_end_matches('/') {
-            name if name.is_empty() || name.contains('/') => {
-                Err("a queue name must be a word without a slash, such as photos")
-            }
-            name => Ok(QueueName(name.to_owned())),
+impl FromStr for QueueName {
+    type Err = QueueNameError;
+
+    fn from_str(name: &str) -> Result<QueueName, QueueNameError> {
+        let name = name.trim_end_matches('/');
+        if name.is_empty() || name.contains('/') {
+            return Err(QueueNameError);
         }
+        Ok(QueueName(name.to_owned()))
     }
 }
 
@@ -87,15 +112,16 @@ pub(super) struct Queue<'a> {
 type ClientResult<T = ()> = Result<T, ClientError>;
 
 impl Queue<'_> {
-    pub(super) fn key(&self, kind: &str, id: &[u8]) -> Bytes {
-        [format!("{QUEUES}{}/{kind}/", self.name).as_bytes(), id].concat().into()
+    pub(super) fn key(&self, kind: KeyKind, id: &[u8]) -> Bytes {
+        let prefix = format!("{QUEUES}{}/{}/", self.name, kind.segment());
+        [prefix.as_bytes(), id].concat().into()
     }
 
-    pub(super) fn range(&self, kind: &str) -> KeyRange {
+    pub(super) fn range(&self, kind: KeyKind) -> KeyRange {
         KeyRange::prefix(&self.key(kind, b""))
     }
 
-    pub(super) fn id(&self, kind: &str, key: &[u8]) -> Bytes {
+    pub(super) fn id(&self, kind: KeyKind, key: &[u8]) -> Bytes {
         key.get(self.key(kind, b"").len()..).unwrap_or_default().into()
     }
 
@@ -105,11 +131,12 @@ impl Queue<'_> {
 
     /// Reads a job and its attempts at `revision`. Returns `None` if there is no such job.
     async fn job(&self, id: Bytes, revision: i64) -> ClientResult<Option<Job>> {
-        let Some(stored) = store::get(self.client, &self.key("jobs", &id), revision).await? else {
+        let Some(stored) = store::get(self.client, &self.key(KeyKind::Jobs, &id), revision).await?
+        else {
             return Ok(None);
         };
         let tries = match self.can_take(&id) {
-            true => store::get(self.client, &self.key("tries", &id), revision)
+            true => store::get(self.client, &self.key(KeyKind::Tries, &id), revision)
                 .await?
                 .unwrap_or_default(),
             false => KeyValue::default(),
@@ -125,10 +152,10 @@ impl Queue<'_> {
     /// false). Waits for a job if there is none.
     pub(super) async fn next(&self, lease: i64) -> ClientResult<(Job, bool)> {
         loop {
-            let taken = self.client.range(&store::keys_at(self.range("taken"), 0)).await?;
+            let taken = self.client.range(&store::keys_at(self.range(KeyKind::Taken), 0)).await?;
             let revision = store::revision_of(&taken.header);
             if let Some(own) = taken.kvs.iter().find(|kv| kv.lease == lease)
-                && let Some(job) = self.job(self.id("taken", &own.key), revision).await?
+                && let Some(job) = self.job(self.id(KeyKind::Taken, &own.key), revision).await?
             {
                 return Ok((job, true));
             }
@@ -138,7 +165,7 @@ impl Queue<'_> {
                 limit: taken.count.saturating_add(1),
                 sort_order: SortOrder::Ascend,
                 sort_target: SortTarget::Create,
-                ..store::keys_at(self.range("jobs"), revision)
+                ..store::keys_at(self.range(KeyKind::Jobs), revision)
             };
             let mut ids = self
                 .client
@@ -146,16 +173,19 @@ impl Queue<'_> {
                 .await?
                 .kvs
                 .into_iter()
-                .map(|kv| self.id("jobs", &kv.key));
+                .map(|kv| self.id(KeyKind::Jobs, &kv.key));
             let is_free = |id: &Bytes| {
-                taken.kvs.binary_search_by_key(&&self.key("taken", id), |kv| &kv.key).is_err()
+                taken
+                    .kvs
+                    .binary_search_by_key(&&self.key(KeyKind::Taken, id), |kv| &kv.key)
+                    .is_err()
             };
             if let Some(id) = ids.find(is_free)
                 && let Some(job) = self.job(id, revision).await?
             {
                 return Ok((job, false));
             }
-            let ranges = [self.range("jobs"), self.range("taken")];
+            let ranges = [self.range(KeyKind::Jobs), self.range(KeyKind::Taken)];
             store::ChangeStream::after(self.client, &ranges, revision).await?.next().await?;
         }
     }
@@ -164,26 +194,30 @@ impl Queue<'_> {
     fn if_free(&self, job: &Job) -> Vec<Compare> {
         let mut compare = vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)];
         if self.can_take(&job.id) {
-            compare.push(mod_revision_is(&self.key("taken", &job.id), 0));
-            compare.push(mod_revision_is(&self.key("tries", &job.id), job.attempts_revision));
+            compare.push(mod_revision_is(&self.key(KeyKind::Taken, &job.id), 0));
+            compare
+                .push(mod_revision_is(&self.key(KeyKind::Tries, &job.id), job.attempts_revision));
         }
         compare
     }
 
     /// The conditions that the job is unchanged, and that `lease` holds it.
     fn if_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
-        let is_own =
-            equal(&self.key("taken", &job.id), CompareTarget::Lease, CompareOperand::Lease(lease));
+        let is_own = equal(
+            &self.key(KeyKind::Taken, &job.id),
+            CompareTarget::Lease,
+            CompareOperand::Lease(lease),
+        );
         vec![mod_revision_is(&job.stored.key, job.stored.mod_revision), is_own]
     }
 
     fn put_attempts(&self, job: &Job, count: u32, reason: &str) -> RequestOp {
-        put(self.key("tries", &job.id), format!("{count} {reason}").trim_end(), 0)
+        put(self.key(KeyKind::Tries, &job.id), format!("{count} {reason}").trim_end(), 0)
     }
 
     /// Tells whether a job's ID is short enough for its `taken` and `tries` keys.
     pub(super) fn can_take(&self, id: &[u8]) -> bool {
-        self.key("taken", id).len() <= KEY_BYTES_MAX
+        self.key(KeyKind::Taken, id).len() <= KEY_BYTES_MAX
     }
 
     /// `compare` starts with the condition that the job is unchanged.
@@ -194,23 +228,27 @@ impl Queue<'_> {
         compare: Vec<Compare>,
     ) -> ClientResult<bool> {
         let (mut id, space) =
-            (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key("failed", b"").len()));
+            (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key(KeyKind::Failed, b"").len()));
         let mut rest = vec![delete(job.stored.key.clone())];
         // Shorten an ID that is too long for the `failed` key. The create revision keeps it unique.
         if id.len() > space {
             let suffix = format!("~{}", job.stored.create_revision);
             id = [&id[..space.saturating_sub(suffix.len())], suffix.as_bytes()].concat().into();
-            rest.extend(self.can_take(&job.id).then(|| delete(self.key("tries", &job.id))));
+            rest.extend(self.can_take(&job.id).then(|| delete(self.key(KeyKind::Tries, &job.id))));
         }
-        rest.push(put(self.key("tries", &id), &*format!("{} {reason}", job.attempts.count), 0));
+        rest.push(put(
+            self.key(KeyKind::Tries, &id),
+            &*format!("{} {reason}", job.attempts.count),
+            0,
+        ));
         match self
-            .move_value(compare.clone(), self.key("failed", &id), &job.stored.value, rest)
+            .move_value(compare.clone(), self.key(KeyKind::Failed, &id), &job.stored.value, rest)
             .await
         {
             // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does
             // not fit.
             Err(error) if is_invalid(&error) && self.can_take(&job.id) => {
-                let marker = put(self.key("taken", &job.id), UNMOVABLE, 0);
+                let marker = put(self.key(KeyKind::Taken, &job.id), UNMOVABLE, 0);
                 self.txn(compare, vec![marker, self.put_attempts(job, job.attempts.count, reason)])
                     .await
             }
@@ -248,7 +286,7 @@ impl Queue<'_> {
     pub(super) async fn take(&self, job: &mut Job, waiter: &KeyValue) -> ClientResult<bool> {
         job.attempts.count += 1;
         let worker = format!("{}:{}", system::host_name(), std::process::id());
-        let taken = put(self.key("taken", &job.id), &*worker, waiter.lease);
+        let taken = put(self.key(KeyKind::Taken, &job.id), &*worker, waiter.lease);
         let changes =
             vec![taken, self.put_attempts(job, job.attempts.count, ""), delete(waiter.key.clone())];
         self.txn(self.if_free(job), changes).await
@@ -261,7 +299,8 @@ impl Queue<'_> {
 
     /// Deletes a completed job, even if the worker's lease has just expired.
     pub(super) async fn finish(&self, job: &Job) -> ClientResult<bool> {
-        let deletes = ["jobs", "tries", "taken"].map(|kind| delete(self.key(kind, &job.id)));
+        let deletes = [KeyKind::Jobs, KeyKind::Tries, KeyKind::Taken]
+            .map(|kind| delete(self.key(kind, &job.id)));
         self.txn(vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)], deletes.into())
             .await
     }
@@ -275,7 +314,7 @@ impl Queue<'_> {
         reason: &str,
         delay: Option<Duration>,
     ) -> ClientResult<bool> {
-        let taken = self.key("taken", &job.id);
+        let taken = self.key(KeyKind::Taken, &job.id);
         let record = self.put_attempts(job, job.attempts.count, reason);
         let changes = match delay {
             None => return self.move_to_failed(job, reason, self.if_held(job, lease)).await,
@@ -294,16 +333,17 @@ impl Queue<'_> {
     pub(super) async fn release(&self, job: &Job, lease: i64) -> ClientResult<bool> {
         let record =
             self.put_attempts(job, job.attempts.count.saturating_sub(1), &job.attempts.reason);
-        self.txn(self.if_held(job, lease), vec![record, delete(self.key("taken", &job.id))]).await
+        self.txn(self.if_held(job, lease), vec![record, delete(self.key(KeyKind::Taken, &job.id))])
+            .await
     }
 
     /// Puts a failed job back into the queue as a new job.
     pub(super) async fn retry(&self, failed: KeyValue) -> ClientResult<bool> {
-        let id = self.id("failed", &failed.key);
-        let job_key = self.key("jobs", &id);
+        let id = self.id(KeyKind::Failed, &failed.key);
+        let job_key = self.key(KeyKind::Jobs, &id);
         let compare =
             vec![mod_revision_is(&failed.key, failed.mod_revision), mod_revision_is(&job_key, 0)];
-        let rest = vec![delete(failed.key), delete(self.key("tries", &id))];
+        let rest = vec![delete(failed.key), delete(self.key(KeyKind::Tries, &id))];
         self.move_value(compare, job_key, &failed.value, rest).await
     }
 
@@ -311,7 +351,7 @@ impl Queue<'_> {
     pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> ClientResult<bool> {
         let changes = vec![
             delete(taken.key.clone()),
-            delete(self.key("tries", &self.id("taken", &taken.key))),
+            delete(self.key(KeyKind::Tries, &self.id(KeyKind::Taken, &taken.key))),
         ];
         Ok(*taken.value == *UNMOVABLE.as_bytes()
             && self.txn(vec![mod_revision_is(&taken.key, taken.mod_revision)], changes).await?)

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use solder_base::types::{Bytes, KeyRange};
 
-use super::keys::{Attempts, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
+use super::keys::{Attempts, KeyKind, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
 use crate::{CliResult, Format, Output, Session, store};
 
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
 const PREVIEW_CHARS: usize = 60;
+
+/// The kinds of keys that the list of all queues counts.
+const COUNTED: [KeyKind; 4] = [KeyKind::Jobs, KeyKind::Taken, KeyKind::Failed, KeyKind::Workers];
 
 pub(super) async fn queues(session: &Session) -> CliResult {
     let all = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
@@ -18,8 +21,7 @@ pub(super) async fn queues(session: &Session) -> CliResult {
     while let Some(kv) = keys.next().await? {
         if let [_, name, kind, _] =
             String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
-            && let Some(column) =
-                ["jobs", "taken", "failed", "takers"].iter().position(|known| *known == kind)
+            && let Some(column) = COUNTED.iter().position(|counted| counted.segment() == kind)
         {
             counts.entry(name.to_owned()).or_default()[column] += 1;
         }
@@ -44,18 +46,22 @@ pub(super) async fn queues(session: &Session) -> CliResult {
 pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
     let (mut revision, mut rows) = (0, Vec::new());
     let (mut workers, mut attempts) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
-    for kind in ["taken", "tries", "jobs", "failed"] {
+    for kind in [KeyKind::Taken, KeyKind::Tries, KeyKind::Jobs, KeyKind::Failed] {
         let mut keys =
             store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision));
         while let Some(kv) = keys.next().await? {
             let (id, text) = (queue.id(kind, &kv.key), String::from_utf8_lossy(&kv.value));
             match kind {
-                "taken" => drop(workers.insert(id, text.into_owned())),
-                "tries" => drop(attempts.insert(id, Attempts::parse(&kv.value))),
+                KeyKind::Taken => {
+                    workers.insert(id, text.into_owned());
+                }
+                KeyKind::Tries => {
+                    attempts.insert(id, Attempts::parse(&kv.value));
+                }
                 _ => {
                     let job_attempts = attempts.remove(&id).unwrap_or_default();
                     let row = job_row(kind, &id, &text, workers.remove(&id), job_attempts);
-                    rows.push(((kind == "failed", kv.create_revision), row));
+                    rows.push(((kind == KeyKind::Failed, kv.create_revision), row));
                 }
             }
         }
@@ -70,21 +76,31 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
     Ok(())
 }
 
+#[derive(PartialEq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+enum JobState {
+    Waiting,
+    Taken,
+    /// The job waits for its retry delay.
+    Paused,
+    Failed,
+}
+
 fn job_row(
-    kind: &str,
+    kind: KeyKind,
     id: &[u8],
     value: &str,
     worker: Option<String>,
     attempts: Attempts,
 ) -> [Value; 6] {
     let state = match worker.as_deref() {
-        _ if kind == "failed" => "failed",
-        Some(UNMOVABLE) => "failed",
-        Some("") => "paused",
-        Some(_) => "taken",
-        None => "waiting",
+        _ if kind == KeyKind::Failed => JobState::Failed,
+        Some(UNMOVABLE) => JobState::Failed,
+        Some("") => JobState::Paused,
+        Some(_) => JobState::Taken,
+        None => JobState::Waiting,
     };
-    let is_lost = attempts.count > 0 && attempts.reason.is_empty() && state != "taken";
+    let is_lost = attempts.count > 0 && attempts.reason.is_empty() && state != JobState::Taken;
     let reason = if is_lost { WORKER_LOST } else { &attempts.reason };
     let end = value.char_indices().nth(PREVIEW_CHARS);
     let preview = end.map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));

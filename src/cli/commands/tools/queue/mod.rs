@@ -9,9 +9,9 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 use solder_base::types::{KeyRange, hex};
-use solder_node::member::random_secret;
+use solder_node::board::random_secret;
 
-use self::keys::{Queue, QueueName};
+use self::keys::{KeyKind, Queue, QueueName};
 use crate::commands::keys::put;
 use crate::{CliError, CliResult, Session, os_bytes, print_line, store};
 
@@ -67,19 +67,19 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
         ));
     }
     let id = hex(&random_secret()[..8]);
-    queue.client.put(&store::put_request(queue.key("jobs", id.as_bytes()), value)).await?;
+    queue.client.put(&store::put_request(queue.key(KeyKind::Jobs, id.as_bytes()), value)).await?;
     print_line(id)
 }
 
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> CliResult {
     let (mut count, name) = (0, &queue.name);
-    for kind in ["failed", "taken"] {
+    for kind in [KeyKind::Failed, KeyKind::Taken] {
         let range = id
             .as_ref()
             .map_or(queue.range(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
         let mut keys = store::RangeCursor::new(queue.client, store::range_at(range, 0));
         while let Some(kv) = keys.next().await? {
-            let is_requeued = if kind == "failed" {
+            let is_requeued = if kind == KeyKind::Failed {
                 queue.retry(kv).await
             } else {
                 queue.retry_unmovable(kv).await

@@ -25,7 +25,7 @@ use solder_base::signal::{Signal, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 
-use super::keys::{Job, QUEUES, Queue, QueueName, WORKER_LOST};
+use super::keys::{Job, KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
 use crate::support::backoff::RECONNECT;
 use crate::{CliError, CliResult, Output, Session, child, go, store, values};
 
@@ -66,7 +66,7 @@ pub(crate) struct TakeArgs {
 enum WorkerError {
     Stopped,
     /// This job was not completed, but the next job may succeed.
-    Job(String),
+    Job(CliError),
     Cluster(ClientError),
     /// A permanent error that would affect every job.
     Fatal(CliError),
@@ -101,7 +101,7 @@ pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -
                 return Err(CliError::other("stopped before a job was done"));
             }
             (Err(WorkerError::Fatal(failure)), _) => return Err(failure),
-            (Err(WorkerError::Job(reason)), false) => return Err(reason.into()),
+            (Err(WorkerError::Job(error)), false) => return Err(error),
             (Err(WorkerError::Cluster(error)), false) => return Err(error.into()),
             (Ok(()), true) => backoff = None,
             (Err(WorkerError::Job(reason)), true) => errln!("Error: {reason}"),
@@ -137,7 +137,7 @@ impl Worker<'_> {
 
     /// Joins the line of workers, then claims and runs one job while the lease is renewed.
     async fn process_one(&self) -> Result<(), WorkerError> {
-        let waiters = format!("{QUEUES}{}/takers", self.queue.name);
+        let waiters = format!("{QUEUES}{}/{}", self.queue.name, KeyKind::Workers.segment());
         let ttl_s = input::ceil_seconds(self.args.ttl).max(1);
         let turn = self.queue.client.turn(waiters.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
@@ -171,10 +171,8 @@ impl Worker<'_> {
             let timed_out = async {
                 sleep_until(deadline).await;
                 let time = go::duration(args.wait.unwrap_or_default());
-                Err::<(), _>(WorkerError::Job(format!(
-                    "got no job from {} within {time}",
-                    queue.name
-                )))
+                let message = format!("got no job from {} within {time}", queue.name);
+                Err::<(), _>(WorkerError::Job(CliError::other(message)))
             };
             or(self.stopped(), timed_out).await.expect_err("both are errors")
         };
@@ -233,7 +231,9 @@ impl Worker<'_> {
             (job.attempts.count < args.tries).then(|| doubled.min(RETRY_DELAY_MAX).max(args.pause));
         let stored = retry_transient(async || match &done {
             Ok(()) => queue.finish(job).await,
-            Err(WorkerError::Job(reason)) => queue.fail(job, lease_id, reason, pause).await,
+            Err(WorkerError::Job(error)) => {
+                queue.fail(job, lease_id, &error.to_string(), pause).await
+            }
             Err(_) => queue.release(job, lease_id).await,
         });
         let stored = match done {
@@ -243,18 +243,26 @@ impl Worker<'_> {
         let name = job.id.escape_ascii();
         match (&done, stored) {
             (Ok(()), Ok(_)) => Ok(()),
-            (Ok(()), Err(error)) => Err(WorkerError::Job(format!(
-                "job {name} succeeded, but may run again because the result could not be stored: {error}"
-            ))),
-            (Err(WorkerError::Job(reason)), Ok(true)) => {
-                Err(WorkerError::Job(self.failure_message(job, reason, pause)))
+            (Ok(()), Err(error)) => {
+                let message = format!(
+                    "job {name} succeeded, but may run again because the result could not be \
+                     stored: {error}"
+                );
+                Err(WorkerError::Job(CliError::other(message).caused_by(error)))
             }
-            (Err(WorkerError::Job(reason)), _) => {
-                Err(WorkerError::Job(format!("job {name} failed ({reason})")))
+            (Err(WorkerError::Job(error)), Ok(true)) => {
+                let message = self.failure_message(job, &error.to_string(), pause);
+                Err(WorkerError::Job(CliError::other(message)))
             }
-            (Err(WorkerError::Cluster(error)), _) => Err(WorkerError::Job(format!(
-                "stopped the command for job {name} and left the job to other workers: {error}"
-            ))),
+            (Err(WorkerError::Job(error)), _) => {
+                Err(WorkerError::Job(CliError::other(format!("job {name} failed ({error})"))))
+            }
+            (Err(WorkerError::Cluster(error)), _) => {
+                let message = format!(
+                    "stopped the command for job {name} and left the job to other workers: {error}"
+                );
+                Err(WorkerError::Job(CliError::other(message).caused_by(error.clone())))
+            }
             (Err(WorkerError::Stopped), _) => Err(WorkerError::Stopped),
             (Err(WorkerError::Fatal(failure)), _) => Err(WorkerError::Fatal(failure.clone())),
         }
@@ -283,9 +291,10 @@ impl Worker<'_> {
             return Ok(());
         }
         let unusable = |error: io::Error| {
-            WorkerError::Fatal(format!("cannot run the command: {error}").into())
+            WorkerError::Fatal(CliError::other(format!("cannot run the command: {error}")))
         };
-        let mut signals = child::stop_signals().map_err(WorkerError::Fatal)?;
+        let mut signals =
+            child::stop_signals().map_err(|error| WorkerError::Fatal(error.into()))?;
         let mut command = command(&self.args.command, job).map_err(unusable)?;
         let (process, exit) =
             child::spawn(&mut command, &mut signals).map_err(WorkerError::Fatal)?;
@@ -300,7 +309,7 @@ impl Worker<'_> {
             // work.
             _ if poll_once(self.stopped::<()>()).await.is_some() => Err(WorkerError::Stopped),
             status if status.success() => Ok(()),
-            status => Err(WorkerError::Job(go::exit_status(status))),
+            status => Err(WorkerError::Job(CliError::other(go::exit_status(status)))),
         }
     }
 }
@@ -341,7 +350,8 @@ fn command(argv: &[OsString], job: &Job) -> io::Result<Command> {
         } else {
             let id = job.id.escape_ascii();
             errln!(
-                "{name} is not set for job {id}, because the text is too long or contains a NUL byte"
+                "{name} is not set for job {id}, because the text is too long or contains a NUL \
+                 byte"
             );
             command.env_remove(name);
         }

@@ -31,7 +31,7 @@ use rustix::fs::{FlockOperation, flock};
 use solder_base::system;
 
 use super::{ReloadArgs, quote, shell};
-use crate::go;
+use crate::{CliError, CliResult, go};
 
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
@@ -64,12 +64,12 @@ impl OutputFile {
     }
 
     /// Rolls back an interrupted change.
-    pub(super) async fn recover(&self) -> Result<(), String> {
+    pub(super) async fn recover(&self) -> CliResult {
         self.open(RECOVERY_WAIT.min(self.commands.time_limit)).await.map(drop)
     }
 
     /// Locks the directory, waiting at most `max_wait`, and rolls back any interrupted change.
-    async fn open(&self, max_wait: Duration) -> Result<LockedFile, String> {
+    async fn open(&self, max_wait: Duration) -> CliResult<LockedFile> {
         let started = Instant::now();
         let locked = loop {
             match LockedFile::lock(self.path.clone(), self.in_place) {
@@ -92,14 +92,14 @@ impl OutputFile {
     ///
     /// Without new text, only a reload that is still pending runs. If a step fails, the old file is
     /// restored, and is reloaded if the program may have read other content.
-    pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
+    pub(super) async fn install(&self, text: Option<&[u8]>) -> CliResult<bool> {
         let (locked, path) = (self.open(self.commands.time_limit).await?, self.path.display());
         let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text))
         else {
             let reloaded = self.finish_reload(&locked).await;
             return reloaded
                 .map(|()| false)
-                .map_err(|reason| format!("{path} was not reloaded: {reason}"));
+                .map_err(|reason| CliError::other(format!("{path} was not reloaded: {reason}")));
         };
         let mut needs_reload = locked.reload.exists();
         let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else {
@@ -111,11 +111,14 @@ impl OutputFile {
             .undo()
             .and_then(|_| if needs_reload { Ok(false) } else { remove(&locked.reload) });
         undone.map_err(|error| {
-            format!("{reason}. Cannot restore the old {path}: {}", go::reason(&error))
+            CliError::other(format!(
+                "{reason}. Cannot restore the old {path}: {}",
+                go::reason(&error)
+            ))
         })?;
         let is_reloaded = self.finish_reload(&locked).await.is_ok();
         let also = if is_reloaded { "" } else { ". The reload also failed with the old file" };
-        Err(format!("{path} was left unchanged: {reason}{also}"))
+        Err(CliError::other(format!("{path} was left unchanged: {reason}{also}")))
     }
 
     /// `needs_reload` is set once the program may have read the new text.
@@ -124,7 +127,7 @@ impl OutputFile {
         locked: &LockedFile,
         text: &[u8],
         needs_reload: &mut bool,
-    ) -> Result<(), String> {
+    ) -> CliResult {
         let unwritable = |error: io::Error| self.write_error(&error);
         let check = self.commands.check.as_deref();
         // A check with `{}` is given the path of the new text, so it runs before the swap. Any
@@ -141,7 +144,7 @@ impl OutputFile {
     }
 
     /// Runs the reload command if the reload marker exists.
-    async fn finish_reload(&self, locked: &LockedFile) -> Result<(), String> {
+    async fn finish_reload(&self, locked: &LockedFile) -> CliResult {
         if locked.reload.exists() {
             self.reload().await?;
             remove(&locked.reload).map_err(|error| self.write_error(&error))?;
@@ -151,7 +154,7 @@ impl OutputFile {
 
     /// Reloads without waiting for `--min-interval`, because the reload after a rollback is urgent.
     /// Each reload postpones the next change instead.
-    async fn reload(&self) -> Result<(), String> {
+    async fn reload(&self) -> CliResult {
         let ReloadArgs { reload: Some(line), min_interval, .. } = &self.commands else {
             return Ok(());
         };
@@ -161,23 +164,25 @@ impl OutputFile {
         result
     }
 
-    async fn run(&self, line: Option<&str>) -> Result<(), String> {
+    async fn run(&self, line: Option<&str>) -> CliResult {
         let Some(line) = line else { return Ok(()) };
-        shell::run(line, self.commands.time_limit).await
+        Ok(shell::run(line, self.commands.time_limit).await?)
     }
 
-    fn write_error(&self, error: &io::Error) -> String {
+    fn write_error(&self, error: &io::Error) -> CliError {
         let advice = match error.kind() {
             ErrorKind::PermissionDenied => {
                 ". Run as root, or as the owner of the file and its directory"
             }
             ErrorKind::WouldBlock => {
-                ". Another program has locked the directory, such as a `solder render` that is reloading"
+                ". Another program has locked the directory, such as a `solder render` that is \
+                 reloading"
             }
             ErrorKind::NotFound => ". Create its directory first",
             _ => "",
         };
-        format!("cannot write {}: {}{advice}", self.path.display(), go::reason(error))
+        let path = self.path.display();
+        CliError::other(format!("cannot write {path}: {}{advice}", go::reason(error)))
     }
 }
 

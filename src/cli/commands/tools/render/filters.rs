@@ -103,8 +103,8 @@ fn preview(text: &str) -> String {
     text.chars().take(PREVIEW_CHARS).collect()
 }
 
-pub(super) fn template_error(reason: String) -> Error {
-    Error::new(ErrorKind::InvalidOperation, reason)
+pub(super) fn template_error(reason: impl ToString) -> Error {
+    Error::new(ErrorKind::InvalidOperation, reason.to_string())
 }
 
 /// Rejects a value that is undefined or contains an undefined value. It would otherwise render as

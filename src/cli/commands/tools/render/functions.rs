@@ -13,6 +13,13 @@ use super::missing::MissingKeys;
 use super::reader::KeyReader;
 use crate::go;
 
+/// An instance of a service, with the names from its key.
+struct NamedInstance {
+    service: String,
+    board: String,
+    instance: Instance,
+}
+
 /// The state that the functions of one template share.
 #[derive(Clone)]
 pub(super) struct RenderContext {
@@ -93,14 +100,14 @@ impl RenderContext {
         let all = self
             .instances(&format!("{}/", self.unmark(name).to_ascii_lowercase()), "")?
             .into_iter();
-        let wanted = all.filter(|(_, _, instance)| instance.healthy && has_tag(instance));
-        let values = wanted.filter_map(|(_, board, instance)| instance_value(&board, &instance));
+        let wanted = all.filter(|found| found.instance.healthy && has_tag(&found.instance));
+        let values = wanted.filter_map(|found| instance_value(&found.board, &found.instance));
         Ok(self.lines.track(values.collect()))
     }
 
     /// Returns the service, board and instance for each service key whose name starts with `start`
     /// and ends with `end`. Skips invalid keys with a warning.
-    fn instances(&self, start: &str, end: &str) -> Result<Vec<(String, String, Instance)>, Error> {
+    fn instances(&self, start: &str, end: &str) -> Result<Vec<NamedInstance>, Error> {
         let (mut reader, mut instances) = (self.reader(), Vec::new());
         let prefix = format!("{SERVICES_PREFIX}{start}");
         for (key, value) in reader.read_prefix(&prefix).map_err(template_error)? {
@@ -119,11 +126,16 @@ impl RenderContext {
                 (Some((service, board)), Some(instance))
                     if instance.socket_addr().is_some() || !instance.healthy =>
                 {
-                    instances.push((service.to_owned(), board.to_owned(), instance));
+                    instances.push(NamedInstance {
+                        service: service.to_owned(),
+                        board: board.to_owned(),
+                        instance,
+                    });
                     continue;
                 }
                 _ => {
-                    "its value must be IP:PORT, or JSON with `addresses` and valid fields such as `port`"
+                    "its value must be IP:PORT, or JSON with `addresses` and valid fields such as \
+                     `port`"
                 }
             };
             let warning = format!("skipping the service instance {}: {problem}", go::quote(&key));
@@ -158,8 +170,9 @@ impl SelfObject {
             "settings" => return self.0.keys(&["settings/all/", &format!("settings/{board}/")]),
             "services" => {
                 let instances = self.0.instances("", &format!("/{board}"))?.into_iter();
-                let entry =
-                    |(service, _, instance)| Some((service, instance_value(board, &instance)?));
+                let entry = |found: NamedInstance| {
+                    Some((found.service, instance_value(board, &found.instance)?))
+                };
                 Value::from_pairs(instances.filter_map(entry))
             }
             _ => Value::from(Serde(&own[name])),

@@ -214,7 +214,7 @@ impl RenderLoop<'_> {
 
     /// Installs the rendered text and reports the outcome. If rendering failed, only completes a
     /// pending reload. Text whose install has failed is not tried again before its `retry_at`.
-    async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
+    async fn attempt(&mut self, text: CliResult<Vec<u8>>, revision: i64) {
         let path = self.target.path.display();
         let text = text
             .map_err(|reason| self.problem.set(format!("{path} was not updated: {reason}")))

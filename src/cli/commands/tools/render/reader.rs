@@ -20,6 +20,28 @@ const KEY_OVERHEAD_BYTES: usize = 128;
 /// Limits the number of ranges, because each range costs a request and a watch.
 const RANGES_MAX: usize = 2000;
 
+/// Why a template cannot get the data that it asks for.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("cannot read {what}: {error}")]
+    Request { what: String, error: ClientError },
+    #[error("invalid /self response: {0}")]
+    InvalidSelf(serde_json::Error),
+    #[error(
+        "the template reads more than {RANGES_MAX} keys one by one. Read them together with \
+         keys('prefix/')"
+    )]
+    TooManyRanges,
+    #[error(
+        "reading {} exceeds the template's limit of {} MiB of keys. Use a longer prefix",
+        go::quote(key),
+        BYTES_MAX >> 20
+    )]
+    TooLarge { key: Bytes },
+    #[error("the key {} is not valid UTF-8", go::quote(key))]
+    NotUtf8 { key: Bytes },
+}
+
 /// What one render has read, with any errors and warnings.
 #[derive(Default)]
 pub(super) struct ReadSet {
@@ -53,7 +75,7 @@ impl KeyReader {
         }
     }
 
-    pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, String> {
+    pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, ReadError> {
         if !self.reads.ranges.iter().any(|range| range.contains(key.as_bytes())) {
             self.read(KeyRange::single(key))?;
         }
@@ -61,7 +83,10 @@ impl KeyReader {
     }
 
     /// The names and values of the keys under a prefix. The names do not include the prefix.
-    pub(super) fn read_strings(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
+    pub(super) fn read_strings(
+        &mut self,
+        prefix: &str,
+    ) -> Result<Vec<(String, String)>, ReadError> {
         let pairs = self.read_prefix(prefix)?;
         pairs
             .iter()
@@ -69,7 +94,7 @@ impl KeyReader {
             .collect()
     }
 
-    pub(super) fn read_prefix(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
+    pub(super) fn read_prefix(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, ReadError> {
         let range = KeyRange::prefix(prefix.as_bytes());
         if !self.reads.ranges.iter().any(|read| read.intersection(&range).as_ref() == Some(&range))
         {
@@ -116,7 +141,7 @@ impl KeyReader {
     }
 
     /// Fetches and caches `/self` from the first endpoint.
-    pub(super) fn self_info(&mut self) -> Result<&serde_json::Value, String> {
+    pub(super) fn self_info(&mut self) -> Result<&serde_json::Value, ReadError> {
         let info = match self.self_info.take() {
             Some(info) => info,
             None => {
@@ -124,19 +149,15 @@ impl KeyReader {
                 let first = self.client.of(&self.client.options().endpoints[0]);
                 let body = block_on(first.page("GET", "/self"))
                     .map_err(|error| self.reads.record_error("self", error))?;
-                serde_json::from_str(&body)
-                    .map_err(|error| format!("invalid /self response: {error}"))?
+                serde_json::from_str(&body).map_err(ReadError::InvalidSelf)?
             }
         };
         Ok(self.self_info.insert(info))
     }
 
-    fn read(&mut self, range: KeyRange) -> Result<(), String> {
+    fn read(&mut self, range: KeyRange) -> Result<(), ReadError> {
         if self.reads.ranges.len() == RANGES_MAX {
-            return Err(format!(
-                "the template reads more than {RANGES_MAX} keys one by one. \
-                 Read them together with keys('prefix/')"
-            ));
+            return Err(ReadError::TooManyRanges);
         }
         let name = go::quote(&range.key);
         let mut cursor =
@@ -146,10 +167,7 @@ impl KeyReader {
         {
             self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
             if self.bytes > BYTES_MAX {
-                let mib = BYTES_MAX >> 20;
-                return Err(format!(
-                    "reading {name} exceeds the template's limit of {mib} MiB of keys. Use a longer prefix"
-                ));
+                return Err(ReadError::TooLarge { key: range.key });
             }
             self.values.insert(kv.key, kv.value);
         }
@@ -160,12 +178,12 @@ impl KeyReader {
 }
 
 impl ReadSet {
-    fn record_error(&mut self, what: &str, error: ClientError) -> String {
-        format!("cannot read {what}: {}", self.error.insert(error))
+    fn record_error(&mut self, what: &str, error: ClientError) -> ReadError {
+        self.error = Some(error.clone());
+        ReadError::Request { what: what.to_owned(), error }
     }
 }
 
-fn utf8(key: &[u8], bytes: &[u8]) -> Result<String, String> {
-    String::from_utf8(bytes.to_vec())
-        .map_err(|_| format!("the key {} is not valid UTF-8", go::quote(key)))
+fn utf8(key: &[u8], bytes: &[u8]) -> Result<String, ReadError> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| ReadError::NotUtf8 { key: key.into() })
 }

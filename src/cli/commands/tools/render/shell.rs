@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -18,19 +18,33 @@ use crate::go;
 /// How many bytes from the end of the output an error message includes.
 const REASON_BYTES_MAX: u64 = 800;
 
-/// Runs `line`. An error includes the command, its exit status and the end of its output.
-pub(super) async fn run(line: &str, time_limit: Duration) -> Result<(), String> {
-    match try_run(line, time_limit).await {
-        Ok(None) => Ok(()),
-        Ok(Some(reason)) => Err(format!("`{line}` {reason}")),
-        Err(error) => Err(format!("`{line}` cannot be run: {}", go::reason(&error))),
-    }
+#[derive(Debug, thiserror::Error)]
+#[error("`{line}` {failure}")]
+pub(super) struct ShellError {
+    line: String,
+    failure: Failure,
 }
 
-async fn try_run(line: &str, time_limit: Duration) -> io::Result<Option<String>> {
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("cannot be run: {}", go::reason(.0))]
+    Io(#[from] io::Error),
+    #[error("failed ({}){}", go::exit_status(*status), output_suffix(output))]
+    Exited { status: ExitStatus, output: String },
+    #[error("was killed after {} (--time-limit){}", write_duration(*limit), output_suffix(output))]
+    TimedOut { limit: Duration, output: String },
+}
+
+/// Runs `line`. An error includes the command, its exit status and the end of its output.
+pub(super) async fn run(line: &str, time_limit: Duration) -> Result<(), ShellError> {
+    try_run(line, time_limit).await.map_err(|failure| ShellError { line: line.to_owned(), failure })
+}
+
+async fn try_run(line: &str, time_limit: Duration) -> Result<(), Failure> {
     // Not a pipe: a daemon that the command starts would keep it open, or die when it is closed.
-    let output =
-        File::from(memfd_create("output", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    let output = File::from(memfd_create("output", flags).map_err(io::Error::from)?);
+
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]).env_remove("NOTIFY_SOCKET").process_group(0);
     let mut child = command
@@ -38,27 +52,35 @@ async fn try_run(line: &str, time_limit: Duration) -> io::Result<Option<String>>
         .stdout(output.try_clone()?)
         .stderr(output.try_clone()?)
         .spawn()?;
+
     let group = Pid::from_child(&child);
     let status = within(time_limit, smol::unblock(move || child.wait())).await.transpose()?;
     if status.is_none() {
-        kill_process_group(group, Signal::KILL)?;
+        kill_process_group(group, Signal::KILL).map_err(io::Error::from)?;
     }
+
     // Keep such a daemon from filling memory through the inherited file.
-    fcntl_add_seals(&output, SealFlags::GROW)?;
-    let outcome = match status {
-        Some(status) if status.success() => return Ok(None),
-        Some(status) => format!("failed ({})", go::exit_status(status)),
-        None => format!("was killed after {} (--time-limit)", write_duration(time_limit)),
-    };
+    fcntl_add_seals(&output, SealFlags::GROW).map_err(io::Error::from)?;
+
+    match status {
+        Some(status) if status.success() => Ok(()),
+        Some(status) => Err(Failure::Exited { status, output: read_end(&output)? }),
+        None => Err(Failure::TimedOut { limit: time_limit, output: read_end(&output)? }),
+    }
+}
+
+fn read_end(output: &File) -> io::Result<String> {
+    let offset = output.metadata()?.len().saturating_sub(REASON_BYTES_MAX);
     let mut end = [0; REASON_BYTES_MAX as usize];
-    let read =
-        output.read_at(&mut end, output.metadata()?.len().saturating_sub(REASON_BYTES_MAX))?;
-    let end = String::from_utf8_lossy(&end[..read]);
-    let lines: Vec<&str> = end.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let tail = lines.join("; ");
-    Ok(Some(if tail.is_empty() {
-        outcome
-    } else {
-        format!("{outcome}: {}", tail.trim_end_matches('.'))
-    }))
+    let length = output.read_at(&mut end, offset)?;
+    Ok(String::from_utf8_lossy(&end[..length]).into_owned())
+}
+
+/// Formats a command's output for the end of a one-line message.
+fn output_suffix(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!(": {}", lines.join("; ").trim_end_matches('.'))
 }

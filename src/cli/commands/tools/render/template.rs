@@ -13,7 +13,7 @@ use super::functions::RenderContext;
 use super::lines::Violation;
 use super::missing;
 use super::reader::{KeyReader, ReadSet};
-use crate::{CliResult, go};
+use crate::{CliError, CliResult, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on
 /// the smallest board.
@@ -26,7 +26,7 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const NAMED_KEYS_MAX: usize = 10;
 
 pub(super) struct Rendered {
-    pub(super) text: Result<Vec<u8>, String>,
+    pub(super) text: CliResult<Vec<u8>>,
     pub(super) reads: ReadSet,
 }
 
@@ -36,7 +36,7 @@ impl Rendered {
     pub(super) fn into_text(self) -> CliResult<Vec<u8>> {
         match self.reads.error {
             Some(error) if error.is_transient() => Err(error.into()),
-            _ => Ok(self.text?),
+            _ => self.text,
         }
     }
 }
@@ -49,32 +49,32 @@ pub(super) async fn render(path: &Path, is_strict: bool, client: &Client) -> Ren
             read_source(&path).and_then(|template| render_checked(&template, is_strict, &context));
         let reads = mem::take(&mut context.reader().reads);
         // A default in the template must not hide that a read has failed.
-        let text = text
-            .and_then(|text| reads.error.as_ref().map_or(Ok(text), |error| Err(error.to_string())));
-        Rendered { text: text.map_err(|reason| format!("{}: {reason}", path.display())), reads }
+        let text = match (text, &reads.error) {
+            (Ok(_), Some(error)) => Err(CliError::other(error)),
+            (text, _) => text,
+        };
+
+        let text = text.map_err(|error| CliError::other(format!("{}: {error}", path.display())));
+        Rendered { text, reads }
     })
     .await
 }
 
 /// Removes the byte order mark and the CRLF line endings of Windows editors, which most programs
 /// would reject.
-fn read_source(path: &Path) -> Result<String, String> {
-    let bytes = fs::read(path).map_err(|error| go::reason(&error))?;
+fn read_source(path: &Path) -> CliResult<String> {
+    let bytes = fs::read(path).map_err(|error| CliError::other(go::reason(&error)))?;
     match str::from_utf8(&bytes) {
         Ok(text) if !text.contains('\0') => {
             Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n"))
         }
-        _ => input::decode_text(&bytes),
+        _ => Ok(input::decode_text(&bytes)?),
     }
 }
 
 /// Renders the template, and rejects output in which a stored value adds lines. That check may
 /// render it a second time.
-fn render_checked(
-    template: &str,
-    is_strict: bool,
-    context: &RenderContext,
-) -> Result<Vec<u8>, String> {
+fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> CliResult<Vec<u8>> {
     let text = render_once(template, context)
         .map_err(|error| explain(&error, template, &context.missing.unhandled()))?;
     let violation = context.lines.check(&text, is_strict, || render_once(template, context).ok());
@@ -96,9 +96,10 @@ fn render_checked(
         .reader()
         .origin_of(&string.to_string())
         .unwrap_or_else(|| "a JSON value".to_owned());
-    Err(format!(
-        "{origin} contains a line break or NUL {problem}. Correct the key, or use a filter such as {filters}"
-    ))
+    Err(CliError::other(format!(
+        "{origin} contains a line break or NUL {problem}. Correct the key, or use a filter such \
+         as {filters}"
+    )))
 }
 
 fn render_once(template: &str, context: &RenderContext) -> Result<String, Error> {
@@ -127,7 +128,17 @@ fn render_once(template: &str, context: &RenderContext) -> Result<String, Error>
     Ok(String::from_utf8(output.0).expect("the engine writes strings"))
 }
 
-fn explain(error: &Error, template: &str, missing: &[String]) -> String {
+/// Whether an undefined value caused the error. For an operator or a filter, the template engine
+/// reports that only in the text.
+fn is_about_undefined(error: &Error) -> bool {
+    match error.kind() {
+        ErrorKind::UndefinedError => true,
+        ErrorKind::CannotUnpack => false,
+        _ => error.detail().is_some_and(|detail| detail.contains("undefined")),
+    }
+}
+
+fn explain(error: &Error, template: &str, missing: &[String]) -> CliError {
     let reason = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => {
             "the template takes too many steps. Check its loops".to_owned()
@@ -147,7 +158,7 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> String {
     let advice = if !missing.is_empty() {
         let keys = missing.join(", ");
         format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
-    } else if reason.contains("undefined") && template.replace(' ', "").contains("|json") {
+    } else if is_about_undefined(error) && template.replace(' ', "").contains("|json") {
         ". The `json` filter writes JSON. To parse a JSON value, use `from_json`".to_owned()
     } else {
         String::new()
@@ -157,7 +168,7 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> String {
             template.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
         Some(format!("line {number} (`{text}`): "))
     });
-    format!("{}{reason}{advice}", line.unwrap_or_default())
+    CliError::other(format!("{}{reason}{advice}", line.unwrap_or_default()))
 }
 
 struct BoundedBuffer(Vec<u8>);

@@ -1,0 +1,79 @@
+//! Why `solder join` failed, and whether the board could join without its data.
+
+use crate::CliError;
+use crate::support::systemd::poll::WaitError;
+
+#[derive(Debug, derive_more::Display)]
+pub(super) enum JoinError {
+    /// The board has the data of another cluster, or of a former membership.
+    #[display("{reason}")]
+    DataConflict {
+        reason: String,
+        /// The reason already tells the user about `--fresh`.
+        suggests_fresh: bool,
+    },
+    /// After a data conflict, the user chose to keep the data.
+    #[display("this board kept its data and did not join the cluster")]
+    Declined,
+    Failed(CliError),
+}
+
+impl JoinError {
+    pub(super) fn foreign_data(details: &str) -> JoinError {
+        let reason = format!("this board's data belongs to another cluster, {details}");
+        JoinError::DataConflict { reason, suggests_fresh: false }
+    }
+
+    /// Classifies a message from the server. A server that has failed leaves only a status text
+    /// with systemd, and that text may quote a member that runs an older version.
+    pub(super) fn from_server(reason: String) -> JoinError {
+        let is_conflict = reason.starts_with("--discovery is ignored")
+            || reason.contains("was removed from the cluster")
+            || reason.contains("has already been bootstrapped");
+        if !is_conflict {
+            return JoinError::Failed(CliError::other(reason));
+        }
+
+        let suggests_fresh = reason.contains("--fresh");
+        JoinError::DataConflict { reason, suggests_fresh }
+    }
+}
+
+impl From<CliError> for JoinError {
+    fn from(error: CliError) -> JoinError {
+        JoinError::Failed(error)
+    }
+}
+
+impl From<WaitError> for JoinError {
+    fn from(error: WaitError) -> JoinError {
+        match error {
+            WaitError::Failed { .. } | WaitError::Unresponsive { .. } => {
+                JoinError::from_server(error.to_string())
+            }
+            error => JoinError::Failed(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recognizes_data_conflicts_in_the_status_text() {
+        let classify = |status: &str| JoinError::from(WaitError::Failed { status: status.into() });
+
+        for status in
+            ["member 1 was removed from the cluster", "member 1 has already been bootstrapped"]
+        {
+            let error = classify(status);
+            assert!(matches!(error, JoinError::DataConflict { suggests_fresh: false, .. }));
+            assert_eq!(error.to_string(), status);
+        }
+
+        let ignored = classify("--discovery is ignored: run `sudo solder join --fresh`");
+        assert!(matches!(ignored, JoinError::DataConflict { suggests_fresh: true, .. }));
+        assert!(matches!(classify("the invitation has expired"), JoinError::Failed(_)));
+    }
+}
