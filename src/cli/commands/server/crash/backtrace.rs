@@ -1,0 +1,63 @@
+//! Prints a backtrace from a signal handler, as offsets that `addr2line` translates to source
+//! lines.
+//!
+//! Walking a damaged stack can fault or deadlock, and standard error can block. None of that may
+//! keep an output on, so a child process does the work, with a deadline.
+
+use std::ffi::{c_int, c_long, c_uint, c_void};
+use std::ptr;
+
+const FRAMES_MAX: usize = 48;
+const DEADLINE_SECONDS: c_uint = 1;
+const HEADING: &[u8] =
+    b"Solder crashed. Please report this backtrace and the output of `solder version`:\n";
+
+/// Makes glibc load its unwinder, which it cannot do safely inside a signal handler.
+pub(super) fn prepare() {
+    capture(&mut [ptr::null_mut()]);
+}
+
+/// Prints the backtrace of the calling thread. The caller must have blocked all signals.
+pub(super) fn print() {
+    const UNUSED: c_long = 0;
+    // SAFETY: with these arguments, `clone` is a fork. glibc's `fork` would wait for the
+    // allocator's locks, which the crashed thread may hold.
+    let child = unsafe {
+        libc::syscall(libc::SYS_clone, libc::SIGCHLD as c_long, UNUSED, UNUSED, UNUSED, UNUSED)
+    };
+
+    if child == 0 {
+        print_and_exit();
+    }
+    if child > 0 {
+        // The child shares the GPIO lines, so it must end before anything can request them again.
+        // SAFETY: the status may be null.
+        unsafe { libc::waitpid(child as libc::pid_t, ptr::null_mut(), 0) };
+    }
+}
+
+fn print_and_exit() -> ! {
+    for signal in super::CRASH_SIGNALS.into_iter().chain([libc::SIGALRM]) {
+        // SAFETY: the default action runs no code in this process.
+        unsafe { libc::signal(signal, libc::SIG_DFL) };
+    }
+    super::unblock_signals();
+    // SAFETY: the call takes no pointers.
+    unsafe { libc::alarm(DEADLINE_SECONDS) };
+
+    let mut frames = [ptr::null_mut(); FRAMES_MAX];
+    let count = capture(&mut frames);
+
+    // SAFETY: each length is within its buffer, and the calls do not allocate.
+    unsafe {
+        libc::write(libc::STDERR_FILENO, HEADING.as_ptr().cast(), HEADING.len());
+        libc::backtrace_symbols_fd(frames.as_ptr(), count, libc::STDERR_FILENO);
+        libc::_exit(0)
+    }
+}
+
+/// Fills `frames` with return addresses, and returns their number.
+fn capture(frames: &mut [*mut c_void]) -> c_int {
+    // SAFETY: the length is that of the buffer.
+    unsafe { libc::backtrace(frames.as_mut_ptr(), frames.len() as c_int) }
+}

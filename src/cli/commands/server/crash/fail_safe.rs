@@ -1,0 +1,66 @@
+//! Drives outputs to their safe level when the server crashes, with or without a service manager.
+//!
+//! After a panic, a memory fault or the watchdog's SIGABRT, nothing in the process can be trusted.
+//! So the signal handler replaces the process with a fresh copy of the executable:
+//!
+//! ```text
+//!   signal --exec--> solder fail-safe --after-signal N --> outputs are safe --> dies of signal N
+//!                    (standard input has the server's `Sources` as JSON)
+//! ```
+//!
+//! The `exec` also ends all other threads, and releases the GPIO lines and the data directory.
+
+use std::ffi::c_int;
+use std::fs::File;
+use std::io::{self, Seek as _, Write as _};
+use std::os::fd::IntoRawFd as _;
+use std::ptr;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use solder_server::config::Sources;
+use solder_server::run::signals;
+
+/// The descriptor of the in-memory file that holds the server's `Sources`. Negative until `arm`.
+static SOURCES_FD: AtomicI32 = AtomicI32::new(-1);
+
+/// From now on, a crash drives the outputs that `sources` define to their safe level.
+pub(crate) fn arm(sources: &Sources) -> io::Result<()> {
+    let mut file = File::from(memfd_create("solder-config", MemfdFlags::CLOEXEC)?);
+    file.write_all(&serde_json::to_vec(sources)?)?;
+    file.rewind()?;
+    SOURCES_FD.store(file.into_raw_fd(), Ordering::SeqCst);
+    Ok(())
+}
+
+/// Replaces the process. Returns only if the server has no devices, or if the `exec` fails.
+pub(super) fn exec(signal: c_int) {
+    let sources_fd = SOURCES_FD.load(Ordering::SeqCst);
+    if sources_fd < 0 {
+        return;
+    }
+
+    let number = [b'0' + (signal / 10) as u8, b'0' + (signal % 10) as u8, 0];
+    let arguments = [
+        c"solder".as_ptr(),
+        c"fail-safe".as_ptr(),
+        c"--after-signal".as_ptr(),
+        number.as_ptr().cast(),
+        ptr::null(),
+    ];
+
+    // SAFETY: the strings and the list are null-terminated, and both calls are async-signal-safe.
+    unsafe {
+        libc::dup2(sources_fd, libc::STDIN_FILENO);
+        // This path works even if an upgrade has replaced the executable.
+        libc::execv(c"/proc/self/exe".as_ptr(), arguments.as_ptr());
+    }
+}
+
+/// Continues after the `exec`, and returns the configuration of the server that has crashed.
+pub(crate) fn resume() -> io::Result<Sources> {
+    // The handler has blocked all signals. Device programs must not inherit that.
+    signals::discard_stop_signals();
+    super::unblock_signals();
+    Ok(serde_json::from_reader(io::stdin().lock())?)
+}
