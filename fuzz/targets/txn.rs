@@ -15,7 +15,10 @@ pub fn txn_text(data: &[u8]) {
             let text = written(&txn);
             assert_eq!(parse_txn(text.as_bytes()), Ok(txn), "{text}");
         }
-        Err(why) => assert!(why.starts_with("Error: ") && !why.contains('\n'), "{why:?}"),
+        Err(error) => {
+            let why = error.to_string();
+            assert!(why.starts_with("Error: ") && !why.contains('\n'), "{why:?}");
+        }
     }
 }
 

@@ -248,7 +248,7 @@ fn where_programs_and_brokers_are() {
     let pigpio = |line: &str| {
         let settings = settings(line);
         assert!(settings.devices.is_some(), "{line}");
-        let listen = settings.pigpio.listen.into_iter();
+        let listen = settings.integrations.pigpio.listen.into_iter();
         listen
             .map(|(address, board)| format!("{address}{}", board.unwrap_or_default()))
             .collect::<Vec<_>>()
@@ -263,7 +263,7 @@ fn where_programs_and_brokers_are() {
     assert_eq!(pigpio("--pigpio 0.0.0.0:8888 --pigpio-allow 10.0.0.7"), "0.0.0.0:8888");
     assert!(refusal("--pigpio 0.0.0.0:8888").contains("--pigpio-allow"));
     assert!(refusal("--pigpio here").contains("Example: 127.0.0.1:8888"));
-    let broker = |line: &str| settings(line).mqtt.expect("a broker");
+    let broker = |line: &str| settings(line).integrations.mqtt.expect("a broker");
     let plain = broker("--mqtt mqtt://10.0.0.5");
     assert_eq!((&*plain.host, plain.port, plain.user), ("10.0.0.5", 1883, None));
     let named = broker("--mqtt mqtt://house:se:cr@et@broker.local:1884/");

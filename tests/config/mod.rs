@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use solder_base::logging;
-use solder_node::member::{AutoCompaction, AutopilotOptions};
+use solder_node::board::AutoCompaction;
 use solder_server::config::{self, DiskSpace, Flags, HostInfo, Profile, Settings};
 use tempfile::TempDir;
 
@@ -87,13 +87,13 @@ fn settings_by_priority() {
         (format!("--config-file {path} --board none"), "", 30),
     ] {
         let settings = resolve(&line, &machine(variables)).expect(&line);
-        let heartbeat = settings.heartbeat_interval.as_millis();
+        let heartbeat = settings.peers.heartbeat_interval.as_millis();
         assert_eq!(heartbeat, expected, "{line} {variables}");
     }
     let by_variable =
         resolve("", &machine(&format!("SOLDER_CONFIG_FILE={path}"))).expect("readable");
     assert_eq!(
-        (by_variable.board.as_deref(), by_variable.heartbeat_interval.as_millis()),
+        (by_variable.board.profile.as_deref(), by_variable.peers.heartbeat_interval.as_millis()),
         (Some("rpi-zero-w"), 30)
     );
     let by_systemd = machine(&format!("CONFIGURATION_DIRECTORY={}", directory.path().display()));
@@ -119,9 +119,9 @@ fn flags_in_the_forms_of_go() {
         ("-strict-reconfig-check=F", false),
         ("--strict-reconfig-check=0 --strict-reconfig-check=1", true),
     ] {
-        assert_eq!(settings(line).strict_reconfig_check, expected, "{line}");
+        assert_eq!(settings(line).cluster.strict_reconfig_check, expected, "{line}");
     }
-    assert_eq!(settings("--quota-backend-bytes -1").quota_bytes, None);
+    assert_eq!(settings("--quota-backend-bytes -1").store.quota_bytes, None);
     let unknown =
         Line::try_parse_from(["solder", "--nmae", "x"]).err().expect("refused").to_string();
     assert!(
@@ -141,15 +141,16 @@ fn texts_are_parsed_to_values() {
     let by_systemd = resolve("", &machine("STATE_DIRECTORY=/var/lib/solder")).expect("fine");
     assert_eq!(by_systemd.data_dir, Path::new("/var/lib/solder"));
 
-    let addresses =
-        |line| of(line).listen_client.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    let addresses = |line| {
+        of(line).clients.listen_client.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+    };
     assert_eq!(addresses(""), "127.0.0.1:2379");
     assert_eq!(
         addresses("--listen-client-urls http://localhost:0,http://[::1]:7"),
         "127.0.0.1:0 [::1]:7"
     );
 
-    let advertised = |line| of(line).advertise_client_urls.join(" ");
+    let advertised = |line| of(line).clients.advertise_client_urls.join(" ");
     assert_eq!(advertised(""), "http://localhost:2379");
     assert_eq!(advertised("--listen-client-urls http://10.0.0.7:1"), "http://10.0.0.7:1");
     assert_eq!(
@@ -170,7 +171,7 @@ fn texts_are_parsed_to_values() {
         "http://a:1 http://b:1"
     );
 
-    let peers = |line| of(line).advertise_peer_urls.join(" ");
+    let peers = |line| of(line).peers.advertise_peer_urls.join(" ");
     assert_eq!(peers(""), "http://localhost:2380");
     assert_eq!(peers("--initial-cluster default=http://a:1"), "http://a:1");
     let both = "--initial-cluster default=http://b:1,default=http://a:1 --initial-advertise-peer-urls http://a:1,http://b:1";
@@ -191,16 +192,16 @@ fn texts_are_parsed_to_values() {
         ("--board=rpi-5", hours(1)),
         ("--board=rpi-5 --auto-compaction-retention=0", None),
     ] {
-        assert_eq!(of(line).auto_compaction, expected, "{line}");
+        assert_eq!(of(line).store.auto_compaction, expected, "{line}");
     }
-    assert_eq!(of("--cors http://a,https://b:1").cors, ["http://a", "https://b:1"]);
-    assert_eq!(of("--host-whitelist a,b").host_whitelist, ["a", "b"]);
+    assert_eq!(of("--cors http://a,https://b:1").api.cors, ["http://a", "https://b:1"]);
+    assert_eq!(of("--host-whitelist a,b").api.host_whitelist, ["a", "b"]);
     assert_eq!(
-        of("--watch-progress-notify-interval 0").watch_progress_interval,
+        of("--watch-progress-notify-interval 0").api.watch_progress_interval,
         Duration::from_secs(600)
     );
     assert_eq!(
-        of("--experimental-watch-progress-notify-interval 5s").watch_progress_interval,
+        of("--experimental-watch-progress-notify-interval 5s").api.watch_progress_interval,
         Duration::from_secs(5)
     );
     let log = of("--log-level=fatal --log-format=json").log;
@@ -342,24 +343,30 @@ fn discovery_alone() {
         config::resolve(&Flags::for_discovery(given), &machine(variables)).expect("fine")
     };
     let plain = alone(&[], "");
-    assert!(plain.discovery_only && plain.discovery_public);
+    assert!(plain.api.discovery_only && plain.api.discovery_public);
     assert_eq!(plain.data_dir, Path::new("/srv/solder-discovery"));
-    assert_eq!(plain.listen_client, ["[::]:2379".parse().expect("an address")]);
-    assert_eq!(plain.advertise_client_urls, ["http://[::]:2379"]);
-    assert!(plain.listen_peer.is_empty());
-    assert_eq!(plain.auto_compaction, Some(AutoCompaction::Periodic(Duration::from_secs(3600))));
+    assert_eq!(plain.clients.listen_client, ["[::]:2379".parse().expect("an address")]);
+    assert_eq!(plain.clients.advertise_client_urls, ["http://[::]:2379"]);
+    assert!(plain.peers.listen_peer.is_empty());
+    assert_eq!(
+        plain.store.auto_compaction,
+        Some(AutoCompaction::Periodic(Duration::from_secs(3600)))
+    );
     let told = alone(
         &[("data-dir", "d"), ("listen-client-urls", "http://127.0.0.1:1")],
         "SOLDER_DISCOVERY_PUBLIC=false SOLDER_AUTO_COMPACTION_RETENTION=2h",
     );
-    assert!(told.discovery_only && !told.discovery_public);
-    assert_eq!((told.data_dir, told.listen_client.len()), ("/srv/d".into(), 1));
-    assert_eq!(told.advertise_client_urls, ["http://127.0.0.1:1"]);
-    assert_eq!(told.auto_compaction, Some(AutoCompaction::Periodic(Duration::from_secs(7200))));
+    assert!(told.api.discovery_only && !told.api.discovery_public);
+    assert_eq!((told.data_dir, told.clients.listen_client.len()), ("/srv/d".into(), 1));
+    assert_eq!(told.clients.advertise_client_urls, ["http://127.0.0.1:1"]);
+    assert_eq!(
+        told.store.auto_compaction,
+        Some(AutoCompaction::Periodic(Duration::from_secs(7200)))
+    );
     assert_eq!(alone(&[], "STATE_DIRECTORY=/var/lib/x").data_dir, Path::new("/var/lib/x"));
     let member = settings("");
-    assert!(!member.discovery_only && !member.discovery_public);
-    assert!(settings("--discovery-public").discovery_public);
+    assert!(!member.api.discovery_only && !member.api.discovery_public);
+    assert!(settings("--discovery-public").api.discovery_public);
 }
 
 /// The rule itself is tested in its module. Here it matters which settings it uses.
@@ -381,7 +388,7 @@ fn quota_and_map() {
         ("--board=rpi-4b", 32, 512 * MIB, 1024 * MIB),
     ] {
         let settings = resolve(line, &HostInfo { word_bits, ..machine("") }).expect(line);
-        let found = (settings.quota_bytes, settings.resources.db_map_bytes_max);
+        let found = (settings.store.quota_bytes, settings.resources.db_map_bytes_max);
         assert_eq!(found, (Some(quota), map), "{line} with {word_bits} bits");
     }
     let small_disk = HostInfo {
@@ -391,8 +398,11 @@ fn quota_and_map() {
         },
         ..machine("")
     };
-    assert_eq!(resolve("--board=rpi-4b", &small_disk).expect("fine").quota_bytes, Some(60 * MIB));
-    assert_eq!(resolve("", &small_disk).expect("fine").quota_bytes, Some(2048 * MIB));
+    assert_eq!(
+        resolve("--board=rpi-4b", &small_disk).expect("fine").store.quota_bytes,
+        Some(60 * MIB)
+    );
+    assert_eq!(resolve("", &small_disk).expect("fine").store.quota_bytes, Some(2048 * MIB));
     let too_much = HostInfo { word_bits: 32, ..machine("") };
     assert_eq!(
         resolve("--quota-backend-bytes=2147483648", &too_much).expect_err("32 bits"),
@@ -665,21 +675,21 @@ fn every_profile_resolves() {
         for word_bits in [32, 64] {
             let machine = HostInfo { word_bits, ..machine("") };
             let settings = resolve(&format!("--board {name}"), &machine).expect(name);
-            let Settings {
-                heartbeat_interval, election_timeout, quota_bytes, auto_compaction, ..
-            } = &settings;
+            let config::PeerSettings { heartbeat_interval, election_timeout, .. } = &settings.peers;
+            let config::StoreSettings { quota_bytes, auto_compaction, .. } = &settings.store;
             lines += &format!(
                 "  {word_bits} bits: heartbeat {heartbeat_interval:?}, election {election_timeout:?}, quota {quota_bytes:?}, \
                  {auto_compaction:?}\n    {:?}\n",
                 settings.resources
             );
             assert_eq!(
-                settings.auto_compaction,
+                settings.store.auto_compaction,
                 Some(AutoCompaction::Periodic(Duration::from_secs(3600))),
                 "{name}"
             );
             assert!(
                 settings
+                    .store
                     .quota_bytes
                     .is_some_and(|quota| quota <= settings.resources.db_map_bytes_max / 2),
                 "{name}"
@@ -690,18 +700,12 @@ fn every_profile_resolves() {
                 resolve(&format!("--config-file {path}"), &machine).expect("what it says it reads");
             // Settings in a file count as chosen: a name that is taken is not changed, and the
             // timeouts and the number of learners are kept.
-            let chosen = AutopilotOptions {
-                learners_max: settings.learners_max as u32,
-                ..settings.autopilot
-            };
-            let settings = Settings {
-                is_default_name: false,
-                has_explicit_timeouts: true,
-                is_retention_explicit: true,
-                autopilot: chosen,
-                ..settings
-            };
-            assert_eq!(told, settings, "{report}");
+            let mut expected = settings;
+            expected.is_default_name = false;
+            expected.peers.has_explicit_timeouts = true;
+            expected.store.is_retention_explicit = true;
+            expected.cluster.autopilot.learners_max = expected.cluster.learners_max as u32;
+            assert_eq!(told, expected, "{report}");
         }
     }
     golden::check(
@@ -713,8 +717,8 @@ fn every_profile_resolves() {
 
 #[test]
 fn choosing_no_profile_differs_from_the_default() {
-    assert!(settings("--board none").has_explicit_board);
-    assert!(!settings("").has_explicit_board);
+    assert!(settings("--board none").board.is_explicit);
+    assert!(!settings("").board.is_explicit);
 }
 
 #[test]
@@ -727,7 +731,7 @@ fn a_custom_profile() {
         (settings.resources.connections_max, settings.resources.flush_interval),
         (7, Duration::from_secs(2))
     );
-    assert_eq!(settings.board, Some(path));
+    assert_eq!(settings.board.profile, Some(path));
     let path = file(&directory, "data-dir = 'x'");
     let expected = format!("--board: {path}: line 1: `data-dir` is not allowed in a board profile");
     assert_eq!(refusal(&format!("--board {path}")), expected);

@@ -18,7 +18,10 @@ use crate::support::skip;
 fn the_example_is_a_valid_configuration_file() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd/solder.toml");
     let settings = settings(&format!("--config-file {}", path.display()));
-    assert_eq!((settings.board.as_deref(), &settings.warnings[..]), (Some("rpi-4b"), &[][..]));
+    assert_eq!(
+        (settings.board.profile.as_deref(), &settings.warnings[..]),
+        (Some("rpi-4b"), &[][..])
+    );
     // The commented settings must be valid, too.
     let text = fs::read_to_string(&path).expect("readable");
     let on: Vec<&str> = text
@@ -32,7 +35,7 @@ fn the_example_is_a_valid_configuration_file() {
         .replace("\ndiscovery", "\n#discovery");
     let directory = TempDir::new().expect("a temporary directory");
     let all = super::settings(&format!("--config-file {}", file(&directory, &on)));
-    assert_eq!((all.listen_client.len(), all.quota_bytes), (2, Some(256 << 20)));
+    assert_eq!((all.clients.listen_client.len(), all.store.quota_bytes), (2, Some(256 << 20)));
 }
 
 /// Checks the units with systemd's own tool, if it is installed.

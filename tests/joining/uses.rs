@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use async_io::block_on;
 use solder_base::types::{Bytes, Command, MemberRow, NodeId};
-use solder_node::member::join::{Discovery, JoinUrl};
+use solder_node::join::{Discovery, JoinUrl};
 use solder_node::peer::{
     JoinClient, JoinCredentials, JoinRequest, JoinResponse, ListedMember, MemberList, PeerUrl,
     TlsIdentity,

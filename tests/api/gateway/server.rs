@@ -12,7 +12,9 @@ use smol::LocalExecutor;
 use solder_base::tls::{FIXED_CLOCK, ServerTlsSettings};
 use solder_base::types::{Command, LeaseId, PutRequest};
 use solder_edge::services;
-use solder_node::member::{self, Member};
+use solder_node::board::Options;
+use solder_node::member::Member;
+use solder_node::startup;
 use solder_server::api::{self, Api};
 use solder_server::http::{self, Listener};
 use tempfile::TempDir;
@@ -92,12 +94,12 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         let (stop, stopped) = smol::channel::bounded(1);
         let (told, tells) = mpsc::channel();
-        let mut member_options = member::Options::new(dir.path().join("data"));
+        let mut member_options = Options::new(dir.path().join("data"));
         // An administrator provides the certificate, so the board needs no CA.
         member_options.https.pin = certificate.is_some().then_some([0; 32]);
         let folder = dir.path().to_owned();
         let thread = std::thread::spawn(move || {
-            let opened = member::open(member_options).unwrap();
+            let opened = startup::open(member_options).unwrap();
             let (member, engine) = opened.start(None);
             let listener = Listener::bind(([127, 0, 0, 1], 0).into(), false).unwrap();
             let address = listener.address();

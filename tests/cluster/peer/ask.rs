@@ -84,7 +84,7 @@ fn askers_count_as_strangers_to_the_end() {
 }
 
 async fn trouble(url: PeerUrl, timeout: Duration) -> String {
-    asker().fetch(&[url], timeout).await.expect_err("no answer")
+    asker().fetch(&[url], timeout).await.expect_err("no answer").to_string()
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn an_invalid_copy_is_explained() {
     let good = fs::read_to_string(&file).expect("text");
     let told = |text: &str| {
         fs::write(&file, text).expect("room");
-        let told = CaBackup::read(&file).err().expect("it is of no use");
+        let told = CaBackup::read(&file).err().expect("it is of no use").to_string();
         assert!(told.lines().count() == 1 && told.contains("copy"), "{told}");
         told
     };

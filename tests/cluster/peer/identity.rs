@@ -48,6 +48,7 @@ fn a_board_keeps_its_identity() {
         board
             .issue_certificate(&board.public_key(), TWO)
             .expect_err("it has no authority")
+            .to_string()
             .contains("Only voters")
     );
     board.found_cluster().expect("room");
@@ -82,7 +83,7 @@ fn joining_boards_keep_only_certificates_for_their_key() {
     let foreign =
         stranger.founder().issue_certificate(&two.public_key(), TWO).expect("a P-256 key");
     let wrong = |two: &mut TlsIdentity, ca: &[u8], certificate: &[u8]| {
-        two.install_certificates(ca, certificate).expect_err("it is wrong")
+        two.install_certificates(ca, certificate).expect_err("it is wrong").to_string()
     };
     assert!(wrong(&mut two, &ca, &others).contains("is for another key"));
     assert!(wrong(&mut two, &ca, &foreign).contains("was not signed by the CA"));
@@ -95,7 +96,12 @@ fn joining_boards_keep_only_certificates_for_their_key() {
         (two.ca_fingerprint(), two.has_certificate(), two.has_ca_key()),
         (founder.ca_fingerprint(), true, false)
     );
-    assert!(two.found_cluster().expect_err("it is another's").contains("another board created"));
+    assert!(
+        two.found_cluster()
+            .expect_err("it is another's")
+            .to_string()
+            .contains("another board created")
+    );
     // The board's data was cleared, and it joins another cluster.
     two.install_certificates(&stranger.founder().ca().expect("founded"), &foreign).expect("good");
     assert_eq!(open(&homes.path("2")).ca_fingerprint(), stranger.founder().ca_fingerprint());
@@ -107,8 +113,13 @@ fn voters_keep_only_the_key_of_their_own_ca() {
     let mut two = homes.member("2");
     assert_eq!(two.ca_key(), None);
     let foreign = Homes::new().founder().ca_key().expect("it founded");
-    assert!(two.install_ca_key(&foreign).expect_err("another's").contains("does not match ca.crt"));
-    assert!(two.install_ca_key(b"x").expect_err("no key").contains("cannot read"));
+    assert!(
+        two.install_ca_key(&foreign)
+            .expect_err("another's")
+            .to_string()
+            .contains("does not match ca.crt")
+    );
+    assert!(two.install_ca_key(b"x").expect_err("no key").to_string().contains("cannot read"));
     assert!(!two.has_ca_key() && !homes.path("2").join("ca.key").exists());
     two.install_ca_key(&homes.founder().ca_key().expect("it founded")).expect("the right one");
     let two = open(&homes.path("2"));
@@ -169,7 +180,7 @@ fn damaged_files_are_reported_with_advice() {
     let trouble = |spoil: &dyn Fn(&Path)| {
         let homes = Homes::new();
         spoil(&homes.path("1"));
-        let told = TlsIdentity::open(&homes.path("1")).err().expect("it is damaged");
+        let told = TlsIdentity::open(&homes.path("1")).err().expect("it is damaged").to_string();
         assert_eq!(told.lines().count(), 1, "{told}");
         assert!(told.contains(&homes.path("1").display().to_string()), "{told}");
         assert!(
@@ -259,7 +270,10 @@ fn only_valid_keys_are_certified() {
     };
     assert!(of(&rcgen::PKCS_ED25519).is_ok() && of(&rcgen::PKCS_ECDSA_P256_SHA256).is_ok());
     assert!(
-        of(&rcgen::PKCS_ECDSA_P384_SHA384).expect_err("another kind").contains("neither P-256")
+        of(&rcgen::PKCS_ECDSA_P384_SHA384)
+            .expect_err("another kind")
+            .to_string()
+            .contains("neither P-256")
     );
     let good = homes.founder().public_key();
     for length in 0..good.len() {

@@ -1,6 +1,7 @@
 //! Boards that join, and attackers between them and the cluster.
 
 use std::cell::{Cell, RefCell};
+use std::error::Error;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -8,9 +9,9 @@ use ring::hmac;
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_node::peer::{
-    Frame, Greeting, JoinClient, JoinCredentials, JoinError, JoinFrame, JoinHandler, JoinRequest,
-    JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList, Options,
-    PeerRejection, PeerTable, PeerUrl, ProofRejection, Purpose,
+    Frame, Greeting, JoinClient, JoinCredentials, JoinError, JoinErrorKind, JoinFrame, JoinHandler,
+    JoinRequest, JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList,
+    Options, PeerRejection, PeerTable, PeerUrl, ProofRejection, Purpose,
 };
 
 use super::boards::{Homes, RawTls, RawTlsListener, URL, nobodys};
@@ -32,9 +33,9 @@ struct Desk {
 }
 
 impl JoinHandler for Desk {
-    fn verifier(&self, token: &str) -> LocalBoxFuture<'_, Result<JoinVerifier, String>> {
+    fn verifier(&self, token: &str) -> LocalBoxFuture<'_, Result<JoinVerifier, Box<dyn Error>>> {
         let known = (token == TOKEN).then_some(self.known.get());
-        Box::pin(async move { known.ok_or_else(|| "the token is not known here".to_owned()) })
+        Box::pin(async move { known.ok_or_else(|| "the token is not known here".into()) })
     }
 
     fn admit(&self, token: &str, request: JoinRequest) -> LocalBoxFuture<'_, JoinResponse> {
@@ -103,6 +104,14 @@ fn pass(ca_fingerprint: Option<Bytes>) -> JoinCredentials {
     JoinCredentials { token: TOKEN.into(), secret: SECRET, ca_fingerprint }
 }
 
+fn error_kind(result: &Result<JoinResponse, JoinError>) -> Option<JoinErrorKind> {
+    result.as_ref().err().map(JoinError::kind)
+}
+
+fn failed_with(result: &Result<JoinResponse, JoinError>, kind: JoinErrorKind, text: &str) -> bool {
+    result.as_ref().is_err_and(|error| error.kind() == kind && error.to_string().contains(text))
+}
+
 async fn join(url: &PeerUrl, pass: &JoinCredentials) -> Result<JoinResponse, JoinError> {
     ask(url, pass, &any_request(), PATIENCE).await
 }
@@ -147,7 +156,7 @@ fn a_board_is_admitted() {
         // A URL that was made before the CA has no fingerprint.
         for pin in [Some(homes.pin()), None] {
             let answer = ask(&one.url, &pass(pin), &request, PATIENCE).await;
-            assert_eq!(answer, Ok(desk.answer.clone()));
+            assert_eq!(answer.expect("a response"), desk.answer.clone());
         }
         assert_eq!(*desk.requests.borrow(), [request.clone(), request]);
         let JoinResponse::Welcome { ca, certificate, .. } = &desk.answer else {
@@ -178,11 +187,11 @@ fn members_need_only_the_public_half_of_a_secret() {
         let public = JoinVerifier::Secret(SECRET).public_key();
         desk.known.set(JoinVerifier::PublicKey(public));
         for pin in [Some(homes.pin()), None] {
-            assert_eq!(join(&one.url, &pass(pin)).await, Ok(elsewhere()));
+            assert_eq!(join(&one.url, &pass(pin)).await.expect("a response"), elsewhere());
         }
         let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(None) };
         let told = join(&one.url, &guess).await;
-        assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}");
+        assert_eq!(error_kind(&told), Some(JoinErrorKind::BadProof), "{told:?}");
         assert_eq!(desk.requests.borrow().len(), 2);
         // The proofs of the first builds: with the secret, and with the data in a store.
         for key in [&SECRET[..], &public] {
@@ -210,7 +219,7 @@ fn the_clusters_answers_are_passed_on() {
             JoinResponse::Refused { why: "used up".into() },
         ] {
             one.peers.set_join_handler(desk(answer.clone()));
-            assert_eq!(join(&one.url, &pass(Some(homes.pin()))).await, Ok(answer));
+            assert_eq!(join(&one.url, &pass(Some(homes.pin()))).await.expect("a response"), answer);
         }
     });
 }
@@ -223,15 +232,12 @@ fn a_board_without_the_secret_is_refused() {
         let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(Some(homes.pin())) };
         let told = join(&one.url, &guess).await;
         assert!(
-            matches!(&told, Err(JoinError::BadProof(text)) if text.contains("does not match the token")),
+            failed_with(&told, JoinErrorKind::BadProof, "does not match the token"),
             "{told:?}"
         );
         let unknown = JoinCredentials { token: "bad".into(), ..pass(Some(homes.pin())) };
         let told = join(&one.url, &unknown).await;
-        assert!(
-            matches!(&told, Err(JoinError::Refused(text)) if text.contains("token is not known here")),
-            "{told:?}"
-        );
+        assert!(failed_with(&told, JoinErrorKind::Refused, "token is not known here"), "{told:?}");
         assert!(desk.requests.borrow().is_empty());
         until_async("both are counted", || one.peers.accept_metrics().refused == 2).await;
     });
@@ -333,13 +339,13 @@ fn a_relay_between_board_and_member_fails() {
                 heard
             });
             let told = join(&url, &pass(None)).await;
-            assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}");
+            assert_eq!(error_kind(&told), Some(JoinErrorKind::BadProof), "{told:?}");
             let pin = if has_own { Homes::new().pin() } else { folder.pin() };
             let told = join(&url, &pass(Some(pin))).await;
             if has_own {
-                assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}")
+                assert_eq!(error_kind(&told), Some(JoinErrorKind::WrongCa), "{told:?}")
             } else {
-                assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}")
+                assert_eq!(error_kind(&told), Some(JoinErrorKind::BadProof), "{told:?}")
             }
             assert_eq!(
                 playing.await,
@@ -381,14 +387,14 @@ fn a_joining_board_sends_nothing_before_the_members_proof() {
         });
         for _ in 0..3 {
             let told = join(&url, &pass(Some(homes.pin()))).await;
-            assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}");
+            assert_eq!(error_kind(&told), Some(JoinErrorKind::BadProof), "{told:?}");
         }
         for _ in 3..5 {
             let told = join(&url, &pass(Some(homes.pin()))).await;
-            assert!(matches!(told, Err(JoinError::Unreachable(_))), "{told:?}");
+            assert_eq!(error_kind(&told), Some(JoinErrorKind::Unreachable), "{told:?}");
         }
         let told = join(&url, &pass(Some(homes.pin()))).await;
-        assert_eq!(told, Ok(JoinResponse::Later { why: "a b".into() }));
+        assert_eq!(told.expect("a response"), JoinResponse::Later { why: "a b".into() });
         playing.await;
     });
 }
@@ -400,7 +406,7 @@ fn a_fingerprint_belongs_to_one_cluster() {
         let (one, desk) = open(&executor, &homes, limits());
         let told = join(&one.url, &pass(Some(other.pin()))).await;
         assert!(
-            matches!(&told, Err(JoinError::WrongCa(text)) if text.contains("does not belong to the URL's cluster")),
+            failed_with(&told, JoinErrorKind::WrongCa, "does not belong to the URL's cluster"),
             "{told:?}"
         );
         assert!(desk.requests.borrow().is_empty());
@@ -408,7 +414,7 @@ fn a_fingerprint_belongs_to_one_cluster() {
         one.peers
             .set_join_handler(self::desk(welcome(&other, &request(other.founder().public_key()))));
         let told = join(&one.url, &pass(Some(homes.pin()))).await;
-        assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}");
+        assert_eq!(error_kind(&told), Some(JoinErrorKind::WrongCa), "{told:?}");
         // A server that shows the right CA certificate with its own chain is no member.
         let (ca, forged) = (homes.path("1").join("ca.crt"), other.path("1").join("ca.crt"));
         std::fs::copy(ca, forged).expect("room");
@@ -422,7 +428,7 @@ fn a_fingerprint_belongs_to_one_cluster() {
             let playing = executor
                 .spawn(async move { assert!(fake.accept().await.is_none(), "not believed") });
             let told = join(&url, &pass(Some(homes.pin()))).await;
-            assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}");
+            assert_eq!(error_kind(&told), Some(JoinErrorKind::WrongCa), "{told:?}");
             playing.await;
         }
     });
@@ -435,10 +441,7 @@ fn joining_needs_tls() {
         let one = Board::start_at(&executor, homes.options(1), "http://127.0.0.1:0");
         one.peers.set_join_handler(desk(elsewhere()));
         let told = join(&one.url, &pass(None)).await;
-        assert!(
-            matches!(&told, Err(JoinError::Refused(text)) if text.contains("https://")),
-            "{told:?}"
-        );
+        assert!(failed_with(&told, JoinErrorKind::Refused, "https://"), "{told:?}");
         let mut raw = Raw::dial(&one.url).await;
         assert_eq!(
             raw.greet(nobodys(Purpose::Join)).await.refusal,
@@ -447,7 +450,7 @@ fn joining_needs_tls() {
         assert!(raw.next().await.is_none(), "it closes");
         let secure = PeerUrl { is_tls: true, ..one.url.clone() };
         let told = join(&secure, &pass(None)).await;
-        assert!(matches!(told, Err(JoinError::Unreachable(_))), "{told:?}");
+        assert_eq!(error_kind(&told), Some(JoinErrorKind::Unreachable), "{told:?}");
     });
 }
 
@@ -535,10 +538,7 @@ fn slow_joining_boards_are_disconnected() {
             "{told:?}"
         );
         let late = ask(&one.url, &pass(None), &any_request(), quick / 2).await;
-        assert!(
-            matches!(&late, Err(JoinError::Unreachable(text)) if text.contains("no response within")),
-            "{late:?}"
-        );
+        assert!(failed_with(&late, JoinErrorKind::Unreachable, "no response within"), "{late:?}");
     });
 }
 
@@ -576,11 +576,11 @@ fn waiting_boards_displace_no_other_connections() {
         assert_eq!((one.peers.accept_metrics().evicted, desk.requests.borrow().len()), (0, 16));
         desk.takes.set(Duration::ZERO);
         for joiner in joiners {
-            assert_eq!(joiner.await, Ok(elsewhere()));
+            assert_eq!(joiner.await.expect("a response"), elsewhere());
         }
         // Places are free again afterwards.
         for _ in 0..17 {
-            assert_eq!(join(&one.url, &pass(None)).await, Ok(elsewhere()));
+            assert_eq!(join(&one.url, &pass(None)).await.expect("a response"), elsewhere());
         }
     });
 }

@@ -10,8 +10,8 @@ use futures_lite::future::or;
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, NodeId};
 use solder_node::peer::{
-    CloseReason, Frame, Greeting, MemberAddress, MemberListClient, Options, PeerListener,
-    PeerRejection, PeerTable, PeerUrl, Purpose, Tls, TlsIdentity,
+    CloseReason, ExchangeError, Frame, Greeting, MemberAddress, MemberListClient, Options,
+    PeerListener, PeerRejection, PeerTable, PeerUrl, Purpose, Tls, TlsIdentity,
 };
 use tempfile::TempDir;
 
@@ -367,7 +367,8 @@ fn members_can_ask_for_the_list_of_members() {
         assert!(!nobody.has_certificate());
         let told = MemberListClient::new(Some(Tls::Board(homes.path("3"))), in_1970)
             .err()
-            .expect("it has none");
+            .expect("it has none")
+            .to_string();
         assert!(told.contains("member.crt"), "{told}");
     });
 }
@@ -376,7 +377,7 @@ fn members_can_ask_for_the_list_of_members() {
 async fn asks_for_the_key(
     executor: &Rc<LocalExecutor<'static>>,
     listed: impl FnOnce(MemberAddress) -> Option<MemberAddress>,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, ExchangeError> {
     let homes = Homes::new();
     let (one, two) = (homes.start(executor, 1), homes.start(executor, 2));
     let members = listed(homes.address(&two, false)).into_iter().collect();
@@ -399,7 +400,7 @@ fn only_voters_get_the_ca_key() {
             asks_for_the_key(&executor, Some).await.expect("it votes, and has shown its key");
         assert!(!told.is_empty());
         let refused = async |listed: fn(MemberAddress) -> Option<MemberAddress>| {
-            asks_for_the_key(&executor, listed).await.expect_err("it must not have it")
+            asks_for_the_key(&executor, listed).await.expect_err("it must not have it").to_string()
         };
         let learner = refused(|two| Some(MemberAddress { is_voter: false, ..two })).await;
         assert!(learner.contains("member 2 is not a voter, according to member 1"), "{learner}");
@@ -418,14 +419,19 @@ fn voters_are_asked_in_turn() {
         let homes = Homes::new();
         let (one, two, three) =
             (homes.start(&executor, 1), homes.start(&executor, 2), homes.start(&executor, 3));
-        let told = three.peers.request_ca_key(None).await.expect_err("no other voter is known");
+        let told = three
+            .peers
+            .request_ca_key(None)
+            .await
+            .expect_err("no other voter is known")
+            .to_string();
         assert!(told.contains("no other voter"), "{told}");
         // Only the founder has the key. The second member is a voter without it, and the last one
         // is gone.
         let (one_is, two_is) = (homes.address(&one, false), homes.address(&two, false));
         all_know_each_other(&homes, &[&one, &two, &three]);
         knows(&three, vec![two_is.clone()]);
-        let told = three.peers.request_ca_key(None).await.expect_err("it has none");
+        let told = three.peers.request_ca_key(None).await.expect_err("it has none").to_string();
         assert!(told.contains("member 2 does not have the CA key"), "{told}");
         let gone = PeerUrl::parse("https://127.0.0.1:1").expect("a URL");
         let first = MemberAddress {
@@ -457,7 +463,13 @@ fn a_board_starts_to_use_its_key() {
         let bind = |url: &str| PeerListener::bind(&PeerUrl::parse(url).expect("a URL"));
         // All addresses, on the port that one of them uses.
         let url = format!("https://0.0.0.0:{}", plain.port);
-        assert!(bind(&url).err().expect("it is in use").contains("another program uses this port"));
+        assert!(
+            bind(&url)
+                .err()
+                .expect("it is in use")
+                .to_string()
+                .contains("another program uses this port")
+        );
         one.peers.close_listeners().await;
         let listener = until_ok(TIMEOUT, || bind(&url));
         assert!(
@@ -498,7 +510,8 @@ fn missing_files_are_reported() {
         let rng = fastrand::Rng::with_seed(1);
         let told = solder_node::peer::Peers::start(options, vec![listener], executor, rng)
             .err()
-            .expect("damaged");
+            .expect("damaged")
+            .to_string();
         assert!(told.contains("ca.crt"), "{told}");
     });
 }

@@ -173,7 +173,7 @@ fn the_ca_alone_cannot_renew_a_key() {
 async fn asks(
     executor: &Rc<LocalExecutor<'static>>,
     listed: impl FnOnce(MemberAddress) -> Option<MemberAddress>,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn std::error::Error>> {
     let homes = Homes::new();
     let (one, two) = (homes.start(executor, 1), homes.start(executor, 2));
     let members = listed(homes.address(&two, false)).into_iter().collect();
@@ -193,14 +193,10 @@ async fn asks(
 fn a_learner_has_its_new_key_certified_by_a_voter() {
     run(|executor| async move {
         let learner = |address| Some(MemberAddress { is_voter: false, ..address });
-        assert_eq!(asks(&executor, learner).await, Ok(()));
-        assert_eq!(
-            asks(&executor, Some).await,
-            Ok(()),
-            "a voter without the CA key gets a certificate, too"
-        );
+        asks(&executor, learner).await.expect("a learner gets a certificate");
+        asks(&executor, Some).await.expect("a voter without the CA key gets a certificate, too");
         let refused = async |listed: fn(MemberAddress) -> Option<MemberAddress>| {
-            asks(&executor, listed).await.expect_err("it gets none")
+            asks(&executor, listed).await.expect_err("it gets none").to_string()
         };
         let told = refused(|_| None).await;
         assert!(told.contains("not in the cluster's member list"), "{told}");
@@ -224,12 +220,17 @@ fn certificates_are_issued_only_with_the_ca_key_and_for_valid_keys() {
         // Two does not have the CA key. One does, and is asked after it.
         knows(&three, vec![homes.address(&two, false)]);
         let key = homes.member("3").public_key();
-        let told = three.peers.request_certificate(key.clone()).await.expect_err("it cannot");
+        let told =
+            three.peers.request_certificate(key.clone()).await.expect_err("it cannot").to_string();
         assert!(told.contains("does not have the CA key"), "{told}");
         knows(&three, vec![homes.address(&two, false), homes.address(&one, false)]);
         assert!(three.peers.request_certificate(key.clone()).await.is_ok());
-        let told =
-            three.peers.request_certificate(Bytes::from(&key[1..])).await.expect_err("no key");
+        let told = three
+            .peers
+            .request_certificate(Bytes::from(&key[1..]))
+            .await
+            .expect_err("no key")
+            .to_string();
         assert!(told.lines().count() == 1, "{told}");
         // A key with a byte too many, and another frame.
         let ask = Greeting { purpose: Purpose::Certificate, ..greeting(3, 1) };
@@ -317,7 +318,8 @@ fn an_invalid_renewal_changes_nothing() {
     let fails = |certificate: &dyn Fn(&Bytes) -> Bytes, word: &str| {
         let (mut board, next) = TlsIdentity::begin_renewal(&homes.path("2")).expect("it has a key");
         let certificate = certificate(&next.public_key());
-        let told = board.finish_renewal(next, &certificate).expect_err("it is of no use");
+        let told =
+            board.finish_renewal(next, &certificate).expect_err("it is of no use").to_string();
         assert!(told.contains(word), "{told}");
         assert_eq!((board.key_hash(), homes.member("2").key_hash()), (old.clone(), old.clone()));
     };
@@ -328,7 +330,8 @@ fn an_invalid_renewal_changes_nothing() {
     fails(&|key| certify(other.founder(), key), "was not signed by the CA");
     fails(&|_| certify(homes.founder(), &homes.member("3").public_key()), "is for another key");
     fails(&|_| Bytes::from(b"x"), "cannot be read");
-    let told = TlsIdentity::begin_renewal(&homes.path("nobody")).err().expect("there is none");
+    let told =
+        TlsIdentity::begin_renewal(&homes.path("nobody")).err().expect("there is none").to_string();
     assert!(told.contains("no key"), "{told}");
     // All handovers are kept that other members need, and no more than they look at.
     for _ in 0..20 {

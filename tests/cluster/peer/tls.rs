@@ -200,6 +200,7 @@ fn https_needs_certificate_files() {
             Peers::start(options, vec![listener], executor.clone(), rng)
                 .err()
                 .expect("it cannot work")
+                .to_string()
         };
         assert!(refused(options(1)).contains("--peer-cert-file"));
         let good = authority.issue(dir.path(), 1, GOOD);

@@ -1,7 +1,7 @@
 //! A board on its way from nothing to a member, in steps. The power may fail after each. The order
 //! is that of `join` and `run/beginning`.
 
-use solder_node::member::join::registration_id;
+use solder_node::join::registration_id;
 
 use super::service::{SECRET, TOKEN};
 

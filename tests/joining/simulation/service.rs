@@ -8,7 +8,7 @@ use solder_base::types::{
     PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
 use solder_core::store::{Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store};
-use solder_node::member::join::{RegisteredBoard, Registrations};
+use solder_node::join::{RegisteredBoard, Registrations};
 use solder_server::api::discovery::{Registry, Token};
 
 const LEASE: LeaseId = LeaseId(7);

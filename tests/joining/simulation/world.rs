@@ -1,7 +1,7 @@
 //! One seed: boards, the service and the network, with events in random order.
 
 use fastrand::Rng;
-use solder_node::member::join::{JoinStep, Registrations, next_step};
+use solder_node::join::{JoinStep, Registrations, next_step};
 
 use super::board::{Board, Founds, LetIn, Life};
 use super::service::{Service, Taken, Underway};

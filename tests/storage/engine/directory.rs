@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use futures_lite::future;
 use solder_base::types::{ClusterId, NodeId};
-use solder_node::member::{self, Bootstrap, Options};
+use solder_node::board::{Bootstrap, Options};
+use solder_node::startup;
 
 use super::fixture::{get, options, put, with};
 
 fn refusal(dir: &Path) -> String {
-    match member::open(options(dir)) {
+    match startup::open(options(dir)) {
         Ok(_) => panic!("{} is opened", dir.display()),
         Err(error) => {
             let text = error.to_string();
@@ -25,12 +26,12 @@ fn refusal(dir: &Path) -> String {
 fn a_data_directory_is_private_and_locked() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("made/here");
-    let opened = member::open(options(&path)).unwrap();
+    let opened = startup::open(options(&path)).unwrap();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     let text = refusal(&path);
     assert!(text.contains(&format!("in use by process {}", std::process::id())), "{text}");
     drop(opened);
-    assert!(member::open(options(&path)).is_ok());
+    assert!(startup::open(options(&path)).is_ok());
 }
 
 #[test]
@@ -53,12 +54,12 @@ fn a_joining_board_founds_no_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, member) = (ClusterId(7), NodeId(8));
     let start = Bootstrap::Join { cluster, member };
-    drop(member::open(Options { start, ..options(dir.path()) }).unwrap());
+    drop(startup::open(Options { start, ..options(dir.path()) }).unwrap());
     ["db", "wal"].iter().for_each(|name| fs::remove_dir_all(dir.path().join(name)).unwrap());
 
-    let opened = member::open(options(dir.path())).unwrap();
-    let (is_cluster, is_member, _) = opened.ids();
-    assert_eq!((is_cluster, is_member), (cluster, member));
+    let opened = startup::open(options(dir.path())).unwrap();
+    let ids = opened.ids();
+    assert_eq!((ids.cluster, ids.member), (cluster, member));
     let (member, life) = opened.start(None);
     let members = async { member.membership().list(false).await };
     let never = async { panic!("it ended by itself: {:?}", life.await) };
@@ -87,7 +88,7 @@ fn an_interrupted_first_start_is_continued() {
     // The power failed once the database existed, but not the log.
     fs::remove_dir_all(half.path().join("wal")).unwrap();
     fs::remove_dir_all(half.path().join("db")).unwrap();
-    drop(member::open(options(half.path())).unwrap());
+    drop(startup::open(options(half.path())).unwrap());
     fs::remove_dir_all(half.path().join("wal")).unwrap();
     with(options(half.path()), |member, _| async move { put(&member, "a", "1").await.unwrap() });
 }
@@ -102,7 +103,7 @@ fn starts(text: &str) -> (Vec<&str>, Vec<&str>) {
 
 fn with_member_toml(change: impl FnOnce(String) -> String) -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
-    drop(member::open(options(dir.path())).unwrap());
+    drop(startup::open(options(dir.path())).unwrap());
     let path = dir.path().join("member.toml");
     let text = change(fs::read_to_string(&path).unwrap());
     fs::write(&path, text).unwrap();
@@ -139,14 +140,14 @@ fn write_errors_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
-    let error = member::open(options(&file.join("below"))).err().unwrap();
+    let error = startup::open(options(&file.join("below"))).err().unwrap();
     let text = error.to_string();
     assert!(text.contains("file/below") && text.contains("owner and permissions"), "{text}");
 }
 
 #[test]
 fn ids_are_made_from_urls_and_token_and_stay() {
-    let ids = |change: fn(&mut member::Options), dir: &Path| {
+    let ids = |change: fn(&mut Options), dir: &Path| {
         let mut options = options(dir);
         change(&mut options);
         with(options, |member, _| async move { (member.header().cluster, member.header().member) })

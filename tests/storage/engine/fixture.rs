@@ -9,11 +9,15 @@ use futures_lite::future;
 use smol::LocalExecutor;
 use solder_base::types::{Command, Error, KeyRange, Outcome, PutRequest, RangeRequest, Revision};
 use solder_core::store::RevRecord;
-use solder_node::member::{self, Applied, FatalError, Member, OpenedMember, Options};
+use solder_node::board::Options;
+use solder_node::member::{Applied, FatalError, Member, OpenedMember};
+use solder_node::startup;
 
 /// Small files make the tests fast.
 pub(crate) fn options(dir: &Path) -> Options {
-    Options { wal_segment_bytes: 2 << 20, ..Options::new(dir) }
+    let mut options = Options::new(dir);
+    options.storage.wal_segment_bytes = 2 << 20;
+    options
 }
 
 /// Runs further tasks of a test.
@@ -24,7 +28,7 @@ pub(crate) fn with<T, F>(options: Options, test: impl FnOnce(Member, Executor) -
 where
     F: Future<Output = T>,
 {
-    with_opened(member::open(options).expect("the member opens"), test)
+    with_opened(startup::open(options).expect("the member opens"), test)
 }
 
 pub(crate) fn with_opened<T, F>(opened: OpenedMember, test: impl FnOnce(Member, Executor) -> F) -> T

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::types::{
-    AutopilotChange, Command, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp,
-    TxnRequest,
+    AutopilotChange, Command, Error, Forming, KeyRange, LeaseId, PutRequest, RangeRequest,
+    Revision, TxnOp, TxnRequest,
 };
-use solder_node::member::{Bootstrap, ClusterSettingsChange, Formation, Member, Options};
+use solder_node::board::{Bootstrap, Formation, Options};
+use solder_node::member::{ClusterSettingsChange, Member};
 
 use super::fixture::{get, options, put, with};
 
@@ -18,15 +19,15 @@ fn founder(dir: &std::path::Path) -> Options {
         voters_max: Some(5),
         replace_after_s: Some(60),
         learners_max: Some(100),
-        forming: Some(2),
+        forming: Some(Forming::Boards(2)),
     };
-    Options {
-        autopilot: Some(autopilot),
-        request_timeout: Duration::from_millis(400),
-        heartbeat: Duration::from_millis(20),
-        election: Duration::from_millis(200),
-        ..options(dir)
-    }
+
+    let mut options = options(dir);
+    options.membership.autopilot = Some(autopilot);
+    options.timing.request_timeout = Duration::from_millis(400);
+    options.timing.heartbeat = Duration::from_millis(20);
+    options.timing.election = Duration::from_millis(200);
+    options
 }
 
 async fn txn(member: &Member, op: TxnOp) -> Result<(), Error> {
@@ -98,12 +99,10 @@ fn a_token_does_not_expire_before_all_have_joined() {
     let (token, ttl) = ("ab".repeat(16), Duration::from_secs(2));
     let formation =
         Formation { token: token.clone(), size: 3, key: "key".into(), hardware_id: "board".into() };
-    let options = Options {
-        start: Bootstrap::Discovery(formation.clone()),
-        founding_ttl_s: ttl.as_secs() as i64,
-        autopilot: None,
-        ..founder(dir.path())
-    };
+    let mut options = founder(dir.path());
+    options.start = Bootstrap::Discovery(formation.clone());
+    options.membership.founding_ttl_s = ttl.as_secs() as i64;
+    options.membership.autopilot = None;
     for life in 0..2 {
         let (token, formation) = (&token, &formation);
         with(options.clone(), |member, _| async move {

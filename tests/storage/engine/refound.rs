@@ -5,13 +5,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use solder_base::types::{ClusterId, Command, NodeId};
-use solder_node::member::{self, Bootstrap, InitialCluster, Options};
+use solder_node::board::{Bootstrap, InitialCluster, Options};
+use solder_node::startup;
 use tempfile::TempDir;
 
 use super::fixture::{get, options, put, put_of, with};
 
 fn forced(dir: &Path) -> Options {
-    Options { force_new_cluster: true, ..options(dir) }
+    let mut options = options(dir);
+    options.recovery.force_new_cluster = true;
+    options
 }
 
 /// A member with one key in its database and one only in its log, and a second voter that is
@@ -58,8 +61,8 @@ fn serves(options: Options) -> Seen {
 #[test]
 fn a_survivor_becomes_a_new_cluster_only_once() {
     let dir = lost();
-    let (old, me) =
-        member::open(options(dir.path())).map(|opened| (opened.ids().0, opened.ids().1)).unwrap();
+    let startup::MemberIds { cluster: old, member: me, .. } =
+        startup::open(options(dir.path())).unwrap().ids();
     let seen = serves(forced(dir.path()));
     assert_eq!(seen.members, [me]);
     assert_ne!(seen.cluster, old, "old peers are refused");
@@ -79,13 +82,13 @@ fn a_single_member_is_not_changed() {
 #[test]
 fn without_data_nothing_is_created() {
     let dir = tempfile::tempdir().unwrap();
-    let error = member::open(forced(dir.path())).err().unwrap().to_string();
+    let error = startup::open(forced(dir.path())).err().unwrap().to_string();
     assert!(error.contains("this board has no data"), "{error}");
     assert!(!dir.path().join("member.toml").exists());
     // The same for a board that is joining and has no data yet.
     let start = Bootstrap::Join { cluster: ClusterId(5), member: NodeId(6) };
-    drop(member::open(Options { start, ..options(dir.path()) }).unwrap());
-    let error = member::open(forced(dir.path())).err().unwrap().to_string();
+    drop(startup::open(Options { start, ..options(dir.path()) }).unwrap());
+    let error = startup::open(forced(dir.path())).err().unwrap().to_string();
     assert!(error.contains("has not received its cluster's data yet"), "{error}");
 }
 
@@ -96,14 +99,15 @@ fn a_founder_without_a_leader() {
     let url = |port: u16| vec![format!("http://127.0.0.1:{port}")];
     let members: InitialCluster =
         [("a".into(), url(1)), ("b".into(), url(2)), ("c".into(), url(3))].into();
-    let me = Options {
+    let mut me = Options {
         name: "a".into(),
         peer_urls: url(1),
         start: Bootstrap::Static(members),
         ..options(dir.path())
     };
-    drop(member::open(me.clone()).unwrap());
-    let members = with(Options { force_new_cluster: true, ..me }, |member, _| async move {
+    drop(startup::open(me.clone()).unwrap());
+    me.recovery.force_new_cluster = true;
+    let members = with(me, |member, _| async move {
         put(&member, "a", "1").await.unwrap();
         member.membership().list(true).await.unwrap()
     });
@@ -129,7 +133,7 @@ fn a_power_cut_after_each_step() {
     let before = lost();
     let after = tempfile::tempdir().unwrap();
     copy(before.path(), after.path());
-    let cluster = member::open(forced(after.path())).unwrap().ids().0;
+    let cluster = startup::open(forced(after.path())).unwrap().ids().cluster;
     let begun = format!(
         "{}becomes = \"{cluster}\"\n",
         fs::read_to_string(before.path().join("member.toml")).unwrap()
@@ -147,7 +151,8 @@ fn a_power_cut_after_each_step() {
                 copy(&wal.join("wal"), &dir.path().join("wal"));
             }
             fs::write(dir.path().join("member.toml"), &begun).unwrap();
-            let options = Options { force_new_cluster: force, ..options(dir.path()) };
+            let mut options = options(dir.path());
+            options.recovery.force_new_cluster = force;
             let seen = serves(options);
             assert_eq!((seen.cluster, seen.members.len()), (cluster, 1), "{step}, {force}");
             let written = fs::read_to_string(dir.path().join("member.toml")).unwrap();

@@ -10,7 +10,9 @@ use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Command, DeleteRangeRequest, Error, KeyRange, Revision,
 };
 use solder_core::store::{self, Fault};
-use solder_node::member::{self, Member, Options};
+use solder_node::board::Options;
+use solder_node::member::{self, Member};
+use solder_node::startup;
 
 use super::fixture::{get, introduced, options, put, run_to_end, with, with_opened};
 use crate::support::sim_disk::{Faults, SimDisk};
@@ -59,7 +61,7 @@ impl Twins {
     }
 
     fn open(&self) -> member::OpenedMember {
-        member::open_on(self.options.clone(), self.database.clone(), self.disk.clone()).unwrap()
+        startup::open_on(self.options.clone(), self.database.clone(), self.disk.clone()).unwrap()
     }
 }
 
@@ -96,8 +98,8 @@ fn many_writers_share_a_sync() {
 #[test]
 fn a_full_database_pushes_back_and_goes_on() {
     let twins = Twins::new(|options| {
-        options.store.pending_bytes_max = 64 << 10;
-        options.request_timeout = Duration::from_secs(2);
+        options.storage.store.pending_bytes_max = 64 << 10;
+        options.timing.request_timeout = Duration::from_secs(2);
     });
     let database = twins.database.clone();
     with_opened(twins.open(), |member, _| async move {
@@ -193,7 +195,7 @@ fn a_stop_leaves_nothing_pending() {
         member.stop().await;
     })
     .unwrap();
-    let store = store::Store::open(twins.database.clone(), twins.options.store).unwrap();
+    let store = store::Store::open(twins.database.clone(), twins.options.storage.store).unwrap();
     assert_eq!(store.revision(), Revision(101));
 }
 
@@ -237,7 +239,8 @@ fn defragmenting_right_after_a_compaction_gives_its_room() {
 #[test]
 fn no_put_exceeds_the_quota() {
     let dir = tempfile::tempdir().unwrap();
-    let small = Options { quota_bytes: 1 << 20, ..options(dir.path()) };
+    let mut small = options(dir.path());
+    small.storage.quota_bytes = 1 << 20;
     with(small, |member, _| async move {
         let value = "v".repeat(10_000);
         let mut kept = 0;

@@ -12,9 +12,8 @@ use futures_lite::future;
 use solder_base::types::{
     Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_node::member::{
-    Member, Options, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
-};
+use solder_node::board::Options;
+use solder_node::member::{Member, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
 
 use super::fixture::{get, introduced, options, put, put_of, with};
 
@@ -427,7 +426,9 @@ async fn put_with(member: &Member, key: &str, lease: LeaseId) {
 
 /// The shortest lease has one second here: one and a half election timeouts, rounded up.
 fn quick(dir: &Path) -> Options {
-    Options { election: Duration::from_millis(500), ..options(dir) }
+    let mut options = options(dir);
+    options.timing.election = Duration::from_millis(500);
+    options
 }
 
 #[test]
@@ -486,8 +487,8 @@ fn after_a_restart_leases_have_their_recorded_time() {
     let dir = tempfile::tempdir().unwrap();
     let options = |dir: &Path| {
         let mut options = quick(dir);
-        options.lease.checkpoint_interval = Duration::from_secs(2);
-        options.lease.checkpoint_window = Duration::ZERO;
+        options.limits.lease.checkpoint_interval = Duration::from_secs(2);
+        options.limits.lease.checkpoint_window = Duration::ZERO;
         options
     };
     let (short, long, renewed) = with(options(dir.path()), |member, _| async move {
