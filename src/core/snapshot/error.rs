@@ -1,7 +1,7 @@
 //! Errors from saving, reading and restoring snapshots.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use solder_base::types::ClusterId;
 
@@ -17,9 +17,9 @@ pub enum SnapshotError {
     Corrupt { path: PathBuf, offset: u64, what: String },
     /// The file is a snapshot or database of etcd itself.
     #[error(
-        "{path} is an etcd snapshot, which Solder cannot read. Restore it with `etcdutl snapshot restore`, \
-         start etcd on the result, and copy the keys. To read them, run `solder --endpoints HOST:PORT get \
-         --prefix ''`"
+        "{path} is an etcd snapshot, which Solder cannot read. Restore it with \
+         `etcdutl snapshot restore`, start etcd on the result, and copy the keys. To read them, \
+         run `solder --endpoints HOST:PORT get --prefix ''`"
     )]
     Etcd { path: PathBuf },
     /// The file was written by a newer version.
@@ -35,8 +35,8 @@ pub enum SnapshotError {
     NoStore { path: PathBuf, what: &'static str },
     /// The CA file belongs to another cluster than the snapshot.
     #[error(
-        "{path} is a snapshot of cluster {of}, but the CA belongs to cluster {cluster}. Use the CA file that \
-         was saved with the snapshot"
+        "{path} is a snapshot of cluster {of}, but the CA belongs to cluster {cluster}. Use the CA \
+         file that was saved with the snapshot"
     )]
     OtherCluster { path: PathBuf, of: ClusterId, cluster: ClusterId },
     #[error(transparent)]
@@ -50,7 +50,7 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    pub(super) fn io(path: &std::path::Path, what: &str, error: io::Error) -> SnapshotError {
+    pub(super) fn io(path: &Path, what: &str, error: io::Error) -> SnapshotError {
         SnapshotError::Io { what: format!("{} {what}", path.display()), error }
     }
 }

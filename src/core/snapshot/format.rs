@@ -1,4 +1,12 @@
-//! Encodes and decodes the blocks of a snapshot. `mod.rs` shows the byte layout.
+//! Encodes and decodes the blocks of a snapshot. `mod.rs` shows the layout of the whole file.
+//!
+//! ```text
+//!   block   | kind | length | crc32 | items ..     |
+//!           | 1    | 4      | 4     | length bytes |
+//! ```
+//!
+//! A block holds *items* of one kind, such as leases or records, encoded with postcard. Its CRC
+//! continues the previous block's CRC, and covers the kind, the length and the items.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -27,14 +35,20 @@ const _: () = assert!(BLOCK_BYTES + limits::COMMAND_BYTES_MAX + 4096 < BLOCK_BYT
 /// The size of the header before a block's items.
 pub(super) const BLOCK_HEADER_BYTES: usize = 9;
 
+/// The positions of the length and the CRC in the header.
+const LEN_OFFSET: usize = 1;
+const CRC_OFFSET: usize = 5;
+
 pub(super) const SHA_BYTES: usize = 32;
 
 /// The number of zero bytes after the last block, for a stream that is `bytes` long so far.
 pub(super) fn padding_bytes(bytes: u64) -> usize {
+    // etcd's tools only look for a SHA-256 after a multiple of this size.
     const PAGE_BYTES: u64 = 512;
     (bytes.next_multiple_of(PAGE_BYTES) - bytes) as usize
 }
 
+/// The kinds of blocks, in the order in which they appear in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum BlockKind {
     Head = 1,
@@ -46,9 +60,14 @@ pub(super) enum BlockKind {
 
 impl BlockKind {
     fn from_byte(byte: u8) -> Option<BlockKind> {
-        [BlockKind::Head, BlockKind::Members, BlockKind::Leases, BlockKind::Records, BlockKind::End]
-            .into_iter()
-            .find(|kind| *kind as u8 == byte)
+        match byte {
+            1 => Some(BlockKind::Head),
+            2 => Some(BlockKind::Members),
+            3 => Some(BlockKind::Leases),
+            4 => Some(BlockKind::Records),
+            5 => Some(BlockKind::End),
+            _ => None,
+        }
     }
 }
 
@@ -119,6 +138,7 @@ impl Encoder {
         self.out.resize(self.out.len() + padding_bytes(self.bytes), 0);
     }
 
+    /// Adds an item. A new block starts when the kind changes or the current block is full.
     pub(super) fn push<T: Serialize>(&mut self, kind: BlockKind, item: &T) {
         if kind != self.kind {
             self.close_block();
@@ -127,8 +147,8 @@ impl Encoder {
             self.kind = kind;
             self.block.resize(BLOCK_HEADER_BYTES, 0);
         }
-        let block = std::mem::take(&mut self.block);
-        self.block = postcard::to_io(item, block).expect("writing to a Vec cannot fail");
+
+        postcard::to_io(item, &mut self.block).expect("writing to a Vec cannot fail");
         if self.block.len() >= BLOCK_HEADER_BYTES + BLOCK_BYTES {
             self.close_block();
         }
@@ -136,16 +156,18 @@ impl Encoder {
 
     /// Ends the current block.
     fn close_block(&mut self) {
-        let items = self.block.len().saturating_sub(BLOCK_HEADER_BYTES);
-        if items == 0 {
+        let len = self.block.len().saturating_sub(BLOCK_HEADER_BYTES);
+        if len == 0 {
             return;
         }
-        let len = u32::try_from(items).ok().filter(|len| *len <= BLOCK_BYTES_MAX);
-        let len = len.unwrap_or_else(|| panic!("a block of {items} bytes of {:?}", self.kind));
-        self.block[0] = self.kind as u8;
-        self.block[1..5].copy_from_slice(&len.to_le_bytes());
-        self.crc = crc(self.crc, &[&self.block[..5], &self.block[BLOCK_HEADER_BYTES..]]);
-        self.block[5..BLOCK_HEADER_BYTES].copy_from_slice(&self.crc.to_le_bytes());
+        assert!(len <= BLOCK_BYTES_MAX as usize, "a block of {len} bytes of {:?}", self.kind);
+
+        let (header, items) = self.block.split_at_mut(BLOCK_HEADER_BYTES);
+        header[0] = self.kind as u8;
+        header[LEN_OFFSET..CRC_OFFSET].copy_from_slice(&(len as u32).to_le_bytes());
+        self.crc = crc(self.crc, &[&header[..CRC_OFFSET], items]);
+        header[CRC_OFFSET..].copy_from_slice(&self.crc.to_le_bytes());
+
         self.bytes += self.block.len() as u64;
         self.out.append(&mut self.block);
     }
@@ -160,14 +182,16 @@ pub(super) struct BlockHeader {
 }
 
 impl BlockHeader {
-    /// `None`: these bytes do not begin a block.
+    /// Decodes a header. Returns `None` if its kind or length is invalid.
     pub(super) fn decode(bytes: &[u8; BLOCK_HEADER_BYTES]) -> Option<BlockHeader> {
-        let number = |at: usize| {
-            u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
-        };
-        let header =
-            BlockHeader { kind: BlockKind::from_byte(bytes[0])?, len: number(1), crc: number(5) };
-        (1..=BLOCK_BYTES_MAX).contains(&header.len).then_some(header)
+        let kind = BlockKind::from_byte(bytes[0])?;
+        let len = u32::from_le_bytes(*bytes[LEN_OFFSET..].first_chunk()?);
+        let crc = u32::from_le_bytes(*bytes[CRC_OFFSET..].first_chunk()?);
+        if len == 0 || len > BLOCK_BYTES_MAX {
+            return None;
+        }
+
+        Some(BlockHeader { kind, len, crc })
     }
 
     /// Verifies this block's CRC, continuing from the previous block's CRC `previous`. Returns the
@@ -181,14 +205,17 @@ impl BlockHeader {
 /// All items of a block. `None`: the bytes are invalid, or more than a block may have.
 pub(super) fn decode_items<T: DeserializeOwned>(bytes: &[u8]) -> Option<Vec<T>> {
     let mut items = Vec::new();
-    let mut left = bytes;
-    while !left.is_empty() {
-        if bytes.len() - left.len() >= BLOCK_BYTES {
+    let mut remaining = bytes;
+    while !remaining.is_empty() {
+        // The encoder closes a block at `BLOCK_BYTES`, so no item starts there or later.
+        let offset = bytes.len() - remaining.len();
+        if offset >= BLOCK_BYTES {
             return None;
         }
-        let (item, rest) = postcard::take_from_bytes(left).ok()?;
+
+        let (item, rest) = postcard::take_from_bytes(remaining).ok()?;
         items.push(item);
-        left = rest;
+        remaining = rest;
     }
     Some(items)
 }

@@ -6,13 +6,14 @@
 //!                                                     \--restore--> data directory
 //!   data directory --save_offline--> file
 //!
-//!   file     | "SolderSn" | version | block | block | .. | zeros, up to a multiple of 512 | sha256 of all before |
-//!            | 8          | 4       |               | .. | 0 to 511                       | 32                   |
+//!   file     | "SolderSn" | version | blocks | zeros, up to a multiple of 512 | sha256 |
+//!            | 8          | 4       | ..     | 0 to 511                       | 32     |
 //!
 //!   block    | kind | length | crc32 | items ..             |
 //!            | 1    | 4      | 4     | length bytes         |
 //!
-//!   kind 1   head      one item: cluster, applied entry, revision, compacted revision, state hash, membership, alarms
+//!   kind 1   head      one item: cluster, applied entry, revision, compacted revision,
+//!                      state hash, membership, alarms
 //!        2   members   each: id, encoded `MemberRow`; id 0: `ClusterRow`
 //!        3   leases    each: id, time to live, what was left of it at the last checkpoint
 //!        4   records   each: one change of a key, in the order of revisions
@@ -25,7 +26,8 @@
 //! and items. This detects a block that is missing, duplicated or from another file. A block ends
 //! with the item that brings it to 32 KiB, so equal states give equal bytes.
 //!
-//! The file of an empty store begins `53 6f 6c 64 65 72 53 6e  01 00 00 00  01 ..`. There are complete files in
+//! The sha256 covers everything before it. The file of an empty store begins
+//! `53 6f 6c 64 65 72 53 6e  01 00 00 00  01 ..`. There are complete files in
 //! `tests/data/*/snapshot`.
 //!
 //! - A snapshot is exactly the state as of one applied entry, whatever is written and compacted
@@ -48,20 +50,23 @@
 
 mod error;
 mod format;
+mod inspect;
 mod internal_keys;
 mod offline;
 mod omitted_tokens;
 mod read;
 mod restore;
+mod staging;
+mod store_builder;
 mod write;
 
 pub use error::SnapshotError;
 pub use format::{Head, VERSION};
-pub use internal_keys::{
-    InternalKey, InternalKeys, SnapshotExtract, count_keys, extract, extract_with, read_prefix,
-};
+pub use inspect::{SnapshotExtract, count_keys, extract, extract_with, read_prefix};
+pub use internal_keys::{InternalKey, InternalKeys};
 pub use offline::{open_read_only, replay, save_offline};
 pub use omitted_tokens::omitted_tokens;
 pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
-pub use restore::{RestoreOptions, RestoreReport, clean_up_unfinished, create_wal, restore};
+pub use restore::{RestoreOptions, RestoreReport, create_wal, restore};
+pub use staging::clean_up_unfinished;
 pub use write::{SnapshotCursor, SnapshotScope, next_chunk};

@@ -25,6 +25,7 @@ use crate::wal::{self, StoreCheckpoint, WalDirectory};
 /// The memory limit for replayed changes. It exceeds the limit of any running board.
 const PENDING_BYTES_MAX: u64 = 64 << 20;
 
+/// The size of one write to the file.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Saves the store of the data directory `dir` to a new file.
@@ -41,16 +42,29 @@ pub fn save_offline(
     if out.exists() {
         return Err(SnapshotError::Exists { path: out.to_path_buf() });
     }
-    // The file gets its name only when it is complete, synced and verified.
+
     let partial = with_suffix(out, ".partial");
-    let saved = write_verified(&store, cursor, &partial).and_then(|summary| {
-        rename_durably(&partial, out)
-            .map_err(|error| SnapshotError::io(out, "cannot be written", error))?;
-        Ok(summary)
-    });
-    // A partial snapshot is useless. If removing it fails, too, its name shows that it is
-    // incomplete.
-    saved.inspect_err(|_| drop(fs::remove_file(&partial)))
+    let result = write_and_rename(&store, cursor, &partial, out);
+    if result.is_err() {
+        // A partial snapshot is useless. If removing it fails, too, its name shows that it is
+        // incomplete.
+        let _ = fs::remove_file(&partial);
+    }
+    result
+}
+
+/// Writes a snapshot to `partial`. The file gets the name `out` only when it is complete, synced
+/// and verified.
+fn write_and_rename(
+    store: &Store,
+    cursor: SnapshotCursor,
+    partial: &Path,
+    out: &Path,
+) -> Result<SnapshotSummary, SnapshotError> {
+    let summary = write_verified(store, cursor, partial)?;
+    rename_durably(partial, out)
+        .map_err(|error| SnapshotError::io(out, "cannot be written", error))?;
+    Ok(summary)
 }
 
 /// Writes a snapshot and its sha256 to `path`, and reads the file back.
@@ -62,6 +76,7 @@ fn write_verified(
     let unwritable = |error| SnapshotError::io(path, "cannot be written", error);
     // Values may be secrets.
     let mut file = create_private(path).map_err(unwritable)?;
+
     let mut sha = Context::new(&SHA256);
     while let Some(chunk) = next_chunk(store, &mut cursor, CHUNK_BYTES)? {
         sha.update(&chunk);
@@ -69,21 +84,27 @@ fn write_verified(
     }
     file.write_all(sha.finish().as_ref()).map_err(unwritable)?;
     file.sync_all().map_err(|error| SnapshotError::io(path, "cannot be synced", error))?;
+
     let skip_hash_check = false;
     verify(path, skip_hash_check)
 }
 
+/// Opens the store of a data directory, and applies the committed entries of its WAL in memory.
 fn open(dir: &Path) -> Result<Store, SnapshotError> {
-    let none = |what| SnapshotError::NoStore { path: dir.to_path_buf(), what };
+    let no_store = |what| SnapshotError::NoStore { path: dir.to_path_buf(), what };
     if !data_path(dir).exists() {
-        return Err(none("no store found. Check that this is a data directory"));
+        return Err(no_store("no store found. Check that this is a data directory"));
     }
+
     let Some(mut store) = open_read_only(dir)? else {
-        return Err(none("the store has never belonged to a cluster, so there is nothing to save"));
+        return Err(no_store(
+            "the store has never belonged to a cluster, so there is nothing to save",
+        ));
     };
     if store.receive_mark().is_some() {
-        return Err(none("the store is catching up: save the snapshot from another member"));
+        return Err(no_store("the store is catching up: save the snapshot from another member"));
     }
+
     replay(&mut store, &dir.join("wal"))?;
     Ok(store)
 }
@@ -98,39 +119,48 @@ pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
         return Ok(None);
     }
     let Some(lmdb) = Lmdb::open_read_only(&dir.join("db"))? else { return Ok(None) };
+
     let options = Options { pending_bytes_max: PENDING_BYTES_MAX, ..Options::default() };
-    Ok(Some(Store::open(Arc::new(lmdb), options)?).filter(Store::is_initialised))
+    let store = Store::open(Arc::new(lmdb), options)?;
+    if store.is_initialised() { Ok(Some(store)) } else { Ok(None) }
 }
 
-/// Applies the entries that only the log has, as far as they are known to be committed. Returns
+/// Applies the entries that only the WAL has, as far as they are known to be committed. Returns
 /// false if some were left out.
 ///
 /// An entry is known to be committed if the WAL has recorded a commit index at or after it, or if
 /// this member is the only voter. `dir` is the WAL's directory.
 pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
-    let disk = WalDirectory::open_read_only(dir);
-    let mut disk = disk.map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
+    let mut disk = WalDirectory::open_read_only(dir)
+        .map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
     let applied = store.applied();
     let membership = store.membership().clone();
     let checkpoint =
         StoreCheckpoint { applied: applied.index, catching_up: false, members: &membership };
     let Some((header, recovered)) = wal::peek(&mut disk, checkpoint)? else { return Ok(true) };
+
     if header.cluster != store.cluster() {
         return Err(SnapshotError::NoStore {
             path: dir.to_path_buf(),
-            what: "the WAL and the database belong to different clusters. Two data directories have been \
-                   mixed up",
+            what: "the WAL and the database belong to different clusters. Two data directories \
+                   have been mixed up",
         });
     }
-    // A log from before the store caught up is useless.
+    // A WAL from before the store caught up is useless.
     if recovered.start != applied {
         return Ok(true);
     }
+
     let commit_index = recovered.committed.map_or(Index(0), |committed| committed.index);
     for entry in &recovered.entries {
-        let is_committed =
-            entry.index() <= commit_index || is_committed(entry, store.membership(), header.member);
-        if !is_committed || !apply(store, entry)? {
+        let is_committed = entry.index() <= commit_index
+            || is_committed_alone(entry, store.membership(), header.member);
+        if !is_committed {
+            return Ok(false);
+        }
+
+        let is_applied = apply(store, entry)?;
+        if !is_applied {
             return Ok(false);
         }
     }
@@ -149,14 +179,15 @@ fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     }
 }
 
-/// Returns whether the entry is committed just by being in this log, which holds only for a single
-/// voter. With more voters, one log does not show what the others have. An entry that adds a second
+/// Returns whether the entry is committed just by being in this WAL, which holds only for a single
+/// voter. With more voters, one WAL does not show what the others have. An entry that adds a second
 /// voter already needs that voter's acknowledgement (Raft thesis 4.1).
-fn is_committed(entry: &Entry, members: &Membership, voter: NodeId) -> bool {
+fn is_committed_alone(entry: &Entry, members: &Membership, voter: NodeId) -> bool {
     let after = match &entry.payload {
         Payload::Membership { change, .. } => members.with_change(*change),
         Payload::Empty | Payload::Command { .. } => Some(members.clone()),
     };
+
     let is_sole_voter = |members: &Membership| members.voters.iter().eq([&voter]);
     is_sole_voter(members) && after.is_some_and(|after| is_sole_voter(&after))
 }

@@ -10,7 +10,7 @@
 
 use solder_base::types::{Bytes, NodeId};
 
-use super::internal_keys::range_prefix;
+use super::inspect::range_prefix;
 use crate::store::{ReadError, Store};
 
 /// No member has this ID.
@@ -33,13 +33,16 @@ pub(super) fn row(store: &Store) -> Result<Option<(NodeId, Bytes)>, ReadError> {
         }
     }
 
-    Ok((row != [TAG]).then(|| (ROW, row.into())))
+    if row == [TAG] {
+        return Ok(None);
+    }
+    Ok(Some((ROW, row.into())))
 }
 
 /// Returns the names of the omitted tokens, given a snapshot's member rows. Snapshots from before
 /// version 0.3 do not record the names.
 pub fn omitted_tokens(members: &[(NodeId, Bytes)]) -> Vec<String> {
-    let row = members.iter().find(|(id, _)| *id == ROW);
-    let names = row.and_then(|(_, row)| row.strip_prefix(&[TAG])).unwrap_or_default();
+    let Some((_, row)) = members.iter().find(|(id, _)| *id == ROW) else { return Vec::new() };
+    let names = row.strip_prefix(&[TAG]).unwrap_or_default();
     String::from_utf8_lossy(names).lines().map(str::to_owned).collect()
 }

@@ -20,6 +20,9 @@ use super::format::{
 use crate::store::RevRecord;
 use crate::wal::crc;
 
+/// The size of one read from the file: about two blocks.
+const BUFFER_BYTES: usize = 64 << 10;
+
 /// A part of the snapshot, in order. The head comes first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Block {
@@ -54,6 +57,7 @@ pub struct BlockReader {
     /// The hash of everything that was read.
     sha: Context,
     offset: u64,
+    /// The CRC of the last block, which the next block continues.
     crc: u32,
     /// The kind of the last block.
     last: Option<BlockKind>,
@@ -68,7 +72,7 @@ impl BlockReader {
             File::open(path).map_err(|error| SnapshotError::io(path, "cannot be opened", error))?;
         let mut reader = BlockReader {
             path: path.to_path_buf(),
-            file: BufReader::with_capacity(64 << 10, file),
+            file: BufReader::with_capacity(BUFFER_BYTES, file),
             skip_hash_check,
             sha: Context::new(&SHA256),
             offset: 0,
@@ -76,20 +80,20 @@ impl BlockReader {
             last: None,
             counts: Counts::default(),
         };
+
         reader.read_preamble()?;
         Ok(reader)
     }
 
+    /// Reads and checks the magic number and the version.
     fn read_preamble(&mut self) -> Result<(), SnapshotError> {
-        let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
+        let mut magic = [0; MAGIC.len()];
         self.read_exact(&mut magic)?;
         if magic != *MAGIC {
-            return Err(if self.is_etcd_snapshot(&magic) {
-                SnapshotError::Etcd { path: self.path.clone() }
-            } else {
-                self.corrupt_at(0, "the snapshot header is missing")
-            });
+            return Err(self.identify_foreign_file());
         }
+
+        let mut version = [0; size_of::<u32>()];
         self.read_exact(&mut version)?;
         self.crc = crc(0, &[&magic, &version]);
         match u32::from_le_bytes(version) {
@@ -98,40 +102,60 @@ impl BlockReader {
         }
     }
 
-    /// A bbolt database begins with the header of page 0, which has 16 bytes, and its magic number.
-    fn is_etcd_snapshot(&mut self, begin: &[u8]) -> bool {
-        const BBOLT: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
-        let mut rest = [0; 20 - MAGIC.len()];
-        self.read_exact(&mut rest).is_ok() && [begin, &rest].concat().ends_with(&BBOLT)
+    /// Returns the error for a file that does not start with `MAGIC`. It reads on to recognise an
+    /// etcd snapshot, which is a bbolt database: a page header, then bbolt's magic number.
+    fn identify_foreign_file(&mut self) -> SnapshotError {
+        const BBOLT_HEADER_BYTES: usize = 16;
+        const BBOLT_MAGIC: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
+
+        let mut rest = [0; BBOLT_HEADER_BYTES + BBOLT_MAGIC.len() - MAGIC.len()];
+        match self.read_exact(&mut rest) {
+            Ok(()) if rest.ends_with(&BBOLT_MAGIC) => {
+                SnapshotError::Etcd { path: self.path.clone() }
+            }
+            _ => self.corrupt_at(0, "the snapshot header is missing"),
+        }
     }
 
     /// Returns the next block, or `None` once the whole file has been read and verified.
     pub fn next_block(&mut self) -> Result<Option<Block>, SnapshotError> {
+        let at = self.offset;
+        let (kind, bytes) = self.read_block()?;
+        self.check_order(at, kind)?;
+
+        let block = match kind {
+            BlockKind::Head => Block::Head(Box::new(self.single_item(at, &bytes)?)),
+            BlockKind::Members => Block::Members(self.items(at, &bytes)?),
+            BlockKind::Leases => Block::Leases(self.items(at, &bytes)?),
+            BlockKind::Records => Block::Records(self.items(at, &bytes)?),
+            BlockKind::End => {
+                self.check_counts(at, &bytes)?;
+                self.read_trailer()?;
+                return Ok(None);
+            }
+        };
+
+        self.count_items(&block);
+        Ok(Some(block))
+    }
+
+    /// Reads a block and verifies its CRC. Returns its kind and its encoded items.
+    fn read_block(&mut self) -> Result<(BlockKind, Vec<u8>), SnapshotError> {
         let at = self.offset;
         let mut header = [0; BLOCK_HEADER_BYTES];
         self.read_exact(&mut header)?;
         let Some(header) = BlockHeader::decode(&header) else {
             return Err(self.corrupt_at(at, "a block header is invalid"));
         };
+
         let mut items = vec![0; header.len as usize];
         self.read_exact(&mut items)?;
-        self.crc = header
-            .check(self.crc, &items)
-            .ok_or_else(|| self.corrupt_at(at, "the checksum is wrong"))?;
-        self.check_order(at, header.kind)?;
-        Ok(Some(match header.kind {
-            BlockKind::Head => Block::Head(Box::new(self.single_item(at, &items)?)),
-            BlockKind::Members => {
-                Block::Members(self.items(at, &items, |counts| &mut counts.members)?)
-            }
-            BlockKind::Leases => {
-                Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?)
-            }
-            BlockKind::Records => {
-                Block::Records(self.items(at, &items, |counts| &mut counts.records)?)
-            }
-            BlockKind::End => return self.read_trailer(at, &items).map(|()| None),
-        }))
+        let Some(crc) = header.check(self.crc, &items) else {
+            return Err(self.corrupt_at(at, "the checksum is wrong"));
+        };
+
+        self.crc = crc;
+        Ok((header.kind, items))
     }
 
     /// Checks the order: the head comes first, and only once. The other kinds follow in the order
@@ -141,55 +165,74 @@ impl BlockReader {
             None => kind == BlockKind::Head,
             Some(last) => kind != BlockKind::Head && kind >= last,
         };
+
         self.last = Some(kind);
         if follows { Ok(()) } else { Err(self.corrupt_at(at, "a block is in the wrong place")) }
     }
 
-    /// Decodes the items of the block at offset `at`, and adds their number to the counter that
-    /// `count` selects.
-    fn items<T: DeserializeOwned>(
-        &mut self,
-        at: u64,
-        bytes: &[u8],
-        count: impl Fn(&mut Counts) -> &mut u64,
-    ) -> Result<Vec<T>, SnapshotError> {
-        let items = decode_items(bytes)
-            .ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))?;
-        *count(&mut self.counts) += items.len() as u64;
-        Ok(items)
+    /// Decodes the items of the block at offset `at`.
+    fn items<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<Vec<T>, SnapshotError> {
+        decode_items(bytes).ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))
     }
 
+    /// Like `items`, for a block that must have exactly one item.
     fn single_item<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<T, SnapshotError> {
-        let items: Option<[T; 1]> =
-            decode_items(bytes).and_then(|items: Vec<T>| items.try_into().ok());
-        items.map(|[item]| item).ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))
+        let mut items = self.items(at, bytes)?;
+        if items.len() != 1 {
+            return Err(self.corrupt_at(at, "a block has invalid contents"));
+        }
+        Ok(items.remove(0))
     }
 
-    /// Checks the counts in the end block, then the padding and the SHA-256, and that nothing
-    /// follows.
-    fn read_trailer(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
+    fn count_items(&mut self, block: &Block) {
+        match block {
+            Block::Head(_) => {}
+            Block::Members(members) => self.counts.members += members.len() as u64,
+            Block::Leases(leases) => self.counts.leases += leases.len() as u64,
+            Block::Records(records) => self.counts.records += records.len() as u64,
+        }
+    }
+
+    /// Checks the counts in the end block against the items that were read.
+    fn check_counts(&self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
         let counts: Counts = self.single_item(at, items)?;
         if counts != self.counts {
             let what = format!("expected {counts:?}, found {:?}", self.counts);
             return Err(self.corrupt_at(at, &what));
         }
+        Ok(())
+    }
+
+    /// Checks the padding and the SHA-256 after the end block, and that nothing follows.
+    fn read_trailer(&mut self) -> Result<(), SnapshotError> {
         let padding = padding_bytes(self.offset);
-        let mut rest = Vec::new();
         // Read one byte more than expected, to detect trailing data.
-        let read = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1).read_to_end(&mut rest);
-        read.map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
+        let mut trailer = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1);
+        let mut rest = Vec::new();
+        trailer
+            .read_to_end(&mut rest)
+            .map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
+
         // Version 0.1 writes no padding. If the rest is exactly as long as a sha256, there is none
         // to skip.
-        if rest.len() != SHA_BYTES
+        let has_padding = rest.len() != SHA_BYTES
             && rest.len() >= padding
-            && rest[..padding].iter().all(|&byte| byte == 0)
-        {
+            && rest[..padding].iter().all(|&byte| byte == 0);
+        if has_padding {
             self.sha.update(&rest[..padding]);
             self.offset += padding as u64;
             rest.drain(..padding);
         }
-        let (at, sha) = (self.offset, self.sha.clone().finish());
+
+        self.check_sha(&rest)
+    }
+
+    /// Checks that the rest of the file is the SHA-256 of everything before it.
+    fn check_sha(&mut self, rest: &[u8]) -> Result<(), SnapshotError> {
+        let at = self.offset;
+        let sha = self.sha.clone().finish();
         self.offset += rest.len() as u64;
+
         match rest.len() {
             SHA_BYTES if self.skip_hash_check || rest == sha.as_ref() => Ok(()),
             0 if self.skip_hash_check => Ok(()),
@@ -199,6 +242,7 @@ impl BlockReader {
         }
     }
 
+    /// Fills `buffer` from the file, and adds it to the hash.
     fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
         match self.file.read_exact(buffer) {
             Ok(()) => {
@@ -251,6 +295,7 @@ pub fn members(path: &Path) -> Result<Vec<(NodeId, Bytes)>, SnapshotError> {
     let skip_hash_check = false;
     let mut reader = BlockReader::open(path, skip_hash_check)?;
     reader.head()?;
+
     let mut all = Vec::new();
     while let Some(Block::Members(members)) = reader.next_block()? {
         all.extend(members);
@@ -262,6 +307,8 @@ pub fn members(path: &Path) -> Result<Vec<(NodeId, Bytes)>, SnapshotError> {
 pub fn verify(path: &Path, skip_hash_check: bool) -> Result<SnapshotSummary, SnapshotError> {
     let mut reader = BlockReader::open(path, skip_hash_check)?;
     let head = reader.head()?;
+
+    // Reading a block verifies it.
     while reader.next_block()?.is_some() {}
     Ok(reader.summary(&head))
 }

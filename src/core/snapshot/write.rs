@@ -1,8 +1,14 @@
 //! Produces the snapshot stream in chunks, while the store continues to accept writes.
+//!
+//! `SnapshotCursor::begin` encodes the store's global state, members and leases. Each call of
+//! `next_chunk` then encodes some more records (changes of keys), as of the same applied entry.
+//! Chunks are arbitrary pieces of the stream, and need not end where a block ends.
+
+use std::mem;
 
 use solder_base::types::{Revision, is_private};
 
-use super::format::{BlockKind, Counts, Encoder, Head};
+use super::format::{BlockKind, Counts, Encoder, Head, LeaseItem};
 use super::omitted_tokens;
 use crate::store::{ExportCursor, ReadError, SliceLimits, Store};
 
@@ -37,19 +43,21 @@ impl SnapshotCursor {
     pub fn begin(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
         let (mut tail, export) = store.export()?;
         if scope == SnapshotScope::ClientVisible {
-            let mut leases = Vec::with_capacity(tail.leases.len());
-            for (id, lease) in tail.leases {
-                if !store.is_private_lease(id)? {
-                    leases.push((id, lease));
-                }
+            tail.leases = without_private_leases(store, tail.leases)?;
+            if let Some(row) = omitted_tokens::row(store)? {
+                tail.members.push(row);
             }
-            tail.leases = leases;
-            tail.members.extend(omitted_tokens::row(store)?);
         }
+
         let mut encoder = Encoder::new();
         encoder.push(BlockKind::Head, &Head::from(&tail));
-        tail.members.iter().for_each(|member| encoder.push(BlockKind::Members, member));
-        tail.leases.iter().for_each(|lease| encoder.push(BlockKind::Leases, lease));
+        for member in &tail.members {
+            encoder.push(BlockKind::Members, member);
+        }
+        for lease in &tail.leases {
+            encoder.push(BlockKind::Leases, lease);
+        }
+
         let counts = Counts {
             members: tail.members.len() as u64,
             leases: tail.leases.len() as u64,
@@ -70,6 +78,20 @@ impl SnapshotCursor {
     }
 }
 
+/// Drops the leases that hold only private keys.
+fn without_private_leases(
+    store: &Store,
+    leases: Vec<LeaseItem>,
+) -> Result<Vec<LeaseItem>, ReadError> {
+    let mut visible = Vec::with_capacity(leases.len());
+    for (id, lease) in leases {
+        if !store.is_private_lease(id)? {
+            visible.push((id, lease));
+        }
+    }
+    Ok(visible)
+}
+
 /// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are
 /// compacted. Returns `None` when the stream is complete. To make a file, the caller must append
 /// the sha256.
@@ -83,26 +105,36 @@ pub fn next_chunk(
 ) -> Result<Option<Vec<u8>>, ReadError> {
     assert!(bytes_max > 0, "the chunk size is zero");
     if !cursor.done && cursor.encoder.out.len() < bytes_max {
-        fill(store, cursor, bytes_max)?;
+        encode_records(store, cursor, bytes_max)?;
     }
+
     let out = &mut cursor.encoder.out;
     if cursor.done && out.is_empty() {
         return Ok(None);
     }
+
     let rest = out.split_off(out.len().min(bytes_max));
-    let chunk = std::mem::replace(out, rest);
+    let chunk = mem::replace(out, rest);
     cursor.remaining_bytes = cursor.remaining_bytes.saturating_sub(chunk.len() as u64);
     Ok(Some(chunk))
 }
 
-fn fill(store: &Store, cursor: &mut SnapshotCursor, bytes: usize) -> Result<(), ReadError> {
+/// Encodes about `bytes` of further records. After the last record, ends the stream.
+fn encode_records(
+    store: &Store,
+    cursor: &mut SnapshotCursor,
+    bytes: usize,
+) -> Result<(), ReadError> {
     let limits = SliceLimits { rows: ROWS_PER_CHUNK, bytes: bytes as u64 };
     let slice = store.export_slice(&mut cursor.export, limits)?;
-    let is_full = cursor.scope == SnapshotScope::Full;
-    for record in slice.records.iter().filter(|record| is_full || !is_private(&record.key)) {
-        cursor.encoder.push(BlockKind::Records, record);
-        cursor.counts.records += 1;
+
+    for record in &slice.records {
+        if cursor.scope == SnapshotScope::Full || !is_private(&record.key) {
+            cursor.encoder.push(BlockKind::Records, record);
+            cursor.counts.records += 1;
+        }
     }
+
     if slice.done {
         cursor.encoder.push(BlockKind::End, &cursor.counts);
         cursor.encoder.finish();

@@ -2,7 +2,7 @@
 //! result.
 //!
 //! ```text
-//!   check (stateless) -> alarms -> auth revision -> the command's preconditions -> row changes -> state
+//!   validation -> alarms -> auth revision -> the command's preconditions -> row changes -> state
 //! ```
 //!
 //! - A command can only be rejected before its first change.
@@ -27,6 +27,7 @@ use solder_base::types::{
 use super::caches::Caches;
 use super::format::{self, Version};
 use super::layer::{PAGE_GAP_BYTES, PendingLayers};
+use super::members::check_incarnation;
 use super::partial_apply::{ApplyLimits, DeleteProgress, Execution, PartialApply};
 use super::state::{AppliedState, StoreState};
 use super::view::{KeyVersion, View};
@@ -34,12 +35,14 @@ use super::{Lease, Snapshot, StoreError, Table, validate};
 
 /// The context for applying one entry, or one part of a large entry.
 pub(super) struct Applier<'a> {
+    /// A snapshot of the database, below the pending layers.
     pub(super) base: &'a dyn Snapshot,
     pub(super) pending: &'a mut PendingLayers,
     pub(super) state: &'a mut StoreState,
     pub(super) caches: &'a mut Caches,
     pub(super) execution: Execution,
     pub(super) limits: ApplyLimits,
+    /// The state hash, including the changes so far.
     pub(super) hasher: Hasher,
     /// The number of keys changed so far, which is also the sub-revision of the next change.
     pub(super) changes: u32,
@@ -70,29 +73,40 @@ impl<'a> Applier<'a> {
         auth_revision: Option<u64>,
         term: Term,
     ) -> Result<Executed, StoreError> {
-        let done = validate::check(command)
-            .and_then(|()| self.check_alarms(command))
-            .map_err(ApplyError::Refused)
-            .and_then(|()| auth_revision.map_or(Ok(()), |at| self.check_auth_revision(at)))
-            .and_then(|()| self.dispatch(command, term));
-        match done {
+        match self.check_and_dispatch(command, auth_revision, term) {
             Ok(outcome) => Ok(Executed::Done(outcome)),
             Err(ApplyError::Refused(error)) => {
                 let changes = self.changes.max(self.execution.prior_changes());
                 assert_eq!(changes, 0, "refused ({error}) after changes: {command:?}");
                 Ok(Executed::Done(Outcome::Rejected(error)))
             }
-            Err(ApplyError::Paused(unfinished)) => Ok(Executed::Paused(unfinished)),
+            Err(ApplyError::Paused(progress)) => Ok(Executed::Paused(progress)),
             Err(ApplyError::Storage(error)) => Err(error),
         }
+    }
+
+    fn check_and_dispatch(
+        &mut self,
+        command: &Command,
+        auth_revision: Option<u64>,
+        term: Term,
+    ) -> Result<Outcome, ApplyError> {
+        validate::check(command)?;
+        self.check_alarms(command)?;
+        if let Some(auth_revision) = auth_revision {
+            self.check_auth_revision(auth_revision)?;
+        }
+
+        self.dispatch(command, term)
     }
 
     /// Completes an entry by updating the applied entry, the revision and the state hash.
     pub(super) fn finish(mut self, applied: EntryId) {
         self.state.applied = applied;
         self.state.revision = self.revision();
-        let ends = (applied, self.state.revision, self.state.compacted);
-        self.hasher.update(&format::encode_plain(&ends));
+
+        let hashed_fields = (applied, self.state.revision, self.state.compacted);
+        self.hasher.update(&format::encode_plain(&hashed_fields));
         self.state.hash = self.hasher.finalize();
     }
 
@@ -116,53 +130,58 @@ impl<'a> Applier<'a> {
     /// A `Corrupt` alarm rejects all writes to keys, grants, revocations and compactions. A
     /// `NoSpace` alarm rejects only puts and grants, so that clients can still free space.
     fn check_alarms(&self, command: &Command) -> Result<(), Error> {
-        let (puts, writes) = match command {
-            Command::Put(_) | Command::LeaseGrant { .. } => (true, true),
-            Command::DeleteRange(_) | Command::LeaseRevoke { .. } | Command::Compact { .. } => {
-                (false, true)
-            }
-            Command::Txn(txn) => (txn.has_top_level_put(), txn.has_write()),
-            _ => (false, false),
+        let writes = match command {
+            Command::Put(_)
+            | Command::DeleteRange(_)
+            | Command::LeaseGrant { .. }
+            | Command::LeaseRevoke { .. }
+            | Command::Compact { .. } => true,
+            Command::Txn(txn) => txn.has_write(),
+            _ => false,
         };
         if writes && self.state.has_alarm(AlarmKind::Corrupt) {
             return Err(Error::Corrupt);
         }
-        if puts && self.state.has_alarm(AlarmKind::NoSpace) {
+
+        let needs_space = match command {
+            Command::Put(_) | Command::LeaseGrant { .. } => true,
+            Command::Txn(txn) => txn.has_top_level_put(),
+            _ => false,
+        };
+        if needs_space && self.state.has_alarm(AlarmKind::NoSpace) {
             return Err(Error::NoSpace);
         }
+
         Ok(())
     }
 
     fn dispatch(&mut self, command: &Command, term: Term) -> Result<Outcome, ApplyError> {
         match command {
             Command::Put(put) => self.single_put(put).map(Outcome::Put),
-            Command::DeleteRange(delete) => Ok(Outcome::Delete(self.delete_range(delete)?)),
+            Command::DeleteRange(delete) => self.delete_range(delete).map(Outcome::Delete),
             Command::Txn(txn) => self.txn(txn).map(Outcome::Txn),
             Command::Compact { revision } => self.compact(*revision),
             Command::LeaseGrant { id, ttl_s } => self.grant(*id, *ttl_s),
             Command::LeaseRevoke { id, only_in } => self.revoke(*id, *only_in, term),
             Command::LeaseCheckpoint { leases, only_in } => self.checkpoint(leases, *only_in, term),
             Command::Alarm(alarm) => self.alarm(alarm),
-            Command::Publish { member, name, client_urls, level, incarnation } => {
-                self.change_member(*member, |row| {
-                    let has_other_incarnation =
-                        row.incarnation != 0 && row.incarnation != *incarnation;
-                    (row.name, row.client_urls) = (name.clone(), client_urls.clone());
-                    (row.level, row.incarnation) = (*level, *incarnation);
-                    // The incarnation is a random id of the member's data directory, or 0 before
-                    // its first publish. A different one means that the member has lost its data,
-                    // including its votes. No board may use its id again. On an error, the changed
-                    // row is discarded.
-                    if has_other_incarnation { Err(Error::MemberNotFound) } else { Ok(()) }
-                })
-            }
+            Command::Publish { member, name, client_urls, level, incarnation } => self
+                .change_member(*member, |row| {
+                    check_incarnation(row, *incarnation)?;
+                    row.name.clone_from(name);
+                    row.client_urls.clone_from(client_urls);
+                    row.level = *level;
+                    row.incarnation = *incarnation;
+                    Ok(())
+                }),
             Command::UpdateMember { member, peer_urls } => self.change_member(*member, |row| {
                 row.peer_urls.clone_from(peer_urls);
                 Ok(())
             }),
             Command::UpdateCluster(change) => self.update_cluster(change),
             Command::Identify { member, key, board } => self.change_member(*member, |row| {
-                (row.key, row.board) = (key.clone(), board.clone());
+                row.key.clone_from(key);
+                row.board.clone_from(board);
                 Ok(())
             }),
             Command::Autopilot(change) => self.set_autopilot(change),
@@ -175,12 +194,14 @@ impl<'a> Applier<'a> {
         }
     }
 
+    /// Checks and applies a put that is not part of a transaction.
     fn single_put(&mut self, put: &PutRequest) -> Result<PutOutcome, ApplyError> {
         self.require_lease(put.lease)?;
         let prev = self.view().live_at(&put.key, self.position())?;
         if prev.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(Error::KeyNotFound.into());
         }
+
         Ok(self.put_with_prev(put, prev)?)
     }
 
@@ -195,13 +216,14 @@ impl<'a> Applier<'a> {
     pub(super) fn put(&mut self, put: &PutRequest) -> Result<PutOutcome, StoreError> {
         // A put that was applied before a pause is skipped, so the old version is only needed for
         // `prev_kv`.
-        let is_done = self.changes < self.execution.prior_changes();
-        let prev = if is_done && !put.prev_kv {
-            None
-        } else {
-            self.view().live_at(&put.key, self.position())?
-        };
+        let needs_prev = !self.is_next_change_done() || put.prev_kv;
+        let prev = if needs_prev { self.view().live_at(&put.key, self.position())? } else { None };
         self.put_with_prev(put, prev)
+    }
+
+    /// Returns whether the command made its next change already, before it paused.
+    fn is_next_change_done(&self) -> bool {
+        self.changes < self.execution.prior_changes()
     }
 
     /// Puts a key whose current version is `prev`. A put that was already applied before a pause is
@@ -211,32 +233,39 @@ impl<'a> Applier<'a> {
         put: &PutRequest,
         prev: Option<KeyVersion>,
     ) -> Result<PutOutcome, StoreError> {
-        let main = self.state.revision.next();
-        if self.changes < self.execution.prior_changes() {
+        let revision = self.state.revision.next();
+        if self.is_next_change_done() {
             self.changes += 1;
         } else {
-            self.write_put(put, prev, main)?;
+            self.write_put(put, prev, revision)?;
         }
-        Ok(PutOutcome { revision: main, prev: prev.filter(|_| put.prev_kv).map(|found| found.rev) })
+
+        let prev = if put.prev_kv { prev.map(|found| found.rev) } else { None };
+        Ok(PutOutcome { revision, prev })
     }
 
     fn write_put(
         &mut self,
         put: &PutRequest,
         prev: Option<KeyVersion>,
-        main: Revision,
+        revision: Revision,
     ) -> Result<(), StoreError> {
-        let old = prev.map(|found| found.version);
         let value = match &prev {
             Some(found) if put.ignore_value => self.view().record_of(found)?.value.into(),
             _ => put.value.clone(),
         };
-        let version = Version {
-            tombstone: false,
-            create: old.map_or(main, |old| old.create),
-            version: old.map_or(1, |old| old.version.saturating_add(1)),
-            lease: old.filter(|_| put.ignore_lease).map_or(put.lease, |old| old.lease),
+
+        let old = prev.map(|found| found.version);
+        let version = match old {
+            Some(old) => Version {
+                tombstone: false,
+                create: old.create,
+                version: old.version.saturating_add(1),
+                lease: if put.ignore_lease { old.lease } else { put.lease },
+            },
+            None => Version { tombstone: false, create: revision, version: 1, lease: put.lease },
         };
+
         let old_lease = old.map_or(LeaseId::NONE, |old| old.lease);
         self.move_to_lease(&put.key, old_lease, version.lease, PAGE_GAP_BYTES);
         self.write_version(&put.key, &version, &value, PAGE_GAP_BYTES);
@@ -245,21 +274,16 @@ impl<'a> Applier<'a> {
 
     /// Moves a key from one lease to another (`NONE` means no lease). For `gap_bytes`, see
     /// `Layer::set`.
-    pub(super) fn move_to_lease(
-        &mut self,
-        key: &[u8],
-        prev: LeaseId,
-        after: LeaseId,
-        gap_bytes: u64,
-    ) {
-        if prev == after {
+    pub(super) fn move_to_lease(&mut self, key: &[u8], from: LeaseId, to: LeaseId, gap_bytes: u64) {
+        if from == to {
             return;
         }
-        if !prev.is_none() {
-            self.set_with_gap(Table::LeaseKeys, format::lease_keys_row(prev, key), None, gap_bytes);
+
+        if !from.is_none() {
+            self.set_with_gap(Table::LeaseKeys, format::lease_keys_row(from, key), None, gap_bytes);
         }
-        if !after.is_none() {
-            self.set(Table::LeaseKeys, format::lease_keys_row(after, key), Some(Vec::new()));
+        if !to.is_none() {
+            self.set(Table::LeaseKeys, format::lease_keys_row(to, key), Some(Vec::new()));
         }
     }
 
@@ -274,10 +298,13 @@ impl<'a> Applier<'a> {
         let rev = KeyRev { main: self.state.revision.next(), sub: self.changes };
         let prefix = format::key_prefix(key);
         self.caches.on_change(&prefix, version);
+
         let row = format::with_rev(prefix, rev);
         self.set_with_gap(Table::Keys, row, Some(format::encode_version(version)), gap_bytes);
+
         let record = format::encode_record(rev, version, key, value);
         self.set(Table::Revs, format::rev_key(rev).to_vec(), Some(record));
+
         self.changes += 1;
     }
 
@@ -291,26 +318,32 @@ impl<'a> Applier<'a> {
         &mut self,
         current_delete: Option<(&[u8], u32)>,
     ) -> Result<(), ApplyError> {
-        let changes = self.changes.saturating_sub(self.execution.prior_changes());
-        if changes == 0 {
+        let new_changes = self.changes.saturating_sub(self.execution.prior_changes());
+        if new_changes == 0 {
             return Ok(());
         }
-        let current_delete =
-            || current_delete.map(|(key, deleted)| DeleteProgress { after: key.into(), deleted });
+
         if self.limits.should_seal(self.pending) {
-            let partial_apply = Some(self.save_progress(current_delete()));
+            let partial_apply = Some(self.progress(current_delete));
             self.pending.seal(AppliedState { state: self.state.clone(), partial_apply });
         }
-        if self.limits.should_pause(self.pending, changes) {
-            return Err(ApplyError::Paused(Box::new(self.save_progress(current_delete()))));
+
+        if self.limits.should_pause(self.pending, new_changes) {
+            let progress = self.progress(current_delete);
+            return Err(ApplyError::Paused(Box::new(progress)));
         }
         Ok(())
     }
 
-    fn save_progress(&self, current_delete: Option<DeleteProgress>) -> PartialApply {
-        self.execution.snapshot(self.changes, self.hasher.clone().finalize(), current_delete)
+    /// Captures what the command needs to resume from here.
+    fn progress(&self, current_delete: Option<(&[u8], u32)>) -> PartialApply {
+        let hash = self.hasher.clone().finalize();
+        let delete =
+            current_delete.map(|(key, deleted)| DeleteProgress { after: key.into(), deleted });
+        self.execution.snapshot(self.changes, hash, delete)
     }
 
+    /// Like `set_with_gap`, for a row that is not known to be near another changed row.
     pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
         self.set_with_gap(table, key, value, PAGE_GAP_BYTES);
     }
@@ -320,12 +353,14 @@ impl<'a> Applier<'a> {
     /// the cost of the flush. `PAGE_GAP_BYTES` means that the row is assumed to be on a separate
     /// page.
     fn set_with_gap(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
+        // An impossible length distinguishes a deleted row from a row with an empty value.
         let value_len = value.as_ref().map_or(u32::MAX, |value| value.len() as u32);
         self.hasher.update(&[table as u8]);
         self.hasher.update(&(key.len() as u32).to_le_bytes());
         self.hasher.update(&key);
         self.hasher.update(&value_len.to_le_bytes());
         self.hasher.update(value.as_deref().unwrap_or_default());
+
         self.pending.active.set(table, key, value, gap_bytes);
     }
 
@@ -336,6 +371,7 @@ impl<'a> Applier<'a> {
         if revision > self.state.revision {
             return Err(Error::FutureRevision.into());
         }
+
         self.state.compacted = revision;
         Ok(Outcome::Compacted { revision: self.state.revision })
     }
@@ -347,6 +383,7 @@ impl<'a> Applier<'a> {
         if self.state.leases as usize >= limits::LEASES_MAX {
             return Err(Error::TooManyLeases.into());
         }
+
         self.state.leases += 1;
         self.set_lease(id, &Lease { ttl_s, remaining_s: None });
         Ok(Outcome::LeaseGranted { revision: self.state.revision, id, ttl_s })
@@ -364,11 +401,13 @@ impl<'a> Applier<'a> {
         term: Term,
     ) -> Result<Outcome, ApplyError> {
         require_term(only_in, term)?;
+
         for &LeaseRemaining { id, remaining_s } in leases {
             if let Some(lease) = self.view().lease(id)? {
                 self.set_lease(id, &Lease { remaining_s: Some(remaining_s), ..lease });
             }
         }
+
         Ok(Outcome::LeasesCheckpointed { revision: self.state.revision })
     }
 
@@ -376,29 +415,34 @@ impl<'a> Applier<'a> {
         let key = (alarm.member, alarm.kind);
         let touched = match alarm.action {
             AlarmAction::Activate => {
-                self.check_alarm_limit(key)?;
+                self.check_alarm_limit(alarm.member, alarm.kind)?;
                 self.state.alarms.insert(key);
                 true
             }
             AlarmAction::Deactivate => self.state.alarms.remove(&key),
         };
+
         self.hasher.update(&format::encode_plain(alarm));
         Ok(Outcome::Alarm { revision: self.state.revision, touched: touched.then_some(*alarm) })
     }
 
     /// At the limit, only an alarm that is already active or that names a current member is
     /// accepted.
-    fn check_alarm_limit(&self, alarm: (NodeId, AlarmKind)) -> Result<(), Error> {
+    fn check_alarm_limit(&self, member: NodeId, kind: AlarmKind) -> Result<(), Error> {
         let StoreState { alarms, membership, .. } = &*self.state;
-        let fits = alarms.len() < limits::ALARMS_MAX
-            || alarms.contains(&alarm)
-            || membership.contains(alarm.0);
-        if fits { Ok(()) } else { Err(Error::TooManyAlarms) }
+        let is_full = alarms.len() >= limits::ALARMS_MAX;
+        if is_full && !alarms.contains(&(member, kind)) && !membership.contains(member) {
+            return Err(Error::TooManyAlarms);
+        }
+        Ok(())
     }
 }
 
 /// Rejects a command whose entry is not from term `only_in`. A leader's own proposals only take
 /// effect in its term.
 pub(super) fn require_term(only_in: Option<Term>, term: Term) -> Result<(), Error> {
-    if only_in.is_some_and(|only| only != term) { Err(Error::LeaderChanged) } else { Ok(()) }
+    match only_in {
+        Some(required) if required != term => Err(Error::LeaderChanged),
+        _ => Ok(()),
+    }
 }

@@ -27,7 +27,7 @@ pub enum ApplyStatus {
 impl Store {
     /// Returns the partly applied entry, if any, and the number of keys that it has changed so far.
     pub fn partly_applied(&self) -> Option<(EntryId, u32)> {
-        self.partial_apply.as_ref().map(|unfinished| (unfinished.entry, unfinished.changes))
+        self.partial_apply.as_ref().map(|partial| (partial.entry, partial.changes))
     }
 
     /// Applies the next entry in memory, or a part of it if it changes very many keys.
@@ -35,52 +35,62 @@ impl Store {
     /// Errors are fatal: the database is unreadable, or this version of Solder cannot decode the
     /// entry. The store must not be used afterwards.
     pub fn apply(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
-        let applied = self.applied();
-        assert!(
-            !self.poisoned,
-            "entry {} after one that could not be applied, {applied} was the last",
-            entry.id
-        );
-        assert!(
-            self.receive_mark.is_none(),
-            "entry {} while catching up: {:?}",
-            entry.id,
-            self.receive_mark
-        );
-        assert_eq!(entry.index(), applied.index.next(), "entry {} after {applied}", entry.id);
-        assert!(entry.term() >= applied.term, "entry {} after {applied}", entry.id);
+        self.assert_is_next(entry);
+
         // The flag stays set if an error returns early, because the layer may then hold part of the
         // entry.
         self.poisoned = true;
         self.check_resumes(entry.id)?;
         let status = self.apply_next(entry)?;
         self.poisoned = false;
+
         if self.apply_limits().should_seal(&self.pending) {
             self.seal();
         }
         Ok(status)
     }
 
+    /// Panics unless the store may apply entries, and `entry` follows the last applied entry.
+    fn assert_is_next(&self, entry: &Entry) {
+        let id = entry.id;
+        let applied = self.applied();
+
+        assert!(
+            !self.poisoned,
+            "entry {id} after one that could not be applied, {applied} was the last"
+        );
+        assert!(
+            self.receive_mark.is_none(),
+            "entry {id} while catching up: {:?}",
+            self.receive_mark
+        );
+        assert_eq!(entry.index(), applied.index.next(), "entry {id} after {applied}");
+        assert!(entry.term() >= applied.term, "entry {id} after {applied}");
+    }
+
     /// If an entry is partly applied, checks that `entry` is that entry. A manually truncated WAL
     /// may have lost it.
     fn check_resumes(&self, entry: EntryId) -> Result<(), StoreError> {
-        match &self.partial_apply {
-            Some(partial) if partial.entry != entry => Err(StoreError::Corrupt {
-                what: format!(
-                    "entry {} is partly applied, but the WAL continues with {entry}",
-                    partial.entry
-                ),
-            }),
-            _ => Ok(()),
+        if let Some(partial) = &self.partial_apply
+            && partial.entry != entry
+        {
+            let what = format!(
+                "entry {} is partly applied, but the WAL continues with {entry}",
+                partial.entry
+            );
+            return Err(StoreError::Corrupt { what });
         }
+        Ok(())
     }
 
     fn apply_next(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
         let limits = self.apply_limits();
         let snapshot = orphans::read(&*self.backend, self.orphans)?;
         let state = self.state.as_mut().expect("the store has been initialised");
-        let execution = Execution::new(entry.id, self.partial_apply.take(), state.hash);
-        let mut apply = Applier {
+        let progress = self.partial_apply.take();
+        let execution = Execution::new(entry.id, progress, state.hash);
+
+        let mut applier = Applier {
             base: &*snapshot,
             pending: &mut self.pending,
             caches: self.caches.get_mut(),
@@ -90,25 +100,14 @@ impl Store {
             limits,
             changes: 0,
         };
-        let executed = match &entry.payload {
-            Payload::Empty => Executed::Done(Outcome::None),
-            Payload::Command { data, .. } => {
-                let (command, auth_revision) =
-                    Command::decode_authorized(data).map_err(StoreError::Command)?;
-                apply.command(&command, auth_revision, entry.term())?
-            }
-            Payload::Membership { change, info, .. } => {
-                apply.membership(*change, info)?;
-                Executed::Done(Outcome::None)
-            }
-        };
-        match executed {
+
+        match execute(&mut applier, entry)? {
             Executed::Done(outcome) => {
-                apply.finish(entry.id);
+                applier.finish(entry.id);
                 Ok(ApplyStatus::Done(outcome))
             }
-            Executed::Paused(unfinished) => {
-                self.partial_apply = Some(*unfinished);
+            Executed::Paused(progress) => {
+                self.partial_apply = Some(*progress);
                 Ok(ApplyStatus::Paused)
             }
         }
@@ -123,9 +122,26 @@ impl Store {
         }
     }
 
+    /// Seals the active layer at the current state.
     pub(super) fn seal(&mut self) {
         let as_of =
             AppliedState { state: self.state().clone(), partial_apply: self.partial_apply.clone() };
         self.pending.seal(as_of);
+    }
+}
+
+/// Decodes and executes the payload of an entry.
+fn execute(applier: &mut Applier<'_>, entry: &Entry) -> Result<Executed, StoreError> {
+    match &entry.payload {
+        Payload::Empty => Ok(Executed::Done(Outcome::None)),
+        Payload::Command { data, .. } => {
+            let (command, auth_revision) =
+                Command::decode_authorized(data).map_err(StoreError::Command)?;
+            applier.command(&command, auth_revision, entry.term())
+        }
+        Payload::Membership { change, info, .. } => {
+            applier.membership(*change, info)?;
+            Ok(Executed::Done(Outcome::None))
+        }
     }
 }

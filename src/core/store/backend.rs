@@ -42,7 +42,7 @@ impl Table {
     }
 }
 
-/// One row, borrowed from the view it was read in.
+/// A row's key and value, borrowed from the snapshot that it was read in.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Rows in ascending order of their keys.
@@ -91,6 +91,7 @@ pub type TxnBody<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError>
 /// with the copy.
 pub type CopyCheck<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
 
+/// A database, shared by the thread that owns the store and the thread that flushes it.
 pub trait Backend: Send + Sync {
     /// Opens a snapshot of the committed data. A thread must not hold two snapshots at the same
     /// time.

@@ -15,13 +15,15 @@ pub(super) struct Caches {
 }
 
 impl Caches {
-    /// Updates the caches after a key has changed to `version`.
+    /// Updates the caches after a key has changed to `version`. `prefix` is the encoded key.
     pub(super) fn on_change(&mut self, prefix: &[u8], version: &Version) {
-        match version {
-            Version { tombstone: true, .. } => self.counts.deleted(prefix),
-            Version { version: 1, .. } => self.counts.created(prefix),
-            _ => {}
+        let is_new_key = version.version == 1;
+        if version.tombstone {
+            self.counts.deleted(prefix);
+        } else if is_new_key {
+            self.counts.created(prefix);
         }
+
         self.rows.invalidate(prefix);
     }
 }

@@ -5,7 +5,8 @@
 //!   boundaries:   ""        b07        b13               n22          END
 //!   keys between:    64         61        not known         70
 //!
-//!   count of [b03, n30): walk b03..b07, add 61, walk b13..n22 (and cache the count), add 70, walk ..n30
+//!   count of [b03, n30):  walk b03..b07, add 61, walk b13..n22 (and cache the count),
+//!                         walk n22..n30
 //! ```
 //!
 //! Every etcd range response includes the total number of keys, regardless of the limit. etcd gets
@@ -28,8 +29,12 @@ use super::format;
 /// of a range. The stride doubles whenever the boundaries exceed `BYTES_MAX`.
 const STRIDE: u32 = 32;
 
-/// The memory limit for all boundaries. With 30-byte keys, it allows a stride of 32 up to about 100
-/// 000 keys, and a stride of 512 for a million keys.
+/// A segment may grow to this many strides. Then its count is forgotten, so that the next read
+/// recounts and splits it.
+const STRIDES_PER_SEGMENT_MAX: u32 = 4;
+
+/// The memory limit for all boundaries. With 30-byte keys, it allows a stride of 32 up to about
+/// 100 000 keys, and a stride of 512 for a million keys.
 const BYTES_MAX: usize = 384 << 10;
 
 /// The memory overhead of a boundary: its slot in the tree node (half empty at worst) and an
@@ -46,7 +51,7 @@ pub(super) struct CountCache {
 
 impl Default for CountCache {
     fn default() -> CountCache {
-        let segments = [(Box::default(), None)].into_iter().collect();
+        let segments = BTreeMap::from([(Box::default(), None)]);
         CountCache { segments, bytes: 0, stride: STRIDE }
     }
 }
@@ -61,36 +66,49 @@ impl CountCache {
     /// Returns their end and their total count, or `None` if there is no such segment.
     pub(super) fn cached_count(&self, from: &[u8], until: &[u8]) -> Option<(&[u8], u64)> {
         let bounds = (Bound::Included(from), Bound::Unbounded);
-        let mut segments = self.segments.range::<[u8], _>(bounds);
-        let (_, mut count) = segments.next().filter(|(start, _)| &***start == from)?;
-        let (mut end, mut keys) = (None, 0);
-        while let &Some(counted) = count {
-            let next = segments.next();
-            let start = next.map_or(&format::END[..], |(start, _)| start);
-            if start > until {
+        let mut segments = self.segments.range::<[u8], _>(bounds).peekable();
+        let (first_start, _) = segments.peek()?;
+        if first_start[..] != *from {
+            return None;
+        }
+
+        let mut counted_until = None;
+        let mut total = 0;
+        while let Some((_, &Some(count))) = segments.next() {
+            let end = match segments.peek() {
+                Some(&(next_start, _)) => &next_start[..],
+                None => &format::END[..],
+            };
+            if end > until {
                 break;
             }
-            (end, keys) = (Some(start), keys + u64::from(counted));
-            let Some((_, after)) = next else { break };
-            count = after;
+
+            counted_until = Some(end);
+            total += u64::from(count);
         }
-        Some((end?, keys))
+
+        counted_until.map(|end| (end, total))
     }
 
     /// Returns whether the segment that contains `at` has a known count. Such a segment should not
     /// be split.
     pub(super) fn is_counted(&self, at: &[u8]) -> bool {
         let bounds = (Bound::Unbounded, Bound::Included(at));
-        self.segments.range::<[u8], _>(bounds).next_back().is_some_and(|(_, count)| count.is_some())
+        let segment = self.segments.range::<[u8], _>(bounds).next_back();
+        segment.is_some_and(|(_, count)| count.is_some())
     }
 
     pub(super) fn is_boundary(&self, at: &[u8]) -> bool {
         self.segments.contains_key(at)
     }
 
+    /// The end of the segment that contains `at`.
     pub(super) fn boundary_after(&self, at: &[u8]) -> &[u8] {
         let bounds = (Bound::Excluded(at), Bound::Unbounded);
-        self.segments.range::<[u8], _>(bounds).next().map_or(&format::END, |(start, _)| start)
+        match self.segments.range::<[u8], _>(bounds).next() {
+            Some((start, _)) => start,
+            None => &format::END,
+        }
     }
 
     /// Sets the number of keys of the segment that begins at the boundary `from`.
@@ -109,37 +127,36 @@ impl CountCache {
             *self = CountCache { stride: self.stride.saturating_mul(2), ..CountCache::default() };
             return;
         }
-        if let Some((_, around)) = self.segment_at(at) {
-            *around = None;
+
+        if let Some((_, count)) = self.segment_at(at) {
+            *count = None;
         }
         self.segments.insert(at.into(), None);
     }
 
-    /// A key was created.
+    /// Adds a new key to the count of its segment.
     pub(super) fn created(&mut self, prefix: &[u8]) {
-        let widest = self.stride.saturating_mul(4);
-        if let Some((_, segment @ Some(_))) = self.segment_at(prefix) {
-            // Forget the count of a segment that has grown too long, so that the next read recounts
-            // and splits it.
-            *segment = segment.map(|count| count + 1).filter(|&count| count <= widest);
+        let count_max = self.stride.saturating_mul(STRIDES_PER_SEGMENT_MAX);
+        if let Some((_, segment)) = self.segment_at(prefix)
+            && let Some(count) = *segment
+        {
+            *segment = if count < count_max { Some(count + 1) } else { None };
         }
     }
 
-    /// A key was deleted.
+    /// Subtracts a deleted key from the count of its segment.
     pub(super) fn deleted(&mut self, prefix: &[u8]) {
         if let Some((start, Some(count))) = self.segment_at(prefix) {
-            *count = count
-                .checked_sub(1)
-                .unwrap_or_else(|| panic!("no key is in the stretch from {start:x?}"));
+            assert!(*count > 0, "no key is in the stretch from {start:x?}");
+            *count -= 1;
         }
     }
 
+    /// The start and the count of the segment that contains a key.
     fn segment_at(&mut self, prefix: &[u8]) -> Option<(&[u8], &mut Option<u32>)> {
         let bounds = (Bound::Unbounded, Bound::Included(prefix));
-        self.segments
-            .range_mut::<[u8], _>(bounds)
-            .next_back()
-            .map(|(start, count)| (&**start, count))
+        let (start, count) = self.segments.range_mut::<[u8], _>(bounds).next_back()?;
+        Some((start, count))
     }
 }
 
@@ -147,54 +164,62 @@ impl CountCache {
 mod tests {
     use super::*;
 
-    fn known(cache: &CountCache, from: &str) -> Option<(String, u64)> {
+    fn count_from(cache: &CountCache, from: &str) -> Option<(String, u64)> {
         let (end, count) = cache.cached_count(from.as_bytes(), &format::END)?;
         Some((String::from_utf8_lossy(end).into_owned(), count))
     }
 
     #[test]
-    fn stretches_are_learned_and_kept() {
+    fn segment_counts_are_summed_and_follow_changes() {
         let mut cache = CountCache::default();
         cache.split(b"b");
         cache.split(b"d");
         cache.set_count(b"", 3);
         cache.set_count(b"b", 5);
-        assert_eq!(known(&cache, ""), Some(("d".into(), 8)), "as far as it is known");
+        assert_eq!(count_from(&cache, ""), Some(("d".into(), 8)), "as far as it is known");
+
         cache.created(b"b");
         cache.created(b"c");
         cache.deleted(b"a");
-        assert_eq!(known(&cache, "b"), Some(("d".into(), 7)));
-        assert_eq!(known(&cache, ""), Some(("d".into(), 9)));
+        assert_eq!(count_from(&cache, "b"), Some(("d".into(), 7)));
+        assert_eq!(count_from(&cache, ""), Some(("d".into(), 9)));
+
         assert_eq!(
             cache.cached_count(b"", b"c"),
             Some((&b"b"[..], 2)),
-            "the next one does not end there"
+            "the second segment extends beyond the range"
         );
-        assert_eq!(known(&cache, "d"), None, "nobody counted it");
-        assert_eq!(cache.cached_count(b"b", b"c"), None, "it does not end there");
+        assert_eq!(count_from(&cache, "d"), None, "the segment was never counted");
+        assert_eq!(cache.cached_count(b"b", b"c"), None, "the segment extends beyond the range");
+
         cache.split(b"c");
-        assert_eq!((known(&cache, "b"), known(&cache, "c")), (None, None));
+        assert_eq!(count_from(&cache, "b"), None);
+        assert_eq!(count_from(&cache, "c"), None);
     }
 
     #[test]
-    fn a_stretch_that_grew_is_counted_again() {
+    fn a_segment_that_grew_too_long_loses_its_count() {
         let mut cache = CountCache::default();
         cache.split(b"b");
-        cache.set_count(b"", 4 * STRIDE);
+        cache.set_count(b"", STRIDES_PER_SEGMENT_MAX * STRIDE);
+
         cache.created(b"a");
-        assert_eq!(known(&cache, ""), None);
+
+        assert_eq!(count_from(&cache, ""), None);
     }
 
     #[test]
     fn the_size_is_limited() {
         let mut cache = CountCache::default();
+
         for number in 0..100_000u32 {
             cache.split(&number.to_be_bytes());
-            assert!(
-                cache.bytes <= BYTES_MAX
-                    && cache.bytes >= cache.segments.len().saturating_sub(1) * 84
-            );
+
+            let boundaries = cache.segments.len().saturating_sub(1);
+            assert!(cache.bytes <= BYTES_MAX);
+            assert!(cache.bytes >= boundaries * (size_of::<u32>() + OVERHEAD_BYTES));
         }
+
         assert!(cache.stride() > STRIDE);
     }
 }

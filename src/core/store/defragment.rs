@@ -1,7 +1,7 @@
 //! Defragmentation: returns the disk space of unused pages to the file system.
 //!
 //! ```text
-//!   start_defragment --DefragmentJob--> run, on the flush thread --report or error--> finish_defragment
+//!   start_defragment --job--> run, on the flush thread --report or error--> finish_defragment
 //! ```
 //!
 //! - No flush runs during the job. Applied changes stay pending, and `pending_full` eventually
@@ -12,7 +12,7 @@
 
 use solder_base::types::EntryId;
 
-use super::{Backend, Job, Store, StoreError, Usage, state};
+use super::{Backend, Job, Snapshot, Store, StoreError, Usage, state};
 
 /// A defragmentation job, which can be sent to the flush thread.
 pub struct DefragmentJob {
@@ -52,6 +52,7 @@ impl Store {
         if !self.may_start_job() {
             return None;
         }
+
         self.job = Some(Job::Defragment);
         Some(DefragmentJob { flushed: self.flushed() })
     }
@@ -65,12 +66,11 @@ impl Store {
         let job = self.job.take();
         assert_eq!(job, Some(Job::Defragment), "a different job ended: {result:?}");
         let DefragmentReport { flushed } = result?;
+
         let before = self.usage;
-        self.backend.adopt_copy(&mut |copy| {
-            let applied = state::applied(copy)?;
-            if applied == Some(flushed) { Ok(()) } else { Err(wrong_copy(applied, flushed)) }
-        })?;
+        self.backend.adopt_copy(&mut |copy| check_copy(copy, flushed))?;
         self.usage = self.backend.usage()?;
+
         match self.backend.reserve_space() {
             // If the disk is full, the next call that needs space reports it.
             Ok(()) | Err(StoreError::Full { .. }) => Ok(Defragmented { before, after: self.usage }),
@@ -79,9 +79,15 @@ impl Store {
     }
 }
 
-fn wrong_copy(applied: Option<EntryId>, flushed: EntryId) -> StoreError {
-    let applied = applied.unwrap_or_default();
-    StoreError::Corrupt {
-        what: format!("the defragmented copy ends at entry {applied}, the database at {flushed}"),
+/// Checks that the copy ends at the same entry as the database.
+fn check_copy(copy: &dyn Snapshot, flushed: EntryId) -> Result<(), StoreError> {
+    let applied = state::applied(copy)?;
+    if applied == Some(flushed) {
+        return Ok(());
     }
+
+    let applied = applied.unwrap_or_default();
+    Err(StoreError::Corrupt {
+        what: format!("the defragmented copy ends at entry {applied}, the database at {flushed}"),
+    })
 }

@@ -19,7 +19,6 @@ use solder_base::types::{
 use super::apply::{Applier, ApplyError, require_term};
 use super::format::{self, Version};
 use super::layer::PAGE_GAP_BYTES;
-use super::partial_apply::DeleteProgress;
 use super::walk::{self, Bounds, KeyWalk};
 use super::{StoreError, Table};
 
@@ -47,29 +46,41 @@ impl Applier<'_> {
             }
             None => self.delete_keys(&delete.range, at)?,
         };
-        let prev = delete.prev_kv.then(|| RangeAt { request: range_request(&delete.range), at });
-        let prev = prev.filter(|_| deleted > 0);
+
+        // The deleted keys are read later, at the position before the delete.
+        let prev = if delete.prev_kv && deleted > 0 {
+            let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
+            Some(RangeAt { request, at })
+        } else {
+            None
+        };
         Ok(DeleteOutcome { revision: self.revision(), deleted: deleted.into(), prev })
     }
 
+    /// Deletes the keys that `range` has at position `at`. Returns their number, including the keys
+    /// deleted before a pause.
     fn delete_keys(&mut self, range: &KeyRange, at: KeyRev) -> Result<u32, ApplyError> {
-        let (mut bounds, mut deleted) = (Bounds::from_range(range), 0);
-        if let Some(before) = self.execution.current_delete() {
-            bounds.start_after(&format::key_prefix(&before.after));
-            deleted = before.deleted;
+        let mut bounds = Bounds::from_range(range);
+        let mut deleted = 0;
+        if let Some(progress) = self.execution.take_current_delete() {
+            bounds.start_after(&format::key_prefix(&progress.after));
+            deleted = progress.deleted;
             self.changes += deleted;
         }
+
         loop {
             let keys = self.next_batch(&mut bounds, at)?;
-            let mut lease_before = LeaseId::NONE;
+            let mut prev_lease = LeaseId::NONE;
             for KeyToDelete { key, lease, gap_bytes } in &keys {
                 // Consecutive keys of the same lease have adjacent rows in `lease_keys`.
-                let lease_gap = if *lease == lease_before { 0 } else { PAGE_GAP_BYTES };
-                lease_before = *lease;
+                let lease_gap = if *lease == prev_lease { 0 } else { PAGE_GAP_BYTES };
+                prev_lease = *lease;
+
                 self.delete(key, *lease, *gap_bytes, lease_gap);
                 deleted += 1;
                 self.maybe_pause(Some((key, deleted)))?;
             }
+
             if keys.len() < BATCH_KEYS {
                 self.execution.save_delete(deleted);
                 return Ok(deleted);
@@ -77,12 +88,12 @@ impl Applier<'_> {
         }
     }
 
+    /// Reads up to `BATCH_KEYS` keys, and moves the start of `bounds` past them.
     fn next_batch(&self, bounds: &mut Bounds, at: KeyRev) -> Result<Vec<KeyToDelete>, StoreError> {
         let mut keys = Vec::new();
         let mut walk = KeyWalk::new(self.view(), bounds, at)?;
-        while keys.len() < BATCH_KEYS
-            && let Some(found) = walk.next()?
-        {
+        while keys.len() < BATCH_KEYS {
+            let Some(found) = walk.next()? else { break };
             let key = format::decode_prefix(walk.prefix())?;
             keys.push(KeyToDelete { key, lease: found.version.lease, gap_bytes: walk.gap_bytes() });
             bounds.start_after(walk.prefix());
@@ -109,6 +120,7 @@ impl Applier<'_> {
         if self.view().lease(id)?.is_none() {
             return Err(Error::LeaseNotFound.into());
         }
+
         self.delete_lease_keys(id)?;
         self.set(Table::Leases, format::lease_key(id).to_vec(), None);
         self.state.leases -= 1;
@@ -119,29 +131,30 @@ impl Applier<'_> {
     /// attached to the lease.
     fn delete_lease_keys(&mut self, id: LeaseId) -> Result<(), ApplyError> {
         self.changes = self.execution.prior_changes();
-        let mut after = self.execution.current_delete().map(|DeleteProgress { after, .. }| after);
+        let progress = self.execution.take_current_delete();
+        let mut after = progress.map(|progress| progress.after);
+
         // The first key has no known predecessor, so it normally counts as far apart.
         let mut prev_prefix = Vec::new();
         loop {
             let keys = self.view().lease_keys(id, after.as_deref(), BATCH_KEYS)?;
-            let keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();
+            let mut keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();
+            if keys.is_empty() {
+                return Ok(());
+            }
+
             for key in &keys {
                 let prefix = format::key_prefix(key);
                 let gap_bytes = walk::gap_bytes(&self.view(), &prev_prefix, &prefix)?;
                 prev_prefix = prefix;
+
                 // The keys of one lease have adjacent rows in `lease_keys`.
                 let lease_gap = 0;
                 self.delete(key, id, gap_bytes, lease_gap);
                 self.maybe_pause(Some((key, self.changes)))?;
             }
-            match keys.into_iter().next_back() {
-                Some(last) => after = Some(last),
-                None => return Ok(()),
-            }
+
+            after = keys.pop();
         }
     }
-}
-
-fn range_request(range: &KeyRange) -> RangeRequest {
-    RangeRequest { range: range.clone(), ..RangeRequest::default() }
 }

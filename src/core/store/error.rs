@@ -15,8 +15,8 @@ pub enum StoreError {
     Full { what: String },
     /// The stored data is corrupt.
     #[error(
-        "store: damaged: {what}. In a cluster, remove this member, clear its data directory and join again. \
-         On a single board, restore a snapshot"
+        "store: damaged: {what}. In a cluster, remove this member, clear its data directory and \
+         join again. On a single board, restore a snapshot"
     )]
     Corrupt { what: String },
     /// The data was written by an incompatible build: another format, word size or page size.

@@ -1,11 +1,11 @@
 //! Exports all readable data as of one applied entry, in slices. Backup snapshots are built from an
 //! export.
 //!
-//! The small tables are read when the export starts. Records written after that have later
-//! revisions and are skipped. Compacted records are skipped too, even if they are still in the
-//! database. As a result:
+//! Members, leases and the global state are read when the export starts. Records (changes of keys)
+//! written after that have later revisions and are skipped. Compacted records are skipped too, even
+//! if they are still in the database. As a result:
 //!
-//! - The export does not depend on how far GC has progressed.
+//! - The export does not depend on how far garbage collection has progressed.
 //! - An exported put never lacks the tombstone that deletes it.
 //! - Boards with the same state produce the same export.
 //!
@@ -44,9 +44,14 @@ impl Store {
     /// the global state.
     pub fn export(&self) -> Result<(TransferTail, ExportCursor), ReadError> {
         self.check_ready()?;
+
         let tail = self.transfer_tail()?;
-        let (revision, compacted) = (tail.revision, tail.compacted);
-        Ok((tail, ExportCursor { revision, compacted, next: KeyRev::default() }))
+        let cursor = ExportCursor {
+            revision: tail.revision,
+            compacted: tail.compacted,
+            next: KeyRev::default(),
+        };
+        Ok((tail, cursor))
     }
 
     /// Reads the next slice. It may have few or no records if most of the scanned ones are
@@ -60,30 +65,33 @@ impl Store {
         limits: SliceLimits,
     ) -> Result<ExportSlice, ReadError> {
         self.check_removed(cursor.compacted)?;
+
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;
-        let mut slice = ExportSlice { records: Vec::new(), done: false };
+
+        let mut records = Vec::new();
         let mut bytes = 0;
         for _ in 0..limits.rows.max(1) {
-            let row =
-                rows.next()?.map(|(row, bytes)| format::decode_rev(row).map(|rev| (rev, bytes)));
-            let Some((rev, record)) =
-                row.transpose()?.filter(|(rev, _)| rev.main <= cursor.revision)
-            else {
-                slice.done = true;
-                break;
+            let Some((row, record)) = rows.next()? else {
+                return Ok(ExportSlice { records, done: true });
             };
+            let rev = format::decode_rev(row)?;
+            if rev.main > cursor.revision {
+                return Ok(ExportSlice { records, done: true });
+            }
+
             cursor.next = rev.next();
             if is_readable(&view, cursor.compacted, rev, record)? {
                 let record = format::decode_record(rev, record)?;
                 bytes += record.weight_bytes();
-                slice.records.push(record.into());
+                records.push(record.into());
             }
             if bytes >= limits.bytes {
                 break;
             }
         }
-        Ok(slice)
+
+        Ok(ExportSlice { records, done: false })
     }
 }

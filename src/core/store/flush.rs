@@ -4,7 +4,7 @@
 //! ```text
 //!   start_flush --FlushJob--> run, on another thread --FlushReport or error--> finish_flush
 //!
-//!   transactions:  records ..  versions, by key ..  the last versions, all other tables, the state, GC
+//!   transactions:  records ..  versions, by key ..  the last versions, other tables, state, GC
 //! ```
 //!
 //! - One large layer writes fewer bytes than many small layers, because nearby changes share a
@@ -76,10 +76,15 @@ impl FlushJob {
         backend: &dyn Backend,
         between: &mut dyn FnMut(),
     ) -> Result<FlushReport, StoreError> {
-        self.orphans.map_or(Ok(()), |orphans| orphans.remove(backend, between))?;
+        if let Some(orphans) = self.orphans {
+            orphans.remove(backend, between)?;
+        }
+
         if let Some(layer) = &self.layer {
             return self.write_layer(layer, backend, between);
         }
+
+        // There is no layer to write, so this job only collects garbage.
         let mut progress = None;
         backend.write(&mut |txn| {
             progress = self.run_gc(txn)?;
@@ -98,11 +103,14 @@ impl FlushJob {
         let mut rows = writer.rows();
         loop {
             // The closure may run more than once, so each run starts from a clone of the iterator.
-            let (mut rest, mut progress) = (rows.clone(), None);
+            let mut rest = rows.clone();
+            let mut progress = None;
             backend.write(&mut |txn| {
                 rest = rows.clone();
                 state::raise_format(txn)?;
                 writer.write_next(txn, &mut rest)?;
+
+                // Only the last transaction updates the state, which makes the rows visible.
                 if rest.peek().is_none() {
                     write_small_tables(txn, layer)?;
                     state::put_as_of(txn, &self.as_of)?;
@@ -110,6 +118,7 @@ impl FlushJob {
                 }
                 Ok(())
             })?;
+
             if rest.peek().is_none() {
                 return Ok(FlushReport { layer_written: true, progress, usage: backend.usage()? });
             }
@@ -118,10 +127,13 @@ impl FlushJob {
         }
     }
 
+    /// Runs the job's slice of garbage collection, if it has one, and stores the progress.
     fn run_gc(&self, txn: &mut dyn Transaction) -> Result<Option<GcProgress>, StoreError> {
-        let progress = self.gc.map(|plan| plan.run(txn)).transpose()?;
-        progress.map_or(Ok(()), |progress| state::put_progress(txn, &progress))?;
-        Ok(progress)
+        let Some(plan) = self.gc else { return Ok(None) };
+
+        let progress = plan.run(txn)?;
+        state::put_progress(txn, &progress)?;
+        Ok(Some(progress))
     }
 }
 
@@ -145,6 +157,7 @@ impl<'a> LayerWriter<'a> {
         let page_bytes = backend.usage()?.page_bytes.into();
         let table_pages = backend.read()?.pages(Table::Keys)?;
         let key_weight_bytes = layer.key_weight_bytes(page_bytes, table_pages);
+
         Ok(LayerWriter { layer, bytes_max: u64::from(pages_max) * page_bytes, key_weight_bytes })
     }
 
@@ -163,10 +176,10 @@ impl<'a> LayerWriter<'a> {
         txn: &mut dyn Transaction,
         rows: &mut impl Iterator<Item = (Table, LayerRow<'a>)>,
     ) -> Result<(), StoreError> {
-        let (mut bytes, mut versions) = (0, VersionWriter::default());
-        while bytes < self.bytes_max
-            && let Some((table, (key, value))) = rows.next()
-        {
+        let mut versions = VersionWriter::default();
+        let mut bytes = 0;
+        while bytes < self.bytes_max {
+            let Some((table, (key, value))) = rows.next() else { break };
             match (table, value) {
                 (Table::Keys, Some(version)) => {
                     versions.add(txn, key, version)?;
@@ -178,13 +191,17 @@ impl<'a> LayerWriter<'a> {
                 }
             }
         }
+
         versions.finish(txn)
     }
 }
 
+/// Writes the layer's changes to all tables except `MVCC_TABLES`.
 fn write_small_tables(txn: &mut dyn Transaction, layer: &Layer) -> Result<(), StoreError> {
     for table in Table::ALL.into_iter().filter(|table| !MVCC_TABLES.contains(table)) {
-        layer.rows(table).try_for_each(|row| write_row(txn, table, row))?;
+        for row in layer.rows(table) {
+            write_row(txn, table, row)?;
+        }
     }
     Ok(())
 }
@@ -205,9 +222,12 @@ impl Store {
     /// there are records to remove. The other half of the limit is for changes that arrive during
     /// the flush.
     pub fn flush_due(&self) -> bool {
-        let idle = self.job.is_none() && self.receive_mark.is_none();
+        if self.job.is_some() || self.receive_mark.is_some() {
+            return false;
+        }
+
         let is_half_full = self.pending.bytes() >= self.options.pending_bytes_max / 2;
-        idle && (!self.pending.sealed.is_empty() || is_half_full || self.plan_gc(1).is_some())
+        !self.pending.sealed.is_empty() || is_half_full || self.has_gc_work()
     }
 
     /// Creates the next flush job. `durable` is the last index synced to this board's WAL. Returns
@@ -216,31 +236,42 @@ impl Store {
         if !self.may_start_job() {
             return None;
         }
+
         if self.pending.sealed.is_empty() && self.has_pending() {
             self.seal();
         }
-        let layer = self
-            .pending
-            .sealed
-            .front()
-            .filter(|layer| layer.as_of().last().index <= durable)
-            .cloned();
-        let gc = self.plan_gc(if layer.is_some() { GC_SHARE } else { 1 });
+        let oldest = self.pending.sealed.front();
+        let layer = oldest.filter(|layer| layer.as_of().last().index <= durable).cloned();
+
+        let pages_max = self.options.flush_pages_max;
+        let gc_pages_max = if layer.is_some() { pages_max / GC_SHARE } else { pages_max };
+        let gc = self.plan_gc(gc_pages_max);
         if layer.is_none() && gc.is_none() {
             return None;
         }
+
         if let Some(gc) = &gc {
             // From now on, reads of older revisions could miss records, so they must fail.
             self.removed = self.removed.max(gc.target());
         }
         self.job = Some(Job::Flush { removes: gc.is_some() });
-        let mut as_of = layer.as_ref().map_or(self.flushed_as_of(), |layer| layer.as_of()).clone();
+
+        let as_of = Box::new(self.state_after_flush(layer.as_deref()));
+        Some(FlushJob { orphans: self.orphans, layer, as_of, gc, pages_max })
+    }
+
+    /// The state that the database will have after a flush of `layer`.
+    fn state_after_flush(&self, layer: Option<&Layer>) -> AppliedState {
+        let mut as_of = match layer {
+            Some(layer) => layer.as_of().clone(),
+            None => self.flushed_as_of().clone(),
+        };
+
         // A deliberate bug that tests can enable: the stored applied index lags behind the data.
         if self.options.bugs.has(Bug::AppliedTwice) {
             as_of.state.applied = self.flushed();
         }
-        let pages_max = self.options.flush_pages_max;
-        Some(FlushJob { orphans: self.orphans, layer, as_of: Box::new(as_of), gc, pages_max })
+        as_of
     }
 
     /// Records the job's result, and returns its error if it failed. After `Full` the next job
@@ -251,13 +282,18 @@ impl Store {
     ) -> Result<(), StoreError> {
         let job = self.job.take();
         assert!(matches!(job, Some(Job::Flush { .. })), "a flush ended during {job:?}: {result:?}");
+
         let FlushReport { layer_written, progress, usage } = result?;
         self.usage = usage;
         self.orphans = None;
+
         if layer_written {
-            self.flushed = Some(self.pending.drop_oldest().as_of().clone());
+            let layer = self.pending.drop_oldest();
+            self.flushed = Some(layer.as_of().clone());
         }
-        self.gc_progress = progress.unwrap_or(self.gc_progress);
+        if let Some(progress) = progress {
+            self.gc_progress = progress;
+        }
         Ok(())
     }
 
@@ -277,16 +313,19 @@ impl Store {
     /// Returns whether further flushes would advance garbage collection. They would not if it has
     /// finished or has reached a pin.
     pub fn is_gc_pending(&self) -> bool {
-        let is_unflushed =
-            self.flushed.as_ref().is_some_and(|flushed| flushed.state.compacted < self.compacted());
-        is_unflushed || self.plan_gc(1).is_some()
+        let Some(flushed) = &self.flushed else { return false };
+        let has_unflushed_compaction = flushed.state.compacted < self.compacted();
+        has_unflushed_compaction || self.has_gc_work()
     }
 
-    /// Plans a GC slice that uses `1 / share` of the page budget. Returns `None` if nothing can be
+    fn has_gc_work(&self) -> bool {
+        self.plan_gc(self.options.flush_pages_max).is_some()
+    }
+
+    /// Plans a GC slice that modifies about `pages_max` pages. Returns `None` if nothing can be
     /// removed now.
-    fn plan_gc(&self, share: u32) -> Option<GcPlan> {
+    fn plan_gc(&self, pages_max: u32) -> Option<GcPlan> {
         let compacted = self.flushed.as_ref()?.state.compacted;
-        let pages_max = self.options.flush_pages_max / share;
         GcPlan::next(&self.gc_progress, compacted, &self.pins, pages_max, self.options.bugs)
     }
 }

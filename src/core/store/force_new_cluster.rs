@@ -21,10 +21,12 @@ impl Store {
             "entries behind {} are pending",
             self.flushed()
         );
+
         let mut as_of = self.flushed_as_of().clone();
         let Membership { voters, learners, mut removed } = as_of.state.membership;
         let others: Vec<_> = voters.union(&learners).copied().filter(|id| *id != member).collect();
         removed.extend(&others);
+
         as_of.state.cluster = cluster;
         as_of.state.membership = Membership { removed, ..Membership::from_voters([member]) };
         as_of.state.alarms.clear();
@@ -32,6 +34,7 @@ impl Store {
             as_of.state.revision.0 = as_of.state.revision.0.saturating_add(bump);
             as_of.state.compacted = as_of.state.revision;
         }
+
         self.backend.write(&mut |txn| {
             for id in &others {
                 txn.delete(Table::Members, &format::member_key(*id))?;

@@ -1,10 +1,10 @@
 //! The on-disk encoding of the rows in every table.
 //!
 //! ```text
-//! keys        | user key, memcomparable    | main, inverted | sub, inverted |  ->  postcard(Version) | older versions
-//!             | 3 .. 1538                  | 1 .. 9         | 1 .. 5        |      see `versions`
-//! revs        | main | sub |  ->  | crc32 | postcard(Body) |
-//!             | 8    | 4   |      | 4     | ..             |      the crc is of the row's key and the body
+//! keys        | user key, encoded | main, inverted | sub, inverted |  ->  see `versions`
+//!             | 3 .. 1538         | 1 .. 9         | 1 .. 5        |
+//! revs        | main | sub |  ->  | crc32 | postcard(RecordBody) |
+//!             | 8    | 4   |      | 4     | ..                   |
 //! leases      | id   |  ->  postcard(Lease)
 //!             | 8    |
 //! lease_keys  | id | user key |  ->  nothing
@@ -13,6 +13,9 @@
 //!             | 8  |
 //! meta        name  ->  | crc32 | postcard |
 //! ```
+//!
+//! `main` is a revision, and `sub` numbers the changes within it. A CRC covers the row's key and
+//! the rest of its value.
 //!
 //! Numbers are big-endian, so that byte order matches numeric order. Only the CRC is little-endian.
 //! A lease id is signed, so its top bit is inverted to preserve the order.
@@ -52,6 +55,7 @@ use solder_base::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
 
 use super::{RecordRef, StoreError};
 
+/// The length of a row key of `revs`.
 pub(super) const REV_BYTES: usize = 12;
 
 /// The maximum length of an encoded revision in `keys`.
@@ -60,14 +64,25 @@ const SHORT_REV_BYTES_MAX: usize = 1 + 8 + 1 + 4;
 /// The longest run of zeros that one code can express.
 const ZEROS_MAX: usize = 127;
 
+/// The length of an encoded run of zeros: a zero byte and a code.
+const RUN_BYTES: usize = 2;
+
+const CRC_BYTES: usize = 4;
+
+/// Inverting this bit makes negative lease ids sort before positive ones.
+const SIGN_BIT: u64 = 1 << 63;
+
 /// Sorts after every row of `keys`, because it is all 0xff and longer than any user key.
 pub(super) const END: [u8; limits::KEY_BYTES_MAX + 1] = [0xff; limits::KEY_BYTES_MAX + 1];
 
 /// One version of a key, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Version {
+    /// This change deleted the key.
     pub(super) tombstone: bool,
+    /// The revision at which the key was created.
     pub(super) create: Revision,
+    /// The number of puts since the key was created, including the first.
     pub(super) version: i64,
     pub(super) lease: LeaseId,
 }
@@ -77,6 +92,7 @@ impl Version {
         Version { tombstone: true, create: Revision(0), version: 0, lease: LeaseId::NONE };
 }
 
+/// The value of a row of `revs`, after its checksum.
 #[derive(Serialize, Deserialize)]
 struct RecordBody<'a> {
     version: Version,
@@ -117,14 +133,16 @@ pub(super) fn decode_rev(bytes: &[u8]) -> Result<KeyRev, StoreError> {
 
 /// Encodes a user key. All rows of `key` in `keys` start with these bytes, and no other row does.
 pub(super) fn key_prefix(key: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(key.len() + 2 + SHORT_REV_BYTES_MAX);
+    let mut bytes = Vec::with_capacity(key.len() + RUN_BYTES + SHORT_REV_BYTES_MAX);
     let mut rest = key;
     loop {
         let plain = rest.iter().position(|&byte| byte == 0).unwrap_or(rest.len());
         bytes.extend_from_slice(&rest[..plain]);
+
         let zeros = rest[plain..].iter().take_while(|&&byte| byte == 0).count();
         rest = &rest[plain + zeros..];
         push_zeros(&mut bytes, zeros, rest.is_empty());
+
         if rest.is_empty() {
             return bytes;
         }
@@ -132,12 +150,14 @@ pub(super) fn key_prefix(key: &[u8]) -> Vec<u8> {
 }
 
 /// Writes a run of zeros, and whether the key ends after it.
-fn push_zeros(bytes: &mut Vec<u8>, mut zeros: usize, last: bool) {
-    while zeros > ZEROS_MAX || (last && zeros == ZEROS_MAX) {
+fn push_zeros(bytes: &mut Vec<u8>, mut zeros: usize, ends_key: bool) {
+    while zeros > ZEROS_MAX || (ends_key && zeros == ZEROS_MAX) {
         bytes.extend([0, ZEROS_MAX as u8]);
         zeros -= ZEROS_MAX;
     }
-    bytes.extend([0, if last { zeros as u8 } else { 0xff - zeros as u8 }]);
+
+    let code = if ends_key { zeros as u8 } else { 0xff - zeros as u8 };
+    bytes.extend([0, code]);
 }
 
 /// Decodes a prefix back into the user key.
@@ -145,21 +165,19 @@ pub(super) fn decode_prefix(prefix: &[u8]) -> Result<Bytes, StoreError> {
     let mut key = Vec::with_capacity(prefix.len());
     let mut rest = prefix.iter();
     while let Some(&byte) = rest.next() {
-        let zeros = match (byte, rest.as_slice()) {
-            (0, &[code, ..]) if usize::from(code) <= ZEROS_MAX => usize::from(code),
-            (0, &[code, ..]) if code < 0xff => usize::from(0xff - code),
-            (0, _) => {
-                return Err(corrupt(format!(
-                    "the key \"{}\" in table keys",
-                    prefix.escape_ascii()
-                )));
-            }
+        if byte != 0 {
+            key.push(byte);
+            continue;
+        }
+
+        let zeros = match rest.next() {
+            Some(&code) if usize::from(code) <= ZEROS_MAX => usize::from(code),
+            Some(&code) if code < 0xff => usize::from(0xff - code),
             _ => {
-                key.push(byte);
-                continue;
+                let prefix = prefix.escape_ascii();
+                return Err(corrupt(format!("the key \"{prefix}\" in table keys")));
             }
         };
-        rest.next();
         key.resize(key.len() + zeros, 0);
     }
     Ok(key.into())
@@ -167,12 +185,15 @@ pub(super) fn decode_prefix(prefix: &[u8]) -> Result<Bytes, StoreError> {
 
 /// The length of the prefix of a row.
 fn prefix_len(row: &[u8]) -> Option<usize> {
-    let mut at = 0;
+    let mut len = 0;
     loop {
-        at += row[at..].iter().position(|&byte| byte == 0)? + 2;
-        // `at` is now past a zero byte and its code. A code below 127 ends the key.
-        if usize::from(*row.get(at - 1)?) < ZEROS_MAX {
-            return Some(at);
+        let run_start = len + row[len..].iter().position(|&byte| byte == 0)?;
+        let code = *row.get(run_start + 1)?;
+        len = run_start + RUN_BYTES;
+
+        let ends_key = usize::from(code) < ZEROS_MAX;
+        if ends_key {
+            return Some(len);
         }
     }
 }
@@ -190,18 +211,26 @@ pub(super) fn with_rev(mut prefix: Vec<u8>, rev: KeyRev) -> Vec<u8> {
     prefix
 }
 
+/// Appends a big-endian number: its length, then its bytes without leading zeros, all inverted.
 fn push_inverted(bytes: &mut Vec<u8>, number: &[u8]) {
     let zeros = number.iter().take_while(|&&byte| byte == 0).count();
-    bytes.push(!((number.len() - zeros) as u8));
-    bytes.extend(number[zeros..].iter().map(|byte| !byte));
+    let digits = &number[zeros..];
+
+    bytes.push(!(digits.len() as u8));
+    bytes.extend(digits.iter().map(|byte| !byte));
 }
 
+/// Decodes a number that `push_inverted` wrote, and advances `bytes` past it.
 fn take_inverted<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (&len, rest) = bytes.split_first()?;
     let (digits, rest) = rest.split_at_checked(usize::from(!len))?;
+
     let mut number = [0; N];
     let zeros = N.checked_sub(digits.len())?;
-    number[zeros..].iter_mut().zip(digits).for_each(|(to, from)| *to = !from);
+    for (byte, inverted) in number[zeros..].iter_mut().zip(digits) {
+        *byte = !inverted;
+    }
+
     *bytes = rest;
     Some(number)
 }
@@ -223,8 +252,12 @@ pub(super) fn split_version_key(bytes: &[u8]) -> Result<(&[u8], KeyRev), StoreEr
 /// The revision of a row of `keys` that has a prefix of `prefix_len` bytes.
 pub(super) fn decode_version_rev(bytes: &[u8], prefix_len: usize) -> Result<KeyRev, StoreError> {
     let mut rest = &bytes[prefix_len..];
-    let (main, sub) = (take_inverted(&mut rest), take_inverted(&mut rest));
-    let (Some(main), Some(sub), []) = (main, sub, rest) else { return Err(bad_version_key(bytes)) };
+    let main = take_inverted(&mut rest).ok_or_else(|| bad_version_key(bytes))?;
+    let sub = take_inverted(&mut rest).ok_or_else(|| bad_version_key(bytes))?;
+    if !rest.is_empty() {
+        return Err(bad_version_key(bytes));
+    }
+
     Ok(KeyRev { main: Revision(i64::from_be_bytes(main)), sub: u32::from_be_bytes(sub) })
 }
 
@@ -242,9 +275,12 @@ pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
 }
 
 pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &[u8]) -> Vec<u8> {
-    let bytes = Vec::with_capacity(4 + 24 + key.len() + value.len());
+    /// Enough for a typical `Version` and the lengths of the key and value.
+    const FIELDS_BYTES: usize = 24;
+
     let body = RecordBody { version: *version, key: RawBytes(key), value: RawBytes(value) };
-    with_checksum(&rev_key(rev), |bytes| encode(&body, bytes), bytes)
+    let capacity = CRC_BYTES + FIELDS_BYTES + key.len() + value.len();
+    encode_with_checksum(&rev_key(rev), &body, capacity)
 }
 
 /// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than
@@ -254,17 +290,18 @@ pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<RecordRef<'_>, 
         .ok_or_else(|| corrupt(format!("wrong checksum in the record of revision {rev}")))?;
     let RecordBody { version, key, value } = postcard::from_bytes(body)
         .map_err(|error| corrupt(format!("the record of revision {rev}: {error}")))?;
+
     let Version { tombstone, create, version, lease } = version;
     Ok(RecordRef { rev, key: key.0, value: value.0, create, version, lease, tombstone })
 }
 
 pub(super) fn lease_key(id: LeaseId) -> [u8; 8] {
-    ((id.0 as u64) ^ (1 << 63)).to_be_bytes()
+    ((id.0 as u64) ^ SIGN_BIT).to_be_bytes()
 }
 
 pub(super) fn decode_lease_key(bytes: &[u8]) -> Result<LeaseId, StoreError> {
     let bytes = bytes.try_into().map_err(|_| corrupt("a lease's id"))?;
-    Ok(LeaseId((u64::from_be_bytes(bytes) ^ (1 << 63)) as i64))
+    Ok(LeaseId((u64::from_be_bytes(bytes) ^ SIGN_BIT) as i64))
 }
 
 pub(super) fn lease_keys_row(id: LeaseId, key: &[u8]) -> Vec<u8> {
@@ -291,7 +328,7 @@ pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Res
 
 /// Encodes a row of `meta`, with a checksum.
 pub(super) fn encode_meta<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
-    with_checksum(name.as_bytes(), |bytes| encode(value, bytes), Vec::new())
+    encode_with_checksum(name.as_bytes(), value, 0)
 }
 
 pub(super) fn decode_meta<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T, StoreError> {
@@ -304,16 +341,20 @@ fn encode<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
     postcard::to_io(value, bytes).expect("writing to a Vec cannot fail")
 }
 
-fn with_checksum(key: &[u8], body: impl FnOnce(Vec<u8>) -> Vec<u8>, mut bytes: Vec<u8>) -> Vec<u8> {
-    bytes.extend_from_slice(&[0; 4]);
-    let mut bytes = body(bytes);
-    let crc = checksum(key, &bytes[4..]);
-    bytes[..4].copy_from_slice(&crc.to_le_bytes());
+/// Encodes `body` after a checksum of `key` and `body`. `capacity` is a hint for the allocation.
+fn encode_with_checksum<T: Serialize>(key: &[u8], body: &T, capacity: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(capacity);
+    bytes.extend_from_slice(&[0; CRC_BYTES]);
+    bytes = encode(body, bytes);
+
+    let crc = checksum(key, &bytes[CRC_BYTES..]);
+    bytes[..CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
     bytes
 }
 
+/// Returns the bytes after the checksum, or `None` if the checksum is wrong.
 fn verify_checksum<'a>(key: &[u8], bytes: &'a [u8]) -> Option<&'a [u8]> {
-    let (crc, body) = bytes.split_first_chunk::<4>()?;
+    let (crc, body) = bytes.split_first_chunk::<CRC_BYTES>()?;
     (u32::from_le_bytes(*crc) == checksum(key, body)).then_some(body)
 }
 
@@ -329,36 +370,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_of_a_version_key() {
-        let (prefix, rev) = (b"ab\0\0", [0xfe, 0xfa, 0xff]);
+    fn version_keys_have_the_documented_bytes() {
+        let prefix = b"ab\0\0";
+        let rev = [0xfe, 0xfa, 0xff];
         let bytes = version_key(b"ab", KeyRev::new(5, 0));
         assert_eq!(bytes, [&prefix[..], &rev].concat());
-        assert_eq!(split_version_key(&bytes).expect("whole"), (&prefix[..], KeyRev::new(5, 0)));
+        assert_eq!(split_version_key(&bytes).expect("valid"), (&prefix[..], KeyRev::new(5, 0)));
 
-        let (prefix, rev) = (b"a\0\xfeb\0\0", [0xfd, 0xfe, 0xd3, 0xfe, 0xfe]);
+        let prefix = b"a\0\xfeb\0\0";
+        let rev = [0xfd, 0xfe, 0xd3, 0xfe, 0xfe];
         let bytes = version_key(b"a\0b", KeyRev::new(300, 1));
         assert_eq!(bytes, [&prefix[..], &rev].concat());
-        assert_eq!(split_version_key(&bytes).expect("whole"), (&prefix[..], KeyRev::new(300, 1)));
+        assert_eq!(split_version_key(&bytes).expect("valid"), (&prefix[..], KeyRev::new(300, 1)));
     }
 
     #[test]
     fn prefixes_keep_the_order_of_keys_and_can_be_decoded() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let mut keys: Vec<Vec<u8>> = (0..2000)
-            .map(|_| (0..rng.usize(1..20)).map(|_| [0, 1, 0xfe, 0xff][rng.usize(..4)]).collect())
-            .collect();
+        let mut keys: Vec<Vec<u8>> = (0..2000).map(|_| random_key(&mut rng)).collect();
         keys.extend(keys_with_long_runs());
         keys.sort();
         keys.dedup();
+
         let prefixes: Vec<Vec<u8>> = keys.iter().map(|key| key_prefix(key)).collect();
+
         for (key, prefix) in keys.iter().zip(&prefixes) {
-            assert_eq!(decode_prefix(prefix).expect("whole")[..], key[..]);
+            assert_eq!(decode_prefix(prefix).expect("valid")[..], key[..]);
         }
         for pair in prefixes.windows(2) {
             assert!(pair[0] < pair[1], "{pair:?}");
-            assert!(!pair[1].starts_with(&pair[0]) && after_prefix(&pair[0]) < pair[1], "{pair:?}");
+            assert!(!pair[1].starts_with(&pair[0]), "{pair:?}");
+            assert!(after_prefix(&pair[0]) < pair[1], "{pair:?}");
         }
         assert!(after_prefix(prefixes.last().expect("many")) < END.to_vec());
+    }
+
+    /// A short key made of the bytes that the encoding could confuse with its codes.
+    fn random_key(rng: &mut fastrand::Rng) -> Vec<u8> {
+        const BYTES: [u8; 4] = [0, 1, 0xfe, 0xff];
+        let len = rng.usize(1..20);
+        (0..len).map(|_| BYTES[rng.usize(..BYTES.len())]).collect()
     }
 
     /// Keys whose runs of zeros are near multiples of `ZEROS_MAX`, followed by every kind of
@@ -366,44 +417,59 @@ mod tests {
     fn keys_with_long_runs() -> Vec<Vec<u8>> {
         let runs = [1, 2, 125, 126, 127, 128, 129, 253, 254, 255, 256, 381, 382, 1022];
         let ends: [&[u8]; 4] = [b"", b"\x01", b"\xff", b"\x01\0"];
-        runs.iter().flat_map(|&run| ends.map(|end| [&vec![0; run], end].concat())).collect()
+
+        let mut keys = Vec::new();
+        for run in runs {
+            for end in ends {
+                keys.push([&vec![0; run], end].concat());
+            }
+        }
+        keys
     }
 
     #[test]
     fn rows_of_a_key_are_ordered_newest_first() {
         let mains = [0, 1, 255, 256, 65535, 65536, 1 << 24, i64::from(u32::MAX), 1 << 40, i64::MAX];
         let subs = [0, 1, 255, 256, 65535, 65536, u32::MAX];
-        let revs =
-            mains.iter().flat_map(|&main| subs.map(|sub| KeyRev { main: Revision(main), sub }));
-        let revs: Vec<KeyRev> = revs.collect();
+        let mut revs = Vec::new();
+        for main in mains {
+            for sub in subs {
+                revs.push(KeyRev { main: Revision(main), sub });
+            }
+        }
+
         let rows: Vec<Vec<u8>> = revs.iter().map(|&rev| version_key(b"k", rev)).collect();
+
         assert!(rows.windows(2).all(|pair| pair[0] > pair[1]));
         assert!(after_prefix(&key_prefix(b"k")) > rows[0]);
         for (row, rev) in rows.iter().zip(revs) {
-            assert_eq!(split_version_key(row).expect("whole"), (&b"k\0\0"[..], rev));
+            assert_eq!(split_version_key(row).expect("valid"), (&b"k\0\0"[..], rev));
         }
     }
 
     #[test]
     fn invalid_version_keys_are_refused() {
         let whole = version_key(b"a\0b", KeyRev::new(300, 1));
+
         for len in 0..whole.len() {
             assert!(split_version_key(&whole[..len]).is_err(), "{len} bytes");
         }
         assert!(split_version_key(&[&whole[..], &[0xff]].concat()).is_err(), "one byte more");
         assert!(split_version_key(b"a\0\0\0\0").is_err(), "a number of 255 bytes");
+
         assert!(decode_prefix(b"a\0\xff").is_err());
         assert!(decode_prefix(b"a\0").is_err());
     }
 
     #[test]
     fn the_longest_key_fits_a_page_of_4_kib() {
-        let key: Vec<u8> = [0, 0xff].repeat(solder_base::types::limits::KEY_BYTES_MAX / 2);
+        let key: Vec<u8> = [0, 0xff].repeat(limits::KEY_BYTES_MAX / 2);
         let longest = KeyRev { main: Revision(i64::MAX), sub: u32::MAX };
+
         assert_eq!(key_prefix(&key).len(), 1538);
         assert_eq!(version_key(&key, longest).len(), 1538 + SHORT_REV_BYTES_MAX);
         assert!(version_key(&key, longest).len() < 1982, "lmdb.h: MDB_MAXKEYSIZE at 4 KiB");
-        assert_eq!(decode_prefix(&key_prefix(&key)).expect("whole")[..], key[..]);
+        assert_eq!(decode_prefix(&key_prefix(&key)).expect("valid")[..], key[..]);
     }
 
     #[test]
@@ -412,22 +478,25 @@ mod tests {
         let version =
             Version { tombstone: false, create: Revision(3), version: 2, lease: LeaseId(-1) };
         let bytes = encode_record(rev, &version, b"k", b"v");
-        assert_eq!(decode_record(rev, &bytes).expect("whole").value, b"v");
-        for at in 0..bytes.len() * 8 {
+        assert_eq!(decode_record(rev, &bytes).expect("valid").value, b"v");
+
+        for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
-            damaged[at / 8] ^= 1 << (at % 8);
-            assert!(decode_record(rev, &damaged).is_err(), "bit {at}");
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode_record(rev, &damaged).is_err(), "bit {bit}");
         }
-        assert!(
-            decode_record(KeyRev::new(7, 2), &bytes).is_err(),
-            "a record in the place of another"
-        );
+
+        let other_rev = KeyRev::new(7, 2);
+        assert!(decode_record(other_rev, &bytes).is_err(), "the checksum covers the revision");
     }
 
     #[test]
     fn leases_are_ordered_as_numbers() {
         let ids = [i64::MIN, -1, 0, 1, i64::MAX].map(LeaseId);
+
         assert!(ids.map(lease_key).is_sorted());
-        assert_eq!(ids.map(|id| decode_lease_key(&lease_key(id)).expect("8 bytes")), ids);
+        for id in ids {
+            assert_eq!(decode_lease_key(&lease_key(id)).expect("8 bytes"), id);
+        }
     }
 }

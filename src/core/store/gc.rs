@@ -62,15 +62,17 @@ impl GcProgress {
         self.cursor > KeyRev::end_of(revision)
     }
 
-    /// Moves the walk to the position `walk`. `done` follows, but not beyond the start of the
-    /// target revision, whose own changes are kept.
-    fn advance(&mut self, walk: KeyRev) {
-        self.cursor = walk;
-        self.done = self.done.max(walk.min(KeyRev { main: self.target, sub: 0 }));
+    /// Moves the walk to `cursor`. `done` follows, but not beyond the start of the target revision,
+    /// whose own changes are kept.
+    fn advance(&mut self, cursor: KeyRev) {
+        let target_start = KeyRev { main: self.target, sub: 0 };
+        self.cursor = cursor;
+        self.done = self.done.max(cursor.min(target_start));
         self.reach = self.reach.max(self.done);
     }
 }
 
+/// Identifies a pin on a revision (see `Store::pin`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PinId(pub(super) u64);
 
@@ -81,6 +83,7 @@ pub struct TransferId(pub u64);
 /// The revisions and transfer cursors that GC must not pass.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
+    /// The number of the newest `PinId`.
     pub(super) last: u64,
     pub(super) revisions: BTreeMap<PinId, Revision>,
     pub(super) transfers: BTreeMap<TransferId, KeyRev>,
@@ -109,20 +112,32 @@ impl GcPlan {
         pages_max: u32,
         bugs: Bugs,
     ) -> Option<GcPlan> {
+        let mut target = compacted;
+        for &pinned in pins.revisions.values() {
+            target = target.min(pinned);
+        }
+
         let mut from = *progress;
-        let target = pins.revisions.values().copied().fold(compacted, Ord::min);
         if target > from.target {
             from.target = target;
             from.cursor = from.done;
         }
+
         let mut until = KeyRev::end_of(from.target).next();
         // Tests can enable a deliberate bug that ignores transfers.
         if !bugs.has(Bug::CompactPastTransfer) {
-            until = pins.transfers.values().map(|cursor| cursor.next()).fold(until, Ord::min);
+            for cursor in pins.transfers.values() {
+                until = until.min(cursor.next());
+            }
         }
-        let deletes_max = (pages_max / PAGES_PER_DELETE).max(1);
+
         let has_work = from.target.0 > 0 && !from.has_passed(from.target) && from.cursor < until;
-        has_work.then_some(GcPlan { from, until, deletes_max })
+        if !has_work {
+            return None;
+        }
+
+        let deletes_max = (pages_max / PAGES_PER_DELETE).max(1);
+        Some(GcPlan { from, until, deletes_max })
     }
 
     pub(super) fn target(&self) -> Revision {
@@ -134,20 +149,23 @@ impl GcPlan {
         let mut progress = self.from;
         let mut deletes = 0;
         for _ in 0..RECORDS_PER_SLICE {
-            let Some(record) =
-                next_record(txn, progress.cursor)?.filter(|record| record.rev < self.until)
-            else {
+            let next = next_record(txn, progress.cursor)?;
+            let Some(record) = next.filter(|record| record.rev < self.until) else {
                 progress.advance(self.until);
                 return Ok(progress);
             };
+
             let budget = self.deletes_max - deletes;
-            let (obsolete, is_complete) = self.obsolete_versions(txn, &record, budget as usize)?;
-            deletes += obsolete.len() as u32;
-            versions::remove(txn, &record.prefix, &obsolete)?;
-            for rev in obsolete {
+            let obsolete = self.obsolete_versions(txn, &record, budget as usize)?;
+            deletes += obsolete.revs.len() as u32;
+
+            versions::remove(txn, &record.prefix, &obsolete.revs)?;
+            for rev in obsolete.revs {
                 txn.delete(Table::Revs, &format::rev_key(rev))?;
             }
-            if !is_complete {
+
+            // The cursor stays at this record until all its obsolete versions are deleted.
+            if !obsolete.is_complete {
                 return Ok(progress);
             }
             progress.advance(record.rev.next());
@@ -163,34 +181,41 @@ impl GcPlan {
         txn: &dyn Transaction,
         record: &GcRecord,
         max: usize,
-    ) -> Result<(Vec<KeyRev>, bool), StoreError> {
-        let target = self.from.target;
-        let mut obsolete = Vec::new();
+    ) -> Result<ObsoleteVersions, StoreError> {
+        let mut revs = Vec::new();
         for row in txn.scan(Table::Keys, &format::with_rev(record.prefix.clone(), record.rev))? {
             let (row, versions) = row?;
             let (prefix, first) = format::split_version_key(row)?;
             if prefix != record.prefix {
                 break;
             }
+
             for found in Versions::parse(first, versions)? {
                 let rev = found?.rev;
-                let older = rev < record.rev;
-                // Before the target revision, a version is obsolete if `record` replaces it, or if
-                // it is `record` itself and a tombstone.
-                if rev.main < target && (older || (rev == record.rev && record.tombstone)) {
-                    obsolete.push(rev);
+                if rev.main < self.target() && record.makes_obsolete(rev) {
+                    revs.push(rev);
                 }
-                if obsolete.len() > max {
+
+                if revs.len() > max {
                     // The record itself and the oldest of these versions are left for the next
                     // slice.
-                    obsolete.retain(|rev| *rev < record.rev);
-                    obsolete.truncate(max);
-                    return Ok((obsolete, false));
+                    revs.retain(|rev| *rev < record.rev);
+                    revs.truncate(max);
+                    return Ok(ObsoleteVersions { revs, is_complete: false });
                 }
             }
         }
-        Ok((obsolete, true))
+
+        Ok(ObsoleteVersions { revs, is_complete: true })
     }
+}
+
+/// Versions of one key that can be deleted.
+struct ObsoleteVersions {
+    /// Their positions, newest first.
+    revs: Vec<KeyRev>,
+    /// No further versions were left for the next slice.
+    is_complete: bool,
 }
 
 /// The current record of the walk.
@@ -200,10 +225,19 @@ struct GcRecord {
     tombstone: bool,
 }
 
+impl GcRecord {
+    /// A record makes the older versions of its key obsolete. A tombstone is also obsolete itself.
+    fn makes_obsolete(&self, rev: KeyRev) -> bool {
+        rev < self.rev || (rev == self.rev && self.tombstone)
+    }
+}
+
+/// The first record at or after `from`.
 fn next_record(txn: &dyn Transaction, from: KeyRev) -> Result<Option<GcRecord>, StoreError> {
     let Some((row, bytes)) = txn.seek(Table::Revs, &format::rev_key(from))? else {
         return Ok(None);
     };
+
     let rev = format::decode_rev(row)?;
     let record = format::decode_record(rev, bytes)?;
     Ok(Some(GcRecord { rev, prefix: format::key_prefix(record.key), tombstone: record.tombstone }))

@@ -1,7 +1,9 @@
-//! Hashes all readable records up to a revision.
+//! Hashes all readable records up to a revision, in slices, so that boards can compare their data.
+//! A *record* is one change of a key.
 //!
 //! Boards with the same compacted revision get the same hash, regardless of their page size and of
-//! how far GC has progressed. Compacted records are skipped even if they are still in the database.
+//! how far garbage collection has progressed. Compacted records are skipped even if they are still
+//! in the database.
 
 use crc32fast::Hasher;
 use solder_base::types::{Error, KeyRev, Revision};
@@ -17,6 +19,7 @@ pub struct HashCursor {
     hasher: Hasher,
 }
 
+/// The result of a hash computation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RevisionHash {
     pub hash: u32,
@@ -43,7 +46,9 @@ impl Store {
     /// Starts hashing everything up to a revision. Revision 0 means the newest.
     pub fn hash_at(&self, revision: Revision) -> Result<HashCursor, Error> {
         self.check_ready()?;
-        let (revision, compacted) = (self.resolve_revision(revision)?, self.compacted());
+
+        let revision = self.resolve_revision(revision)?;
+        let compacted = self.compacted();
         Ok(HashCursor { revision, compacted, next: KeyRev::default(), hasher: Hasher::new() })
     }
 
@@ -57,21 +62,25 @@ impl Store {
         limits: SliceLimits,
     ) -> Result<Option<RevisionHash>, ReadError> {
         self.check_removed(cursor.compacted)?;
+
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;
+
         for _ in 0..limits.rows.max(1) {
             let Some((row, bytes)) = rows.next()? else { return Ok(Some(cursor.finish())) };
             let rev = format::decode_rev(row)?;
             if rev.main > cursor.revision {
                 return Ok(Some(cursor.finish()));
             }
+
             cursor.next = rev.next();
             if is_readable(&view, cursor.compacted, rev, bytes)? {
                 cursor.hasher.update(row);
                 cursor.hasher.update(bytes);
             }
         }
+
         Ok(None)
     }
 }
@@ -90,6 +99,7 @@ pub(super) fn is_readable(
     if rev.main >= compacted {
         return Ok(true);
     }
+
     let newest = view.newest_at(record.key, KeyRev::end_of(compacted))?;
     Ok(!record.tombstone && newest.is_some_and(|newest| newest.rev == rev))
 }

@@ -1,9 +1,13 @@
 //! Reads the history for watches: all changes from a given revision on, in order.
+//!
+//! The history is the `revs` table, which holds one record per change of any key. It is read in
+//! bounded *slices*, so that a watcher that is far behind does not delay other requests.
 
 use solder_base::types::{KeyRange, KeyRev};
 
 use super::{ReadError, RevRecord, SliceLimits, Store, StoreError, Table, format};
 
+/// The changes that one call of `Store::history` has read.
 pub struct HistorySlice {
     pub events: Vec<RevRecord>,
     /// Where the next slice starts: at an existing change, or at the next revision to be written.
@@ -55,30 +59,33 @@ impl Store {
     ) -> Result<HistorySlice, StoreError> {
         let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Revs, &format::rev_key(from))?;
+
         let mut slice = HistorySlice { events: Vec::new(), next: from, done: false };
-        let (mut seen, mut bytes) = (0, 0);
-        loop {
-            let row =
-                rows.next()?.map(|(row, record)| format::decode_rev(row).map(|rev| (rev, record)));
+        let mut scanned = 0;
+        let mut bytes = 0;
+        while let Some((row, record)) = rows.next()? {
+            let rev = format::decode_rev(row)?;
             // Changes after the newest revision belong to an unfinished command.
-            let Some((rev, record)) =
-                row.transpose()?.filter(|(rev, _)| rev.main <= self.revision())
-            else {
-                slice.done = true;
-                slice.next = slice.next.max(KeyRev { main: self.revision().next(), sub: 0 });
-                break;
-            };
-            slice.next = rev;
-            if seen >= limits.rows.max(1) || (bytes > 0 && bytes >= limits.bytes) {
+            if rev.main > self.revision() {
                 break;
             }
-            seen += 1;
+
+            slice.next = rev;
+            let is_full = scanned >= limits.rows.max(1) || bytes >= limits.bytes.max(1);
+            if is_full {
+                return Ok(slice);
+            }
+
+            scanned += 1;
             let event = format::decode_record(rev, record)?;
             if range.contains(event.key) {
                 bytes += event.weight_bytes();
                 slice.events.push(event.into());
             }
         }
+
+        slice.done = true;
+        slice.next = slice.next.max(KeyRev { main: self.revision().next(), sub: 0 });
         Ok(slice)
     }
 }

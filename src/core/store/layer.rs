@@ -18,9 +18,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::{iter, mem};
 
 use super::Table;
-use super::partial_apply::PartialApply;
 use super::state::AppliedState;
 
 /// The memory overhead of one row change: two allocations with their headers, and a slot in the
@@ -69,10 +69,13 @@ pub(super) type LayerRow<'a> = (&'a [u8], Option<&'a [u8]>);
 
 type LayerTable = BTreeMap<Box<[u8]>, Option<Box<[u8]>>>;
 
+/// The row changes of consecutive entries.
 #[derive(Debug, Default)]
 pub(super) struct Layer {
     tables: [LayerTable; Table::ALL.len()],
+    /// The memory that the layer uses.
     bytes: u64,
+    /// The changes to `keys`.
     keys: PageEstimate,
     /// The changes to the small tables: all except `keys` and `revs`.
     small_tables: PageEstimate,
@@ -99,8 +102,9 @@ impl Layer {
             _ => self.small_tables.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
         }
         self.bytes += bytes + CHANGE_OVERHEAD_BYTES;
-        self.tables[table as usize]
-            .insert(key.into_boxed_slice(), value.map(Vec::into_boxed_slice));
+
+        let value = value.map(Vec::into_boxed_slice);
+        self.tables[table as usize].insert(key.into_boxed_slice(), value);
     }
 
     /// Returns `None` if this layer has not changed the row, and `Some(None)` if it has deleted the
@@ -115,16 +119,16 @@ impl Layer {
         table: Table,
         key: &[u8],
     ) -> impl DoubleEndedIterator<Item = LayerRow<'a>> + Clone + use<'a> {
-        let rows =
-            self.tables[table as usize].range::<[u8], _>((Bound::Included(key), Bound::Unbounded));
+        let bounds = (Bound::Included(key), Bound::Unbounded);
+        let rows = self.tables[table as usize].range::<[u8], _>(bounds);
         rows.map(|(key, value)| (&**key, value.as_deref()))
     }
 
     /// The last row before `key`, which may be a marker.
     pub(super) fn row_before(&self, table: Table, key: &[u8]) -> Option<LayerRow<'_>> {
-        let mut rows =
-            self.tables[table as usize].range::<[u8], _>((Bound::Unbounded, Bound::Excluded(key)));
-        rows.next_back().map(|(key, value)| (&**key, value.as_deref()))
+        let bounds = (Bound::Unbounded, Bound::Excluded(key));
+        let (key, value) = self.tables[table as usize].range::<[u8], _>(bounds).next_back()?;
+        Some((key, value.as_deref()))
     }
 
     pub(super) fn rows(
@@ -137,11 +141,13 @@ impl Layer {
     /// Estimates the average page bytes written per change to `keys`, given that the table has
     /// `table_pages` pages.
     pub(super) fn key_weight_bytes(&self, page_bytes: u64, table_pages: u64) -> u64 {
-        let rows = self.tables[Table::Keys as usize].len() as u64;
         // A flush cannot touch more pages than the table has, plus the pages that the new rows
         // fill.
         let pages_max = table_pages + PAGE_FILL_FACTOR * self.keys.bytes / page_bytes;
-        self.keys.pages(page_bytes).min(pages_max) * page_bytes / rows.max(1)
+        let pages = self.keys.pages(page_bytes).min(pages_max);
+
+        let rows = self.tables[Table::Keys as usize].len() as u64;
+        pages * page_bytes / rows.max(1)
     }
 
     /// Estimates how many pages the changes to the small tables touch.
@@ -157,6 +163,7 @@ impl Layer {
 
 #[derive(Debug, Default)]
 pub(super) struct PendingLayers {
+    /// The layer that receives new changes.
     pub(super) active: Layer,
     /// The sealed layers, oldest first. The oldest is flushed next.
     pub(super) sealed: VecDeque<Arc<Layer>>,
@@ -166,7 +173,8 @@ pub(super) struct PendingLayers {
 impl PendingLayers {
     /// Iterates over all layers, newest first.
     pub(super) fn layers(&self) -> impl Iterator<Item = &Layer> {
-        std::iter::once(&self.active).chain(self.sealed.iter().rev().map(|layer| &**layer))
+        let sealed = self.sealed.iter().rev().map(Arc::as_ref);
+        iter::once(&self.active).chain(sealed)
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -175,9 +183,12 @@ impl PendingLayers {
 
     /// Seals the active layer. `as_of` is the state after it.
     pub(super) fn seal(&mut self, as_of: AppliedState) {
-        let mut layer = std::mem::take(&mut self.active);
-        layer.bytes += as_of.partial_apply.as_ref().map_or(0, PartialApply::weight_bytes);
+        let mut layer = mem::take(&mut self.active);
+        if let Some(partial_apply) = &as_of.partial_apply {
+            layer.bytes += partial_apply.weight_bytes();
+        }
         layer.as_of = Some(as_of);
+
         self.sealed_bytes += layer.bytes;
         self.sealed.push_back(Arc::new(layer));
     }

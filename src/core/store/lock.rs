@@ -37,11 +37,14 @@ mod tests {
     fn a_copy_of_the_descriptor_does_not_keep_the_lock() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = || File::create(dir.path().join("LOCK")).expect("a file");
-        let held = FileLock::try_lock(open()).expect("a lock").expect("nobody has it");
-        assert!(FileLock::try_lock(open()).expect("an answer").is_err());
-        let copy = held.try_clone().expect("a copy, as a forked process has");
-        drop(held);
-        assert!(FileLock::try_lock(open()).expect("an answer").is_ok());
+        let lock = FileLock::try_lock(open()).expect("flock works").expect("the lock is free");
+        assert!(FileLock::try_lock(open()).expect("flock works").is_err());
+
+        // A forked process has such a copy.
+        let copy = lock.try_clone().expect("the descriptor is duplicated");
+        drop(lock);
+
+        assert!(FileLock::try_lock(open()).expect("flock works").is_ok());
         drop(copy);
     }
 }

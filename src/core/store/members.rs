@@ -20,23 +20,26 @@ impl Applier<'_> {
         change: MembershipChange,
         info: &[u8],
     ) -> Result<(), StoreError> {
-        let next = self.state.membership.with_change(change);
-        let next =
-            next.unwrap_or_else(|| panic!("{change:?} does not fit {:?}", self.state.membership));
-        let row = format::member_key(change.node()).to_vec();
+        let Some(next) = self.state.membership.with_change(change) else {
+            panic!("{change:?} does not fit {:?}", self.state.membership);
+        };
+
         match change {
-            MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_) => {
-                self.set(Table::Members, row, Some(info.to_vec()));
+            MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id) => {
+                self.write_row(id, info)
             }
-            MembershipChange::Remove(_) => self.set(Table::Members, row, None),
+            MembershipChange::Remove(id) => {
+                self.set(Table::Members, format::member_key(id).to_vec(), None)
+            }
             MembershipChange::Promote(id) | MembershipChange::Demote(id) => {
                 if let Some(RoleChange { since_s, .. }) = RoleChange::decode(info) {
                     let current = self.read_row(id, MemberRow::decode)?.unwrap_or_default();
                     let changed = MemberRow { since_s, ..current };
-                    self.set(Table::Members, row, Some(changed.encode().to_vec()));
+                    self.write_row(id, &changed.encode());
                 }
             }
         }
+
         self.hasher.update(&format::encode_plain(&change));
         self.state.membership = next;
         Ok(())
@@ -51,9 +54,11 @@ impl Applier<'_> {
         if !self.state.membership.contains(id) {
             return Err(Error::MemberNotFound.into());
         }
+
         let mut row = self.read_row(id, MemberRow::decode)?.unwrap_or_default();
         change(&mut row)?;
-        self.set(Table::Members, format::member_key(id).to_vec(), Some(row.encode().to_vec()));
+        self.write_row(id, &row.encode());
+
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
@@ -70,14 +75,18 @@ impl Applier<'_> {
             if !self.state.membership.contains(*id) {
                 continue;
             }
+
             self.change_member(*id, |row| {
                 if row.since_s == 0 {
                     row.since_s = since_s.unwrap_or(0);
                 }
-                row.board = board.unwrap_or(&row.board).clone();
+                if let Some(board) = board {
+                    row.board.clone_from(board);
+                }
                 Ok(())
             })?;
         }
+
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
@@ -87,7 +96,9 @@ impl Applier<'_> {
             if let Some(timeouts) = change.timeouts {
                 row.timeouts = timeouts;
             }
-            row.level = row.level.max(change.level.unwrap_or(0));
+            if let Some(level) = change.level {
+                row.level = row.level.max(level);
+            }
         })
     }
 
@@ -110,37 +121,47 @@ impl Applier<'_> {
     ) -> Result<Outcome, ApplyError> {
         let mut row = self.read_row(CLUSTER, ClusterRow::decode)?.unwrap_or_default();
         change(&mut row);
-        self.set(Table::Members, format::member_key(CLUSTER).to_vec(), Some(row.encode().to_vec()));
+        self.write_row(CLUSTER, &row.encode());
+
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
     /// Rejects a client's write if users or roles have changed since it was authorized at auth
     /// revision `at`.
     pub(super) fn check_auth_revision(&mut self, at: u64) -> Result<(), ApplyError> {
-        // A pair: whether authentication is enabled, and the current auth revision.
         let auth_header = match self.caches.auth {
             Some(auth_header) => auth_header,
-            None => match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
-                Some(row) => AuthState::decode_header(row).map_err(unreadable)?,
-                None => (false, AuthState::default().revision),
-            },
+            None => self.read_auth_header()?,
         };
         self.caches.auth = Some(auth_header);
-        Ok(AuthState::check_revision(auth_header, at).map_err(Error::from)?)
+
+        AuthState::check_revision(auth_header, at).map_err(Error::from)?;
+        Ok(())
     }
 
+    /// Reads whether authentication is enabled, and the auth revision, without decoding the users.
+    fn read_auth_header(&self) -> Result<(bool, u64), StoreError> {
+        match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
+            Some(row) => AuthState::decode_header(row).map_err(corrupt_users),
+            None => Ok((false, AuthState::default().revision)),
+        }
+    }
+
+    /// Changes users or roles, or enables or disables authentication.
     pub(super) fn change_auth(&mut self, change: &AuthChange) -> Result<Outcome, ApplyError> {
         let mut state = match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
-            Some(row) => AuthState::decode(row).map_err(unreadable)?,
+            Some(row) => AuthState::decode(row).map_err(corrupt_users)?,
             None => AuthState::default(),
         };
-        // `apply` returns whether anything changed.
-        if state.apply(change).map_err(Error::from)? {
+
+        let is_changed = state.apply(change).map_err(Error::from)?;
+        if is_changed {
             let row = state.encode();
             check_users_size(&row).map_err(Error::from)?;
-            self.set(Table::Members, format::member_key(USERS_ROW).to_vec(), Some(row.to_vec()));
+            self.write_row(USERS_ROW, &row);
             self.caches.auth = Some((state.is_enabled, state.revision));
         }
+
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
@@ -154,9 +175,25 @@ impl Applier<'_> {
         let bytes = self.view().get(Table::Members, &format::member_key(id))?;
         Ok(bytes.and_then(|bytes| decode(bytes).ok()))
     }
+
+    fn write_row(&mut self, id: NodeId, row: &[u8]) {
+        self.set(Table::Members, format::member_key(id).to_vec(), Some(row.to_vec()));
+    }
 }
 
-fn unreadable(error: DecodeError) -> StoreError {
+/// Rejects a member that publishes a different incarnation than before.
+///
+/// The incarnation is a random id of the member's data directory, or 0 before its first publish. A
+/// different one means that the member has lost its data, including its votes. No board may use its
+/// id again.
+pub(super) fn check_incarnation(row: &MemberRow, incarnation: u64) -> Result<(), Error> {
+    if row.incarnation != 0 && row.incarnation != incarnation {
+        return Err(Error::MemberNotFound);
+    }
+    Ok(())
+}
+
+fn corrupt_users(error: DecodeError) -> StoreError {
     StoreError::Corrupt { what: format!("the users and roles: {error}") }
 }
 
@@ -165,6 +202,7 @@ impl Store {
     pub fn members(&self) -> Result<Vec<(NodeId, Bytes)>, StoreError> {
         let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Members, &[])?;
+
         let mut members = Vec::new();
         while let Some((id, info)) = rows.next()? {
             members.push((format::decode_member_key(id)?, info.into()));

@@ -30,8 +30,8 @@
 //!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
 //!
-//! This file defines `Store`, opens and initialises it, and has its accessors, the checks that
-//! reads share, and the lease queries. The submodules add the other methods.
+//! This file defines `Store`, opens and initialises it, and has its accessors and the checks that
+//! reads share. The submodules add the other methods.
 
 mod apply;
 mod apply_entry;
@@ -49,6 +49,7 @@ mod gc;
 mod hash;
 mod history;
 mod layer;
+mod leases;
 mod lmdb;
 mod lock;
 mod members;
@@ -58,6 +59,7 @@ mod range;
 mod receive;
 mod record;
 mod row_cache;
+mod slice_reader;
 mod sorted;
 mod state;
 mod transfer;
@@ -94,8 +96,7 @@ pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 #[cfg(feature = "testing")]
 pub use sim_backend::{Fault, SimBackend};
 use solder_base::types::{
-    AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, LeaseId, Membership, NodeId, Revision,
-    is_private,
+    AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, Membership, NodeId, Revision,
 };
 pub use transfer::{TransferBase, TransferSlice, TransferTail};
 pub use validate::{check, check_compare, check_op, check_range, check_txn};
@@ -105,9 +106,10 @@ use self::gc::{GcProgress, Pins};
 use self::layer::PendingLayers;
 use self::orphans::OrphanRows;
 use self::partial_apply::PartialApply;
-use self::state::{AppliedState, Meta, StoreState};
+use self::state::{AppliedState, Meta, NEVER_COMPACTED, StoreState};
 use self::view::View;
 
+/// The store's limits on memory and on the size of a flush.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The limit on pending bytes. At the limit, `pending_full` blocks further entries, and an
@@ -118,6 +120,7 @@ pub struct Options {
     /// entry needs more. There are two reasons for it: LMDB never frees the memory of its largest
     /// transaction, and a WAL sync has to wait for the writes that a flush has queued.
     pub flush_pages_max: u32,
+    /// Deliberate bugs, with which tests prove that they detect a fault.
     pub bugs: Bugs,
 }
 
@@ -137,6 +140,7 @@ enum Job {
     Defragment,
 }
 
+/// One board's copy of the replicated state: keys with their history, leases, members and alarms.
 pub struct Store {
     backend: Arc<dyn Backend>,
     options: Options,
@@ -184,13 +188,14 @@ impl Store {
             flushed: None,
             orphans: None,
             gc_progress: GcProgress::default(),
-            removed: Revision(-1),
+            removed: NEVER_COMPACTED,
             pins: Pins::default(),
             job: None,
             usage,
             receive_mark: None,
             poisoned: false,
         };
+
         store.load()?;
         Ok(store)
     }
@@ -199,15 +204,21 @@ impl Store {
     fn load(&mut self) -> Result<(), StoreError> {
         let Meta { as_of, progress, mark } = Meta::load(&*self.backend)?;
         self.flushed.clone_from(&as_of);
-        let (state, partial_apply) =
-            as_of.map_or((None, None), |as_of| (Some(as_of.state), as_of.partial_apply));
-        self.pending = PendingLayers::default();
-        self.caches = RefCell::default();
-        self.removed = state.as_ref().map_or(Revision(-1), |state| state.compacted);
-        self.state = state;
-        self.partial_apply = partial_apply;
         self.gc_progress = progress;
         self.receive_mark = mark;
+        self.pending = PendingLayers::default();
+        self.caches = RefCell::default();
+
+        if let Some(AppliedState { state, partial_apply }) = as_of {
+            self.removed = state.compacted;
+            self.state = Some(state);
+            self.partial_apply = partial_apply;
+        } else {
+            self.removed = NEVER_COMPACTED;
+            self.state = None;
+            self.partial_apply = None;
+        }
+
         self.recover_orphans()?;
         self.usage = self.backend.usage()?;
         Ok(())
@@ -232,8 +243,9 @@ impl Store {
         members: &[(NodeId, Bytes)],
     ) -> Result<(), StoreError> {
         assert!(self.state.is_none(), "the store of {cluster} exists already: {:?}", self.state);
-        let as_of =
-            AppliedState { state: StoreState::new(cluster, membership), partial_apply: None };
+
+        let state = StoreState::new(cluster, membership);
+        let as_of = AppliedState { state, partial_apply: None };
         let usage = self.backend.usage()?;
         self.backend.write(&mut |txn| {
             state::put_layout(txn, &usage)?;
@@ -242,6 +254,7 @@ impl Store {
             }
             state::put_as_of(txn, &as_of)
         })?;
+
         self.load()
     }
 
@@ -316,10 +329,11 @@ impl Store {
     pub fn reserve_space_for(&self, bytes: u64) -> Result<(), StoreError> {
         match self.backend.reserve_space() {
             Err(full @ StoreError::Full { .. }) => {
-                let Usage { file_bytes, used_bytes, .. } = self.backend.usage()?;
-                if file_bytes.saturating_sub(used_bytes) >= bytes { Ok(()) } else { Err(full) }
+                let usage = self.backend.usage()?;
+                let unused_bytes = usage.file_bytes.saturating_sub(usage.used_bytes);
+                if unused_bytes >= bytes { Ok(()) } else { Err(full) }
             }
-            done => done,
+            result => result,
         }
     }
 
@@ -348,7 +362,10 @@ impl Store {
 
     /// A store that is catching up serves no reads.
     fn check_ready(&self) -> Result<(), Error> {
-        if self.receive_mark.is_some() { Err(Error::NotReady) } else { Ok(()) }
+        if self.receive_mark.is_some() {
+            return Err(Error::NotReady);
+        }
+        Ok(())
     }
 
     /// Checks that a requested revision can be read. A revision of 0 or less means the current
@@ -358,58 +375,24 @@ impl Store {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
+
         self.check_not_compacted(revision)?;
         Ok(revision)
     }
 
     fn check_not_compacted(&self, revision: Revision) -> Result<(), Error> {
-        if revision < self.compacted() { Err(Error::Compacted(self.compacted())) } else { Ok(()) }
+        if revision < self.compacted() {
+            return Err(Error::Compacted(self.compacted()));
+        }
+        Ok(())
     }
 
     /// Checks that nothing was removed that was readable at `revision`.
     fn check_removed(&self, revision: Revision) -> Result<(), Error> {
         self.check_ready()?;
-        if revision < self.removed { Err(Error::Compacted(self.compacted())) } else { Ok(()) }
-    }
-
-    /// All leases, in the order of their ids. There are at most `limits::LEASES_MAX`.
-    pub fn leases(&self) -> Result<Vec<(LeaseId, Lease)>, StoreError> {
-        let snapshot = self.db_snapshot()?;
-        let mut rows = self.view(&*snapshot).scan(Table::Leases, &[])?;
-        let mut leases = Vec::with_capacity(self.state().leases as usize);
-        while let Some((id, lease)) = rows.next()? {
-            leases.push((format::decode_lease_key(id)?, format::decode_plain("a lease", lease)?));
+        if revision < self.removed {
+            return Err(Error::Compacted(self.compacted()));
         }
-        Ok(leases)
-    }
-
-    /// Returns up to `rows` of the lease's keys, in order, starting after the key `after`.
-    pub fn lease_keys(
-        &self,
-        id: LeaseId,
-        after: Option<&[u8]>,
-        rows: usize,
-    ) -> Result<Vec<Bytes>, StoreError> {
-        let snapshot = self.db_snapshot()?;
-        let keys = self.view(&*snapshot).lease_keys(id, after, rows)?;
-        Ok(keys.into_iter().map(Bytes::from).collect())
-    }
-
-    /// Returns whether the lease has at least one key and all its keys are private (hidden from
-    /// clients).
-    pub fn is_private_lease(&self, id: LeaseId) -> Result<bool, StoreError> {
-        const KEYS: usize = 256;
-        // For a client's lease, the first key usually settles the question.
-        let mut keys = self.lease_keys(id, None, 1)?;
-        while keys.iter().all(|key| is_private(key))
-            && let Some(last) = keys.last()
-        {
-            let more = self.lease_keys(id, Some(last), KEYS)?;
-            if more.is_empty() {
-                return Ok(true);
-            }
-            keys = more;
-        }
-        Ok(false)
+        Ok(())
     }
 }

@@ -33,22 +33,25 @@ use super::{
 /// parents.
 const PAGES_PER_RECORD: u32 = 3;
 
-/// The leftover rows of an interrupted flush: all rows newer than `state`.
+/// The leftover rows of an interrupted flush: all rows newer than `last_change`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OrphanRows {
     /// The last change in the state of the database.
-    state: KeyRev,
+    last_change: KeyRev,
     /// The most records to remove in one transaction.
     batch_records: usize,
 }
 
 impl OrphanRows {
+    /// The row key in `revs` at which the orphans start.
     fn first_key(&self) -> [u8; format::REV_BYTES] {
-        format::rev_key(self.state.next())
+        format::rev_key(self.last_change.next())
     }
 
     fn is_empty(&self, backend: &dyn Backend) -> Result<bool, StoreError> {
-        Ok(backend.read()?.seek(Table::Revs, &self.first_key())?.is_none())
+        let snapshot = backend.read()?;
+        let first = snapshot.seek(Table::Revs, &self.first_key())?;
+        Ok(first.is_none())
     }
 
     /// Deletes the rows in synced transactions, calling `between` after each one. After `Full`,
@@ -59,7 +62,7 @@ impl OrphanRows {
         between: &mut dyn FnMut(),
     ) -> Result<(), StoreError> {
         while !self.is_empty(backend)? {
-            backend.write(&mut |txn| remove(txn, &self.first_key(), self.batch_records))?;
+            backend.write(&mut |txn| remove_batch(txn, &self.first_key(), self.batch_records))?;
             between();
         }
         Ok(())
@@ -71,30 +74,30 @@ impl Store {
     /// read-only. There are no such rows while a transfer is being received.
     pub(super) fn recover_orphans(&mut self) -> Result<(), StoreError> {
         self.orphans = None;
-        let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) else {
-            return Ok(());
-        };
+        let Some(orphans) = self.orphan_rows() else { return Ok(()) };
         if orphans.is_empty(&*self.backend)? {
             return Ok(());
         }
+
         self.orphans = Some(orphans);
         if self.backend.is_read_only() {
             return Ok(());
         }
+
         log::info!("removing the data of an interrupted flush. The WAL still has all of it");
         match self.remove_orphans() {
             Err(error @ StoreError::Full { .. }) => {
                 log::warn!("{error}. The next flush will remove the data of the interrupted flush");
                 Ok(())
             }
-            done => done,
+            result => result,
         }
     }
 
     /// Deletes the rows left by an interrupted flush. There are no such rows while a transfer is
     /// being received.
     pub(super) fn remove_orphans(&mut self) -> Result<(), StoreError> {
-        if let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) {
+        if let Some(orphans) = self.orphan_rows() {
             orphans.remove(&*self.backend, &mut || {})?;
         }
         self.orphans = None;
@@ -102,10 +105,15 @@ impl Store {
     }
 
     /// Describes where orphans would be: after the last flushed change. It does not check that any
-    /// exist. Returns `None` if the store is not initialised.
+    /// exist. Returns `None` if the store is not initialised or is receiving a transfer.
     fn orphan_rows(&self) -> Option<OrphanRows> {
+        if self.receive_mark.is_some() {
+            return None;
+        }
+
+        let last_change = self.flushed.as_ref()?.last_change();
         let batch_records = (self.options.flush_pages_max / PAGES_PER_RECORD).max(1) as usize;
-        self.flushed.as_ref().map(|as_of| OrphanRows { state: as_of.last_change(), batch_records })
+        Some(OrphanRows { last_change, batch_records })
     }
 
     /// Opens a snapshot of the database as of its recorded state, without the hidden rows.
@@ -115,17 +123,19 @@ impl Store {
 }
 
 /// Deletes up to `records` records at or after `from`, together with their versions.
-fn remove(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Result<(), StoreError> {
-    let mut rows = Vec::new();
+fn remove_batch(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Result<(), StoreError> {
+    // The scan borrows the transaction, so it must end before the first delete.
+    let mut batch = Vec::new();
     for row in txn.scan(Table::Revs, from)?.take(records) {
-        let (row, record) = row?;
-        let rev = format::decode_rev(row)?;
-        let key = format::key_prefix(format::decode_record(rev, record)?.key);
-        rows.push((row.to_vec(), key, rev));
+        let (row_key, bytes) = row?;
+        let rev = format::decode_rev(row_key)?;
+        let record = format::decode_record(rev, bytes)?;
+        batch.push((format::key_prefix(record.key), rev));
     }
-    for (record, key, rev) in rows {
-        versions::remove(txn, &key, &[rev])?;
-        txn.delete(Table::Revs, &record)?;
+
+    for (prefix, rev) in batch {
+        versions::remove(txn, &prefix, &[rev])?;
+        txn.delete(Table::Revs, &format::rev_key(rev))?;
     }
     Ok(())
 }
@@ -136,26 +146,29 @@ pub(super) fn read(
     orphans: Option<OrphanRows>,
 ) -> Result<Box<dyn Snapshot + '_>, StoreError> {
     let inner = backend.read()?;
-    Ok(match orphans {
-        None => inner,
-        Some(OrphanRows { state, .. }) => Box::new(FilteredSnapshot { inner, state }),
-    })
+    match orphans {
+        None => Ok(inner),
+        Some(OrphanRows { last_change, .. }) => {
+            Ok(Box::new(FilteredSnapshot { inner, last_change }))
+        }
+    }
 }
 
-/// A snapshot that hides all rows newer than `state`.
+/// A snapshot that hides all rows newer than `last_change`.
 struct FilteredSnapshot<'a> {
     inner: Box<dyn Snapshot + 'a>,
-    state: KeyRev,
+    last_change: KeyRev,
 }
 
 impl FilteredSnapshot<'_> {
     /// Returns whether a row is visible. Corrupt rows are visible, so that the reader reports them.
     fn is_visible(&self, table: Table, key: &[u8]) -> bool {
         match table {
-            Table::Revs => key < &format::rev_key(self.state.next())[..],
-            Table::Keys => {
-                format::split_version_key(key).map_or(true, |(_, first)| first <= self.state)
-            }
+            Table::Revs => key < &format::rev_key(self.last_change.next())[..],
+            Table::Keys => match format::split_version_key(key) {
+                Ok((_, first)) => first <= self.last_change,
+                Err(_) => true,
+            },
             _ => true,
         }
     }
@@ -163,7 +176,7 @@ impl FilteredSnapshot<'_> {
 
 impl Snapshot for FilteredSnapshot<'_> {
     fn state(&self) -> KeyRev {
-        self.state
+        self.last_change
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
@@ -175,8 +188,10 @@ impl Snapshot for FilteredSnapshot<'_> {
     }
 
     fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
-        let end = format::rev_key(self.state.next());
+        // In `revs`, all hidden rows are at the end, so one seek can skip them.
+        let end = format::rev_key(self.last_change.next());
         let key = if table == Table::Revs { key.min(&end) } else { key };
+
         let mut row = self.inner.seek_before(table, key)?;
         while let Some((before, _)) = row
             && !self.is_visible(table, before)
@@ -192,9 +207,11 @@ impl Snapshot for FilteredSnapshot<'_> {
 
     fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
         let rows = self.inner.scan(table, key)?;
-        let is_visible = move |row: &Result<Row<'_>, _>| {
-            row.as_ref().map_or(true, |(key, _)| self.is_visible(table, key))
+        let is_visible = move |row: &Result<Row<'_>, _>| match row {
+            Ok((key, _)) => self.is_visible(table, key),
+            Err(_) => true,
         };
+
         Ok(match table {
             // These rows are ordered by revision, so everything after the first hidden row is
             // hidden too.

@@ -66,14 +66,22 @@ pub(super) struct DeleteProgress {
 impl PartialApply {
     /// A command that has not begun.
     fn new(entry: EntryId, hash: u32) -> PartialApply {
-        let (branches, deletes) = (Vec::new(), Vec::new());
-        PartialApply { entry, changes: 0, hash, branches, deletes, current_delete: None }
+        PartialApply {
+            entry,
+            changes: 0,
+            hash,
+            branches: Vec::new(),
+            deletes: Vec::new(),
+            current_delete: None,
+        }
     }
 
     /// Its size in memory.
     pub(super) fn weight_bytes(&self) -> u64 {
-        let after = self.current_delete.as_ref().map_or(0, |delete| delete.after.len());
-        (size_of::<PartialApply>() + after + self.branches.len() + 4 * self.deletes.len()) as u64
+        let key_bytes = self.current_delete.as_ref().map_or(0, |delete| delete.after.len());
+        let branches_bytes = size_of_val(self.branches.as_slice());
+        let deletes_bytes = size_of_val(self.deletes.as_slice());
+        (size_of::<PartialApply>() + key_bytes + branches_bytes + deletes_bytes) as u64
     }
 }
 
@@ -89,10 +97,10 @@ pub(super) struct Execution {
 }
 
 impl Execution {
-    /// Starts an execution. `before` is the saved progress, if any, and `hash` is the current state
-    /// hash.
-    pub(super) fn new(entry: EntryId, before: Option<PartialApply>, hash: u32) -> Execution {
-        let progress = before.unwrap_or_else(|| PartialApply::new(entry, hash));
+    /// Starts an execution. `saved` is the progress of earlier executions, if any, and `hash` is
+    /// the current state hash.
+    pub(super) fn new(entry: EntryId, saved: Option<PartialApply>, hash: u32) -> Execution {
+        let progress = saved.unwrap_or_else(|| PartialApply::new(entry, hash));
         assert_eq!(progress.entry, entry, "resumed with a different entry");
         Execution { prior_changes: progress.changes, progress, next_branch: 0, next_delete: 0 }
     }
@@ -117,24 +125,26 @@ impl Execution {
     ///
     /// Each call moves on to the next transaction.
     pub(super) fn saved_branch(&mut self) -> Option<bool> {
+        let succeeded = self.progress.branches.get(self.next_branch).copied();
         self.next_branch += 1;
-        self.progress.branches.get(self.next_branch - 1).copied()
+        succeeded
     }
 
-    pub(super) fn save_branch(&mut self, holds: bool) {
-        self.progress.branches.push(holds);
+    pub(super) fn save_branch(&mut self, succeeded: bool) {
+        self.progress.branches.push(succeeded);
     }
 
     /// The saved key count of the next delete, or `None` if that delete has not finished.
     ///
     /// Each call moves on to the next delete.
     pub(super) fn saved_delete(&mut self) -> Option<u32> {
+        let deleted = self.progress.deletes.get(self.next_delete).copied();
         self.next_delete += 1;
-        self.progress.deletes.get(self.next_delete - 1).copied()
+        deleted
     }
 
     /// Takes the saved position of the paused delete. Returns `None` if the delete has not started.
-    pub(super) fn current_delete(&mut self) -> Option<DeleteProgress> {
+    pub(super) fn take_current_delete(&mut self) -> Option<DeleteProgress> {
         self.progress.current_delete.take()
     }
 
@@ -175,8 +185,14 @@ impl ApplyLimits {
     /// A command pauses after `CHANGES_PER_PART` changes. It also pauses at the pending limit, but
     /// only once this part has added its minimum share of that limit.
     pub(super) fn should_pause(&self, pending: &PendingLayers, changes: u32) -> bool {
-        let (bytes, max) = (pending.bytes(), self.pending_bytes_max);
-        changes >= CHANGES_PER_PART
-            || (bytes >= max && bytes - self.pending_before >= max / PART_SHARE)
+        if changes >= CHANGES_PER_PART {
+            return true;
+        }
+        if pending.bytes() < self.pending_bytes_max {
+            return false;
+        }
+
+        let added_bytes = pending.bytes() - self.pending_before;
+        added_bytes >= self.pending_bytes_max / PART_SHARE
     }
 }

@@ -78,51 +78,70 @@ impl Store {
     pub fn receive_begin(&mut self, sender: TransferBase) -> Result<KeyRev, StoreError> {
         assert_eq!(self.job, None, "a transfer began during a job");
         self.remove_orphans()?;
-        let before = self.receive_mark.unwrap_or(ReceiveMark {
-            cursor: self.flushed_as_of().last_change(),
-            base: TransferBase { applied: self.flushed(), ..self.transfer_base() },
-            committed: self.flushed_as_of().last(),
-        });
+
+        let before = self.receive_mark.unwrap_or_else(|| self.initial_mark());
         let committed = later_entry(before.committed, sender.applied);
-        // The two cases from the module header in which the existing records can be kept.
-        let can_extend = sender.reach <= before.cursor.next();
-        let resumes = self.receive_mark.is_some() && sender.reach <= before.base.done;
-        let mark = if can_extend || resumes {
-            let done = before.base.done.min(sender.done);
-            let reach = before.base.reach.max(sender.reach);
-            ReceiveMark { base: TransferBase { done, reach, ..before.base }, committed, ..before }
+        let keeps_records = self.can_keep_records(&before, &sender);
+        let mark = if keeps_records {
+            let base = TransferBase {
+                done: before.base.done.min(sender.done),
+                reach: before.base.reach.max(sender.reach),
+                applied: before.base.applied,
+            };
+            ReceiveMark { cursor: before.cursor, base, committed }
         } else {
             ReceiveMark { cursor: KeyRev::default(), base: sender, committed }
         };
-        let wipe = !(can_extend || resumes);
+
         self.backend.write(&mut |txn| {
             state::raise_format(txn)?;
             state::put_mark(txn, Some(&mark))?;
-            if wipe {
-                [Table::Keys, Table::Revs, Table::LeaseKeys]
-                    .into_iter()
-                    .try_for_each(|table| txn.clear(table))?;
+            if !keeps_records {
+                txn.clear(Table::Keys)?;
+                txn.clear(Table::Revs)?;
+                txn.clear(Table::LeaseKeys)?;
             }
             Ok(())
         })?;
+
         self.load()?;
         Ok(mark.cursor)
+    }
+
+    /// The mark that describes the database before anything was received.
+    fn initial_mark(&self) -> ReceiveMark {
+        let flushed = self.flushed_as_of();
+        ReceiveMark {
+            cursor: flushed.last_change(),
+            base: TransferBase { applied: self.flushed(), ..self.transfer_base() },
+            committed: flushed.last(),
+        }
+    }
+
+    /// Returns whether this sender can extend the existing records. The module header explains the
+    /// two cases.
+    fn can_keep_records(&self, mark: &ReceiveMark, sender: &TransferBase) -> bool {
+        let has_later_tombstones = sender.reach <= mark.cursor.next();
+        let can_resume = self.receive_mark.is_some() && sender.reach <= mark.base.done;
+        has_later_tombstones || can_resume
     }
 
     /// Stores a slice, and returns the cursor for the next slice. Records that already exist are
     /// skipped. The whole slice is ignored if it is invalid, or if it starts after the cursor
     /// because an earlier slice was lost. Do not call this after the transfer has finished.
     pub fn receive_slice(&mut self, slice: &TransferSlice) -> Result<KeyRev, StoreError> {
-        let before = self
-            .receive_mark
-            .unwrap_or_else(|| panic!("a slice up to {} without a beginning", slice.next));
+        let Some(before) = self.receive_mark else {
+            panic!("a slice up to {} without a beginning", slice.next);
+        };
         if slice.after > before.cursor || !slice.is_valid() {
             return Ok(before.cursor);
         }
-        let mut mark = before;
+
+        let committed = later_entry(before.committed, slice.applied);
+        let mut mark = ReceiveMark { committed, ..before };
         self.backend.write(&mut |txn| {
-            mark =
-                ReceiveMark { committed: later_entry(before.committed, slice.applied), ..before };
+            // The closure may run more than once.
+            mark.cursor = before.cursor;
             for record in &slice.records {
                 if record.rev > mark.cursor {
                     insert_record(txn, record)?;
@@ -131,15 +150,16 @@ impl Store {
             }
             state::put_mark(txn, Some(&mark))
         })?;
+
         self.receive_mark = Some(mark);
         Ok(mark.cursor)
     }
 
     /// Stores the tail. On success the store is complete, as of the tail's entry.
     pub fn receive_finish(&mut self, tail: &TransferTail) -> Result<ReceiveResult, StoreError> {
-        let mark = self
-            .receive_mark
-            .unwrap_or_else(|| panic!("a tail at {} without a beginning", tail.at));
+        let Some(mark) = self.receive_mark else {
+            panic!("a tail at {} without a beginning", tail.at);
+        };
         if !tail.is_valid() {
             return Ok(ReceiveResult::Invalid);
         }
@@ -149,6 +169,7 @@ impl Store {
         if mark.cursor < tail.last {
             return Ok(ReceiveResult::SliceMissing);
         }
+
         let progress = GcProgress::received(mark.base.done, mark.base.reach);
         let as_of = AppliedState { state: state_of(tail), partial_apply: None };
         self.backend.write(&mut |txn| {
@@ -157,6 +178,7 @@ impl Store {
             state::put_progress(txn, &progress)?;
             state::put_mark(txn, None)
         })?;
+
         self.load()?;
         Ok(ReceiveResult::Done)
     }
@@ -164,14 +186,17 @@ impl Store {
     /// Returns whether this store has anything that the sender has not applied yet: entries,
     /// records, or a compaction that removed records.
     fn is_ahead_of(&self, tail: &TransferTail, mark: &ReceiveMark) -> bool {
-        let reach = mark.base.reach;
         // A store that does not know its cluster yet accepts the tail, even if the sender has not
         // applied anything either.
-        let is_newer = tail.at.index > self.flushed().index || self.membership().is_unknown();
-        !is_newer
-            || tail.revision < mark.cursor.main
-            // Tombstones were removed up to `reach`, but the sender has not compacted that far.
-            || (reach > KeyRev::default() && tail.compacted < reach.main)
+        let has_same_or_later_entry =
+            self.flushed().index >= tail.at.index && !self.membership().is_unknown();
+        let has_later_records = mark.cursor.main > tail.revision;
+
+        // Tombstones were removed up to `reach`, but the sender has not compacted that far.
+        let reach = mark.base.reach;
+        let has_later_compaction = reach > KeyRev::default() && reach.main > tail.compacted;
+
+        has_same_or_later_entry || has_later_records || has_later_compaction
     }
 }
 
@@ -184,19 +209,30 @@ fn later_entry(a: EntryId, b: EntryId) -> EntryId {
 fn insert_record(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
     let RevRecord { rev, key, value, .. } = record;
     let version = KeyVersion::from_record(&record.as_record()).version;
-    let old_lease = newest_lease(txn, key)?;
-    if old_lease != version.lease {
-        if !old_lease.is_none() {
-            txn.delete(Table::LeaseKeys, &format::lease_keys_row(old_lease, key))?;
-        }
-        if !version.lease.is_none() {
-            txn.put(Table::LeaseKeys, &format::lease_keys_row(version.lease, key), &[])?;
-        }
-    }
+    move_to_lease(txn, key, version.lease)?;
+
     let mut writer = VersionWriter::default();
     writer.add(txn, &format::version_key(key, *rev), &format::encode_version(&version))?;
     writer.finish(txn)?;
-    txn.put(Table::Revs, &format::rev_key(*rev), &format::encode_record(*rev, &version, key, value))
+
+    let row = format::encode_record(*rev, &version, key, value);
+    txn.put(Table::Revs, &format::rev_key(*rev), &row)
+}
+
+/// Detaches a key from its current lease, and attaches it to `lease`. Either may be `NONE`.
+fn move_to_lease(txn: &mut dyn Transaction, key: &[u8], lease: LeaseId) -> Result<(), StoreError> {
+    let old_lease = newest_lease(txn, key)?;
+    if old_lease == lease {
+        return Ok(());
+    }
+
+    if !old_lease.is_none() {
+        txn.delete(Table::LeaseKeys, &format::lease_keys_row(old_lease, key))?;
+    }
+    if !lease.is_none() {
+        txn.put(Table::LeaseKeys, &format::lease_keys_row(lease, key), &[])?;
+    }
+    Ok(())
 }
 
 /// The lease that currently holds a key.
@@ -205,7 +241,8 @@ fn newest_lease(txn: &dyn Transaction, key: &[u8]) -> Result<LeaseId, StoreError
     match txn.seek(Table::Keys, &prefix)? {
         Some((row, versions)) if row.starts_with(&prefix) => {
             let first = format::decode_version_rev(row, prefix.len())?;
-            Ok(Versions::parse(first, versions)?.newest().version.lease)
+            let newest = Versions::parse(first, versions)?.newest();
+            Ok(newest.version.lease)
         }
         _ => Ok(LeaseId::NONE),
     }
@@ -229,6 +266,7 @@ fn replace_small_tables(txn: &mut dyn Transaction, tail: &TransferTail) -> Resul
     for (id, lease) in &tail.leases {
         txn.put(Table::Leases, &format::lease_key(*id), &format::encode_plain(lease))?;
     }
+
     txn.clear(Table::Members)?;
     for (id, info) in &tail.members {
         txn.put(Table::Members, &format::member_key(*id), info)?;

@@ -1,4 +1,7 @@
 //! The record types that reads of the store return.
+//!
+//! A *record* is one change of a key: a put, or a *tombstone* that deletes the key. `RevRecord`
+//! owns its bytes, `RecordRef` borrows them, and `RecordBuffer` packs many records together.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, KeyRev, LeaseId, Revision};
@@ -64,6 +67,7 @@ pub struct RecordBuffer {
     bytes: Vec<u8>,
 }
 
+/// The fixed-size fields of a record in a `RecordBuffer`.
 #[derive(Clone, Debug)]
 struct RecordMeta {
     rev: KeyRev,
@@ -90,6 +94,7 @@ impl RecordBuffer {
             let (key, tail) = rest.split_at(meta.key_len as usize);
             let (value, tail) = tail.split_at(meta.value_len as usize);
             rest = tail;
+
             let RecordMeta { rev, create, version, lease, tombstone, .. } = *meta;
             RecordRef { rev, key, value, create, version, lease, tombstone }
         })
@@ -105,21 +110,27 @@ impl RecordBuffer {
         self.metas.capacity() * size_of::<RecordMeta>() + self.bytes.capacity()
     }
 
-    /// Appends a record. `more` is a capacity hint: the number of further records of similar size
-    /// to expect.
-    pub(super) fn push(&mut self, record: &RecordRef<'_>, more: usize) {
+    /// Appends a record. `expected` is a capacity hint: the number of further records of similar
+    /// size.
+    pub(super) fn push(&mut self, record: &RecordRef<'_>, expected: usize) {
         let RecordRef { rev, key, value, create, version, lease, tombstone } = *record;
-        let (key_len, value_len) = (key.len() as u32, value.len() as u32);
-        if self.bytes.capacity() - self.bytes.len() < key.len() + value.len() {
-            self.metas.reserve(1 + more);
-            self.bytes.reserve((key.len() + value.len()) * (1 + more));
+
+        let record_bytes = key.len() + value.len();
+        let spare_bytes = self.bytes.capacity() - self.bytes.len();
+        if spare_bytes < record_bytes {
+            self.metas.reserve(1 + expected);
+            self.bytes.reserve(record_bytes * (1 + expected));
         }
+
+        let key_len = key.len() as u32;
+        let value_len = value.len() as u32;
         self.metas.push(RecordMeta { rev, create, version, lease, key_len, value_len, tombstone });
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
     }
 }
 
+/// The stored part of a lease. The store has no clock, so it does not expire leases itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub ttl_s: i64,

@@ -19,6 +19,7 @@
 //! form, which is called its *prefix*.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -61,9 +62,12 @@ impl CacheBlock {
 
     /// The rows at or after `from` and before `until`.
     pub(super) fn between(&self, from: &[u8], until: &[u8]) -> impl Iterator<Item = RecordRef<'_>> {
-        let is_cut = until < self.end();
-        let rows = self.rows.iter().skip_while(move |row| &format::key_prefix(row.key)[..] < from);
-        rows.take_while(move |row| !is_cut || &format::key_prefix(row.key)[..] < until)
+        // Keys are only encoded for the comparison with `until` if that lies inside the block.
+        let reads_to_end = until >= self.end();
+        self.rows
+            .iter()
+            .skip_while(move |row| &format::key_prefix(row.key)[..] < from)
+            .take_while(move |row| reads_to_end || &format::key_prefix(row.key)[..] < until)
     }
 
     fn bytes(&self) -> usize {
@@ -75,13 +79,14 @@ impl RowCache {
     /// The block that covers a position in `keys`.
     pub(super) fn block_at(&self, position: &[u8]) -> Option<Arc<CacheBlock>> {
         let (_, block) = self.block_before(position)?;
-        (position < block.end()).then(|| block.clone())
+        if position < block.end() { Some(Arc::clone(block)) } else { None }
     }
 
     /// The start of the first block after a position.
     pub(super) fn next_start(&self, position: &[u8]) -> Option<&[u8]> {
         let bounds = (Bound::Excluded(position), Bound::Unbounded);
-        self.blocks.range::<[u8], _>(bounds).next().map(|(start, _)| &**start)
+        let (start, _) = self.blocks.range::<[u8], _>(bounds).next()?;
+        Some(start)
     }
 
     /// Evicts the block that covers a changed key.
@@ -98,17 +103,21 @@ impl RowCache {
         rows.shrink_to_fit();
         let block = CacheBlock { end: end.into(), rows };
         self.bytes += block.bytes() + start.len();
-        let before = self.blocks.insert(start.into(), Arc::new(block));
-        assert!(before.is_none(), "two blocks begin at {start:x?}");
+        let replaced = self.blocks.insert(start.into(), Arc::new(block));
+        assert!(replaced.is_none(), "two blocks begin at {start:x?}");
+
         while self.bytes > BYTES_MAX {
             self.evict();
         }
     }
 
+    /// Evicts the block after the clock hand. After the last block, the hand wraps around.
     fn evict(&mut self) {
-        let next = self.next_start(&self.clock_hand).map(Box::from);
-        let next = next.or_else(|| self.blocks.first_key_value().map(|(start, _)| start.clone()));
-        let start = next.expect("what has bytes has a block");
+        let start = match self.next_start(&self.clock_hand) {
+            Some(start) => Box::from(start),
+            None => self.blocks.keys().next().expect("what has bytes has a block").clone(),
+        };
+
         self.remove(&start);
         self.clock_hand = start;
     }
@@ -118,9 +127,11 @@ impl RowCache {
         self.bytes -= block.bytes() + start.len();
     }
 
+    /// The last block that starts at or before a position, and its start.
     fn block_before(&self, position: &[u8]) -> Option<(&[u8], &Arc<CacheBlock>)> {
         let bounds = (Bound::Unbounded, Bound::Included(position));
-        self.blocks.range::<[u8], _>(bounds).next_back().map(|(start, block)| (&**start, block))
+        let (start, block) = self.blocks.range::<[u8], _>(bounds).next_back()?;
+        Some((start, block))
     }
 }
 
@@ -144,9 +155,10 @@ impl BlockBuilder {
             *self = BlockBuilder::starting_at(&format::after_prefix(prefix));
             return;
         }
-        // The second argument is a capacity hint: the rows that still fit into the block after this
-        // one.
-        self.rows.push(row, BLOCK_ROWS - 1 - self.rows.len());
+
+        let expected_more = BLOCK_ROWS - 1 - self.rows.len();
+        self.rows.push(row, expected_more);
+
         if self.rows.len() == BLOCK_ROWS {
             let end = format::after_prefix(prefix);
             self.finish(cache, &end);
@@ -159,7 +171,8 @@ impl BlockBuilder {
     pub(super) fn finish(&mut self, cache: &mut RowCache, end: &[u8]) {
         // Empty ranges are cached too, so that they are not searched again.
         if self.start.as_slice() < end {
-            cache.insert(&self.start, end, std::mem::take(&mut self.rows));
+            let rows = mem::take(&mut self.rows);
+            cache.insert(&self.start, end, rows);
         }
     }
 }
@@ -170,35 +183,33 @@ mod tests {
 
     use super::*;
 
-    fn record(key: &str, value_len: usize) -> (Vec<u8>, Vec<u8>) {
-        (key.as_bytes().to_vec(), vec![b'v'; value_len])
-    }
-
     fn position(key: &str) -> Vec<u8> {
         format::key_prefix(key.as_bytes())
     }
 
-    /// Walks over these keys, up to `end`.
+    /// Caches the range from `from` to `end`. `keys` are its keys with the lengths of their values.
     fn walk(cache: &mut RowCache, from: &str, keys: &[(&str, usize)], end: &str) {
         let mut builder = BlockBuilder::starting_at(&position(from));
         for &(key, value_len) in keys {
-            let (key, value) = record(key, value_len);
+            let value = vec![b'v'; value_len];
             let row = RecordRef {
                 rev: KeyRev::new(1, 0),
-                key: &key,
+                key: key.as_bytes(),
                 value: &value,
                 create: Default::default(),
                 version: 1,
                 lease: Default::default(),
                 tombstone: false,
             };
-            builder.push(cache, &format::key_prefix(&key), &row);
+            builder.push(cache, &position(key), &row);
         }
         builder.finish(cache, &position(end));
     }
 
     fn keys(cache: &RowCache, from: &str, until: &str) -> Option<Vec<String>> {
-        let (from, until) = (position(from), position(until));
+        let from = position(from);
+        let until = position(until);
+
         let block = cache.block_at(&from)?;
         let rows = block.between(&from, &until);
         Some(rows.map(|row| String::from_utf8_lossy(row.key).into_owned()).collect())
@@ -215,16 +226,16 @@ mod tests {
         assert_eq!(keys(&cache, "b", "c"), strings(&["b1", "b2", "b3"]));
         assert_eq!(keys(&cache, "b2", "b3"), strings(&["b2"]));
         assert_eq!(keys(&cache, "b20", "z"), strings(&["b3"]));
-        assert_eq!(
-            (keys(&cache, "a", "z"), keys(&cache, "c", "z")),
-            (None, None),
-            "nobody walked there"
-        );
+        assert_eq!(keys(&cache, "a", "z"), None, "before the cached range");
+        assert_eq!(keys(&cache, "c", "z"), None, "after the cached range");
+
         cache.invalidate(&position("c"));
         cache.invalidate(&position("az"));
-        assert!(keys(&cache, "b", "c").is_some(), "these lie outside");
+        assert!(keys(&cache, "b", "c").is_some(), "the changes are outside the block");
+
         cache.invalidate(&position("b25"));
-        assert_eq!((keys(&cache, "b", "c"), cache.bytes), (None, 0), "a key has come to be inside");
+        assert_eq!(keys(&cache, "b", "c"), None, "a key was created inside the block");
+        assert_eq!(cache.bytes, 0);
     }
 
     #[test]
@@ -232,8 +243,10 @@ mod tests {
         let mut cache = RowCache::default();
         let names: Vec<String> = (0..70).map(|number| format!("k{number:02}")).collect();
         let rows: Vec<(&str, usize)> = names.iter().map(|name| (&name[..], 10)).collect();
+
         walk(&mut cache, "k", &rows, "l");
         assert_eq!(cache.blocks.len(), 3);
+
         cache.invalidate(&position("k40"));
         assert_eq!(keys(&cache, "k", "l").map(|keys| keys.len()), Some(32));
         assert_eq!(keys(&cache, "k31", "l"), strings(&["k31"]));
@@ -252,16 +265,19 @@ mod tests {
     #[test]
     fn the_size_is_limited() {
         let mut cache = RowCache::default();
+
         for number in 0..20_000 {
-            let (from, key, end) =
-                (format!("k{number:05}"), format!("k{number:05}a"), format!("k{number:05}b"));
+            let from = format!("k{number:05}");
+            let key = format!("{from}a");
+            let end = format!("{from}b");
             walk(&mut cache, &from, &[(&key, 200)], &end);
             assert!(cache.bytes <= BYTES_MAX);
         }
+
         let bytes: usize =
             cache.blocks.iter().map(|(start, block)| start.len() + block.bytes()).sum();
         assert_eq!(cache.bytes, bytes);
         assert!(bytes > BYTES_MAX / 2);
-        assert!(keys(&cache, "k19999", "k19999b").is_some(), "the last one is there");
+        assert!(keys(&cache, "k19999", "k19999b").is_some(), "the newest block is cached");
     }
 }

@@ -6,10 +6,12 @@
 //!
 //! ```text
 //!   pass 1:  walk all keys, buffer the first n in sort order  -> return them
-//!   pass 2:  walk all keys, buffer the next n                 -> return them      .. until no rows remain
+//!   pass 2:  walk all keys, buffer the next n                 -> return them
+//!   .. until no rows remain
 //! ```
 //!
-//! Ties are broken by key in ascending order, even in a descending sort.
+//! A *slice* is the bounded work of one call of `Store::range`. Ties are broken by key in ascending
+//! order, even in a descending sort.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -17,7 +19,7 @@ use std::collections::BTreeSet;
 use solder_base::types::{KeyRange, RangeRequest, SortOrder, SortTarget};
 
 use super::StoreError;
-use super::range::SliceReader;
+use super::slice_reader::{SliceReader, passes_filters};
 use super::view::KeyVersion;
 use super::walk::{Bounds, KeyWalk};
 
@@ -27,6 +29,7 @@ const ROW_OVERHEAD_BYTES: u64 = 160;
 /// The progress of a sorted range read.
 #[derive(Clone, Default)]
 pub(super) struct SortState {
+    /// The keys that this pass has not walked yet.
     bounds: Bounds,
     /// The second part of a range that was split to skip the cluster's private keys. Each pass
     /// reads it after the first.
@@ -72,9 +75,9 @@ enum SortKey {
 
 impl Ord for SortRow {
     fn cmp(&self, other: &SortRow) -> Ordering {
-        let sort_key = self.sort_key.cmp(&other.sort_key);
-        let sort_key = if self.descending { sort_key.reverse() } else { sort_key };
-        sort_key.then_with(|| self.prefix.cmp(&other.prefix))
+        let ascending = self.sort_key.cmp(&other.sort_key);
+        let order = if self.descending { ascending.reverse() } else { ascending };
+        order.then_with(|| self.prefix.cmp(&other.prefix))
     }
 }
 
@@ -86,16 +89,22 @@ impl PartialOrd for SortRow {
 
 impl SortRow {
     fn bytes(&self) -> u64 {
-        let sort_key = if let SortKey::Value(value) = &self.sort_key { value.len() } else { 0 };
-        ROW_OVERHEAD_BYTES + (sort_key + self.prefix.len()) as u64
+        let sort_key_bytes = match &self.sort_key {
+            SortKey::Number(_) => 0,
+            SortKey::Value(value) => value.len(),
+        };
+        ROW_OVERHEAD_BYTES + (sort_key_bytes + self.prefix.len()) as u64
     }
 }
 
 impl SortState {
     pub(super) fn new(request: &RangeRequest, second: Option<KeyRange>) -> SortState {
-        let quirk = request.sort_order == SortOrder::None && !request.has_filters();
-        let window =
-            request.rows_max().filter(|_| quirk).map_or(u64::MAX, |limit| limit.saturating_add(1));
+        let limits_before_sorting = request.sort_order == SortOrder::None && !request.has_filters();
+        let window = match request.rows_max() {
+            Some(limit) if limits_before_sorting => limit.saturating_add(1),
+            _ => u64::MAX,
+        };
+
         let bounds = Bounds::from_range(&request.range);
         SortState { bounds, second, window, first_pass: true, ..SortState::default() }
     }
@@ -106,8 +115,10 @@ impl SortState {
         if self.first_dropped.as_ref().is_some_and(|first| row > *first) {
             return;
         }
+
         self.buffer_bytes += row.bytes();
         self.buffer.insert(row);
+
         while self.buffer_bytes > bytes_max && self.buffer.len() > 1 {
             let dropped = self.buffer.pop_last().expect("more than one is held");
             self.buffer_bytes -= dropped.bytes();
@@ -133,26 +144,36 @@ impl SliceReader<'_> {
             self.select(sorted)?;
             return Ok(false);
         }
+
+        self.emit_buffered(sorted)?;
+        if !sorted.buffer.is_empty() {
+            return Ok(false);
+        }
+
+        let is_finished = sorted.first_dropped.is_none();
+        sorted.start_pass(self.request);
+        Ok(is_finished)
+    }
+
+    /// Moves buffered rows into the slice, until the buffer is empty or the slice is full.
+    fn emit_buffered(&mut self, sorted: &mut SortState) -> Result<(), StoreError> {
         while let Some(row) = sorted.buffer.pop_first() {
             sorted.buffer_bytes -= row.bytes();
             self.emit(&row.prefix, &row.found)?;
             sorted.returned += 1;
             sorted.last = Some(row);
+
             // At the request's limit, discard the remaining rows so that no further pass follows.
             if self.request.rows_max() == Some(sorted.returned) {
                 sorted.buffer.clear();
                 sorted.first_dropped = None;
             }
+
             if self.bytes >= self.limits.bytes || self.rows.len() >= self.limits.rows as usize {
                 break;
             }
         }
-        if !sorted.buffer.is_empty() {
-            return Ok(false);
-        }
-        let ended = sorted.first_dropped.is_none();
-        sorted.start_pass(self.request);
-        Ok(ended)
+        Ok(())
     }
 
     /// Continues the current pass for one slice, buffering the rows that come next in sort order.
@@ -164,26 +185,43 @@ impl SliceReader<'_> {
             let in_window = sorted.seen < sorted.window;
             let next = if in_window || sorted.first_pass { walk.next()? } else { None };
             let Some(found) = next else {
-                if let Some(second) = sorted.second.as_ref().filter(|_| !sorted.in_second) {
-                    (sorted.bounds, sorted.in_second) = (Bounds::from_range(second), true);
-                    return Ok(());
-                }
-                sorted.is_emitting = true;
-                self.totals.more = self.request.rows_max().is_some_and(|max| sorted.matching > max);
+                self.finish_walk(sorted);
                 return Ok(());
             };
+
             sorted.bounds.start_after(walk.prefix());
             sorted.seen += 1;
-            self.totals.count += u64::from(sorted.first_pass);
-            if in_window && super::range::passes_filters(self.request, &found) {
-                sorted.matching += u64::from(sorted.first_pass);
-                let row = self.sort_row(walk.prefix(), found)?;
-                if sorted.last.as_ref().is_none_or(|last| row > *last) {
-                    sorted.push(row, self.limits.bytes);
-                }
+            if sorted.first_pass {
+                self.totals.count += 1;
+            }
+
+            if !in_window || !passes_filters(self.request, &found) {
+                continue;
+            }
+            if sorted.first_pass {
+                sorted.matching += 1;
+            }
+
+            let row = self.sort_row(walk.prefix(), found)?;
+            let was_returned = sorted.last.as_ref().is_some_and(|last| row <= *last);
+            if !was_returned {
+                sorted.push(row, self.limits.bytes);
             }
         }
         Ok(())
+    }
+
+    /// Moves on to the second part of the range. After the last part, starts to return rows.
+    fn finish_walk(&mut self, sorted: &mut SortState) {
+        if let Some(second) = &sorted.second
+            && !sorted.in_second
+        {
+            sorted.bounds = Bounds::from_range(second);
+            sorted.in_second = true;
+        } else {
+            sorted.is_emitting = true;
+            self.totals.more = self.request.rows_max().is_some_and(|max| sorted.matching > max);
+        }
     }
 
     fn sort_row(&self, prefix: &[u8], found: KeyVersion) -> Result<SortRow, StoreError> {
@@ -195,6 +233,7 @@ impl SliceReader<'_> {
             SortTarget::Value => SortKey::Value(self.view.record_of(&found)?.value.to_vec()),
             SortTarget::Key => unreachable!("the order of keys is that of the walk"),
         };
+
         let descending = self.request.sort_order == SortOrder::Descend;
         Ok(SortRow { sort_key, descending, prefix: prefix.to_vec(), found })
     }

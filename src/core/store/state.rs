@@ -30,12 +30,22 @@ use super::{Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usag
 /// format 2.
 const FORMAT: u16 = 2;
 
+const LAYOUT_ROW: &str = "layout";
+const STATE_ROW: &str = "state";
+const PARTIAL_APPLY_ROW: &str = "unfinished";
+const GC_PROGRESS_ROW: &str = "progress";
+const RECEIVE_MARK_ROW: &str = "receive";
+
+/// The compacted revision of a store that was never compacted, as in etcd.
+pub(super) const NEVER_COMPACTED: Revision = Revision(-1);
+
+/// The replicated state that is not in any other table, as of the entry `applied`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoreState {
     pub(super) cluster: ClusterId,
     pub(super) applied: EntryId,
     pub(super) revision: Revision,
-    /// -1: never compacted.
+    /// The revision of the last compaction, or `NEVER_COMPACTED`.
     pub(super) compacted: Revision,
     /// A running checksum of everything that was ever applied: equal on all members at the same
     /// applied index.
@@ -53,7 +63,7 @@ impl StoreState {
             applied: EntryId::default(),
             // As in etcd, the first write makes revision 2.
             revision: Revision(1),
-            compacted: Revision(-1),
+            compacted: NEVER_COMPACTED,
             hash: 0,
             membership,
             alarms: BTreeSet::new(),
@@ -77,7 +87,10 @@ pub(super) struct AppliedState {
 impl AppliedState {
     /// The last entry that is fully or partly included.
     pub(super) fn last(&self) -> EntryId {
-        self.partial_apply.as_ref().map_or(self.state.applied, |partial_apply| partial_apply.entry)
+        match &self.partial_apply {
+            Some(partial_apply) => partial_apply.entry,
+            None => self.state.applied,
+        }
     }
 
     /// The position of the last change in this state. A partly applied entry has made its changes
@@ -112,45 +125,55 @@ impl Meta {
     pub(super) fn load(backend: &dyn Backend) -> Result<Meta, StoreError> {
         let usage = backend.usage()?;
         let snapshot = backend.read()?;
-        if let Some(layout) = get::<Layout>(&*snapshot, "layout")? {
+        if let Some(layout) = get::<Layout>(&*snapshot, LAYOUT_ROW)? {
             layout.check(&usage)?;
         }
-        let partial_apply = get(&*snapshot, "unfinished")?;
+
+        let partial_apply = get(&*snapshot, PARTIAL_APPLY_ROW)?;
+        let state = get(&*snapshot, STATE_ROW)?;
         Ok(Meta {
-            as_of: get(&*snapshot, "state")?.map(|state| AppliedState { state, partial_apply }),
-            progress: get(&*snapshot, "progress")?.unwrap_or_default(),
-            mark: get(&*snapshot, "receive")?,
+            as_of: state.map(|state| AppliedState { state, partial_apply }),
+            progress: get(&*snapshot, GC_PROGRESS_ROW)?.unwrap_or_default(),
+            mark: get(&*snapshot, RECEIVE_MARK_ROW)?,
         })
     }
 }
 
 impl Layout {
+    /// Checks that this version of Solder, on this board, can use the file.
     fn check(&self, usage: &Usage) -> Result<(), StoreError> {
-        let foreign = |what: String| Err(StoreError::Foreign { what });
         if self.format > FORMAT {
             let format = self.format;
-            return foreign(format!(
-                "the database has format {format}, but this version supports up to {FORMAT}. Upgrade Solder"
-            ));
+            let what = format!(
+                "the database has format {format}, but this version supports up to {FORMAT}. \
+                 Upgrade Solder"
+            );
+            return Err(StoreError::Foreign { what });
         }
+
         if self.page_bytes != usage.page_bytes || self.word_bits != usage.word_bits {
-            return foreign(format!(
-                "the database was written with {}-byte pages and {}-bit words, but this board uses {} and \
-                 {}. Clear the data directory and join the cluster again, or restore a snapshot",
+            let what = format!(
+                "the database was written with {}-byte pages and {}-bit words, but this board \
+                 uses {} and {}. Clear the data directory and join the cluster again, or restore \
+                 a snapshot",
                 self.page_bytes, self.word_bits, usage.page_bytes, usage.word_bits
-            ));
+            );
+            return Err(StoreError::Foreign { what });
         }
+
         Ok(())
     }
 }
 
 /// The last entry in a database.
 pub(super) fn applied(snapshot: &dyn Snapshot) -> Result<Option<EntryId>, StoreError> {
-    Ok(get::<StoreState>(snapshot, "state")?.map(|state| state.applied))
+    let state = get::<StoreState>(snapshot, STATE_ROW)?;
+    Ok(state.map(|state| state.applied))
 }
 
 fn get<T: DeserializeOwned>(snapshot: &dyn Snapshot, name: &str) -> Result<Option<T>, StoreError> {
-    snapshot.get(Table::Meta, name.as_bytes())?.map(|bytes| decode_meta(name, bytes)).transpose()
+    let row = snapshot.get(Table::Meta, name.as_bytes())?;
+    row.map(|bytes| decode_meta(name, bytes)).transpose()
 }
 
 fn put<T: Serialize>(txn: &mut dyn Transaction, name: &str, value: &T) -> Result<(), StoreError> {
@@ -160,25 +183,26 @@ fn put<T: Serialize>(txn: &mut dyn Transaction, name: &str, value: &T) -> Result
 pub(super) fn put_layout(txn: &mut dyn Transaction, usage: &Usage) -> Result<(), StoreError> {
     let layout =
         Layout { format: FORMAT, page_bytes: usage.page_bytes, word_bits: usage.word_bits };
-    put(txn, "layout", &layout)
+    put(txn, LAYOUT_ROW, &layout)
 }
 
 /// Updates the stored format version. Call this before writing any row that a reader of format 1
 /// (the first 0.1.0, commit 952b495) could not read.
 pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> {
-    match get::<Layout>(txn, "layout")? {
-        Some(layout) if layout.format < FORMAT => {
-            put(txn, "layout", &Layout { format: FORMAT, ..layout })
-        }
-        _ => Ok(()),
+    if let Some(layout) = get::<Layout>(txn, LAYOUT_ROW)?
+        && layout.format < FORMAT
+    {
+        put(txn, LAYOUT_ROW, &Layout { format: FORMAT, ..layout })?;
     }
+    Ok(())
 }
 
+/// Stores the state that the database represents once this transaction commits.
 pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AppliedState) -> Result<(), StoreError> {
-    put(txn, "state", &as_of.state)?;
+    put(txn, STATE_ROW, &as_of.state)?;
     match &as_of.partial_apply {
-        Some(partial_apply) => put(txn, "unfinished", partial_apply),
-        None => txn.delete(Table::Meta, b"unfinished"),
+        Some(partial_apply) => put(txn, PARTIAL_APPLY_ROW, partial_apply),
+        None => txn.delete(Table::Meta, PARTIAL_APPLY_ROW.as_bytes()),
     }
 }
 
@@ -186,7 +210,7 @@ pub(super) fn put_progress(
     txn: &mut dyn Transaction,
     progress: &GcProgress,
 ) -> Result<(), StoreError> {
-    put(txn, "progress", progress)
+    put(txn, GC_PROGRESS_ROW, progress)
 }
 
 /// Stores the progress of an incoming transfer. `None` marks the store as complete again.
@@ -195,7 +219,7 @@ pub(super) fn put_mark(
     mark: Option<&ReceiveMark>,
 ) -> Result<(), StoreError> {
     match mark {
-        Some(mark) => put(txn, "receive", mark),
-        None => txn.delete(Table::Meta, b"receive"),
+        Some(mark) => put(txn, RECEIVE_MARK_ROW, mark),
+        None => txn.delete(Table::Meta, RECEIVE_MARK_ROW.as_bytes()),
     }
 }

@@ -5,7 +5,7 @@
 //!   sender                                        receiver
 //!   pin_transfer -> base          ------------->  receive_begin(base) -> cursor
 //!   move_transfer(cursor)         <-------------
-//!   transfer_slice(cursor)        ------------->  receive_slice: one synced transaction with the new cursor
+//!   transfer_slice(cursor)        ------------->  receive_slice -> new cursor, synced
 //!   move_transfer(new cursor)     <-------------
 //!     .. until a slice is `done`
 //!   transfer_tail                 ------------->  receive_finish
@@ -29,6 +29,7 @@ use solder_base::types::{
 };
 
 use super::gc::TransferId;
+use super::state::NEVER_COMPACTED;
 use super::{Job, Lease, RevRecord, Store, StoreError, Table, format};
 
 /// How far GC has progressed on the sender. The receiver uses it to decide whether it can keep its
@@ -85,25 +86,31 @@ const REVISION_MAX: i64 = 1 << 61;
 impl TransferSlice {
     /// Returns whether the slice is well-formed, so that a correct sender could have sent it.
     pub(super) fn is_valid(&self) -> bool {
-        let mut before = self.after;
-        let ascending = self.records.iter().all(|record| {
-            let follows = record.rev > before && (0..=REVISION_MAX).contains(&record.rev.main.0);
-            before = record.rev;
-            follows && (1..=limits::KEY_BYTES_MAX).contains(&record.key.len())
-        });
-        ascending && self.next == before
+        let mut previous = self.after;
+        for record in &self.records {
+            let has_valid_revision = (0..=REVISION_MAX).contains(&record.rev.main.0);
+            let has_valid_key = (1..=limits::KEY_BYTES_MAX).contains(&record.key.len());
+            if record.rev <= previous || !has_valid_revision || !has_valid_key {
+                return false;
+            }
+            previous = record.rev;
+        }
+
+        self.next == previous
     }
 }
 
 impl TransferTail {
     /// Returns whether the tail is well-formed, so that a correct sender could have sent it.
     pub(super) fn is_valid(&self) -> bool {
-        let revisions = (1..=REVISION_MAX).contains(&self.revision.0)
-            && (-1..=self.revision.0).contains(&self.compacted.0)
+        let has_valid_revisions = (1..=REVISION_MAX).contains(&self.revision.0)
+            && (NEVER_COMPACTED..=self.revision).contains(&self.compacted)
             && self.last.main <= self.revision;
-        let leases =
-            self.leases.len() <= limits::LEASES_MAX && self.leases.is_sorted_by(|a, b| a.0 < b.0);
-        revisions && leases && self.at.index.0 <= REVISION_MAX as u64
+        let has_valid_leases = self.leases.len() <= limits::LEASES_MAX
+            && self.leases.is_sorted_by(|(id, _), (next_id, _)| id < next_id);
+        let has_valid_index = self.at.index.0 <= REVISION_MAX as u64;
+
+        has_valid_revisions && has_valid_leases && has_valid_index
     }
 }
 
@@ -115,6 +122,7 @@ impl Store {
         if self.job == Some(Job::Flush { removes: true }) {
             return None;
         }
+
         self.pins.transfers.insert(id, KeyRev::default());
         Some(self.transfer_base())
     }
@@ -130,9 +138,9 @@ impl Store {
     /// Lets GC advance to `cursor`, up to which the receiver has stored everything. The cursor
     /// never moves back.
     pub fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
-        let pinned = self.pins.transfers.get_mut(&id);
-        let pinned =
-            pinned.unwrap_or_else(|| panic!("{id:?} moves to {cursor} without having been pinned"));
+        let Some(pinned) = self.pins.transfers.get_mut(&id) else {
+            panic!("{id:?} moves to {cursor} without having been pinned");
+        };
         *pinned = cursor.max(*pinned);
     }
 
@@ -151,6 +159,7 @@ impl Store {
     ) -> Result<TransferSlice, StoreError> {
         let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Revs, &format::rev_key(after.next()))?;
+
         let applied = self.applied();
         let mut slice =
             TransferSlice { after, records: Vec::new(), next: after, done: false, applied };
@@ -162,14 +171,17 @@ impl Store {
             if rev.main > self.revision() {
                 break;
             }
+
             let record = format::decode_record(rev, record)?;
             bytes += record.weight_bytes();
             if bytes > bytes_max && !slice.records.is_empty() {
                 return Ok(slice);
             }
+
             slice.next = record.rev;
             slice.records.push(record.into());
         }
+
         slice.done = true;
         Ok(slice)
     }
@@ -178,22 +190,27 @@ impl Store {
     /// between.
     pub fn transfer_tail(&self) -> Result<TransferTail, StoreError> {
         let state = self.state();
-        let snapshot = self.db_snapshot()?;
-        let end = format::rev_key(KeyRev::end_of(state.revision));
-        let last = self.view(&*snapshot).seek_before(Table::Revs, &end)?;
-        let last = last.map_or(Ok(KeyRev::default()), |(row, _)| format::decode_rev(row))?;
-        drop(snapshot);
         Ok(TransferTail {
             cluster: state.cluster,
             at: state.applied,
             revision: state.revision,
             compacted: state.compacted,
-            last,
+            last: self.last_record()?,
             state_hash: state.hash,
             membership: state.membership.clone(),
             members: self.members()?,
             alarms: state.alarms.iter().copied().collect(),
             leases: self.leases()?,
         })
+    }
+
+    /// The position of the newest applied record, or the start of history if there is none.
+    fn last_record(&self) -> Result<KeyRev, StoreError> {
+        let snapshot = self.db_snapshot()?;
+        let end = format::rev_key(KeyRev::end_of(self.revision()));
+        match self.view(&*snapshot).seek_before(Table::Revs, &end)? {
+            Some((row, _)) => format::decode_rev(row),
+            None => Ok(KeyRev::default()),
+        }
     }
 }

@@ -31,44 +31,56 @@ enum BranchStep<'r> {
 }
 
 impl<'r> Branch<'r> {
+    /// Visits the operations in order, including those of nested transactions.
     fn for_each_op(
         &self,
         visit: &mut dyn FnMut(&'r TxnOp) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
-        self.steps.iter().try_for_each(|step| match step {
-            BranchStep::Op(op) => visit(op),
-            BranchStep::Txn(branch) => branch.for_each_op(visit),
-        })
+        for step in &self.steps {
+            match step {
+                BranchStep::Op(op) => visit(op)?,
+                BranchStep::Txn(branch) => branch.for_each_op(visit)?,
+            }
+        }
+        Ok(())
     }
 }
 
 impl Applier<'_> {
     pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<TxnOutcome, ApplyError> {
         let branch = self.choose_branch(txn)?;
+
         if !self.execution.is_resuming() {
             let mut deleted_from = None;
             branch.for_each_op(&mut |op| self.check_put(op, &mut deleted_from))?;
             branch.for_each_op(&mut |op| self.check_range(op))?;
         }
+
         let parts = self.execute_branch(&branch)?;
         Ok(TxnOutcome { revision: self.revision(), succeeded: branch.succeeded, parts })
     }
 
     fn choose_branch<'r>(&mut self, txn: &'r TxnRequest) -> Result<Branch<'r>, StoreError> {
         let succeeded = match self.execution.saved_branch() {
-            Some(known) => known,
+            Some(succeeded) => succeeded,
             None => {
-                let holds = self.evaluate_all(&txn.compare)?;
-                self.execution.save_branch(holds);
-                holds
+                let succeeded = self.evaluate_all(&txn.compare)?;
+                self.execution.save_branch(succeeded);
+                succeeded
             }
         };
+
         let ops = if succeeded { &txn.success } else { &txn.failure };
-        let steps = ops.iter().map(|op| match op {
-            TxnOp::Txn(inner) => self.choose_branch(inner).map(BranchStep::Txn),
-            op => Ok(BranchStep::Op(op)),
-        });
-        Ok(Branch { succeeded, steps: steps.collect::<Result<_, _>>()? })
+        let mut steps = Vec::with_capacity(ops.len());
+        for op in ops {
+            let step = match op {
+                TxnOp::Txn(inner) => BranchStep::Txn(self.choose_branch(inner)?),
+                op => BranchStep::Op(op),
+            };
+            steps.push(step);
+        }
+
+        Ok(Branch { succeeded, steps })
     }
 
     fn evaluate_all(&self, compares: &[Compare]) -> Result<bool, StoreError> {
@@ -85,15 +97,16 @@ impl Applier<'_> {
     fn evaluate(&self, compare: &Compare) -> Result<bool, StoreError> {
         let mut walk =
             KeyWalk::new(self.view(), &Bounds::from_range(&compare.range), self.position())?;
-        let Some(first) = walk.next()? else { return Ok(compare.holds_without_key()) };
-        let mut next = Some(first);
-        while let Some(found) = next {
+
+        let mut has_keys = false;
+        while let Some(found) = walk.next()? {
             if !self.evaluate_key(compare, &found)? {
                 return Ok(false);
             }
-            next = walk.next()?;
+            has_keys = true;
         }
-        Ok(true)
+
+        Ok(has_keys || compare.holds_without_key())
     }
 
     fn evaluate_key(&self, compare: &Compare, found: &KeyVersion) -> Result<bool, StoreError> {
@@ -105,6 +118,7 @@ impl Applier<'_> {
             CompareValue::Lease(expected) => version.lease.cmp(expected),
             CompareValue::Value(expected) => self.view().record_of(found)?.value.cmp(&expected[..]),
         };
+
         Ok(compare.result.accepts(order))
     }
 
@@ -120,23 +134,27 @@ impl Applier<'_> {
     ) -> Result<(), ApplyError> {
         if let TxnOp::DeleteRange(DeleteRangeRequest { range, .. }) = op
             && range.end() == RangeEnd::Open
+            && deleted_from.is_none_or(|from| range.key < *from)
         {
-            *deleted_from = Some(deleted_from.map_or(&range.key, |from| from.min(&range.key)));
+            *deleted_from = Some(&range.key);
         }
+
         let TxnOp::Put(PutRequest { key, lease, ignore_value, ignore_lease, .. }) = op else {
             return Ok(());
         };
         if *ignore_value || *ignore_lease {
-            let is_gone = deleted_from.is_some_and(|from| key >= from);
-            if is_gone || self.view().live_at(key, self.position())?.is_none() {
+            let is_deleted = deleted_from.is_some_and(|from| key >= from);
+            if is_deleted || self.view().live_at(key, self.position())?.is_none() {
                 return Err(Error::KeyNotFound.into());
             }
         }
+
         self.require_lease(*lease)
     }
 
     fn check_range(&self, op: &TxnOp) -> Result<(), ApplyError> {
         let TxnOp::Range(RangeRequest { revision, .. }) = op else { return Ok(()) };
+
         if *revision > self.state.revision {
             return Err(Error::FutureRevision.into());
         }
@@ -151,19 +169,21 @@ impl Applier<'_> {
     fn execute_branch(&mut self, branch: &Branch<'_>) -> Result<Vec<OpOutcome>, ApplyError> {
         let mut parts = Vec::with_capacity(branch.steps.len());
         for step in &branch.steps {
-            parts.push(match step {
+            let outcome = match step {
                 BranchStep::Op(op) => self.execute_op(op)?,
                 BranchStep::Txn(inner) => OpOutcome::Txn {
                     succeeded: inner.succeeded,
                     parts: self.execute_branch(inner)?,
                 },
-            });
+            };
+            parts.push(outcome);
         }
         Ok(parts)
     }
 
     fn execute_op(&mut self, op: &TxnOp) -> Result<OpOutcome, ApplyError> {
         self.maybe_pause(None)?;
+
         match op {
             TxnOp::Range(request) => {
                 let at = if request.revision.0 > 0 {

@@ -78,10 +78,9 @@ fn check_keys(range: &KeyRange) -> Result<(), Error> {
 
 fn check_length(key: &[u8]) -> Result<(), Error> {
     if key.len() > limits::KEY_BYTES_MAX {
-        Err(Error::KeyTooLong { bytes: key.len() })
-    } else {
-        Ok(())
+        return Err(Error::KeyTooLong { bytes: key.len() });
     }
+    Ok(())
 }
 
 /// Checks each operation and the operation limit. A nested transaction's limit is its parent's
@@ -91,6 +90,7 @@ fn check_ops(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Error
     if ops > ops_max || depth > limits::TXN_DEPTH_MAX {
         return Err(Error::TooManyOps);
     }
+
     for compare in &txn.compare {
         check_compare(compare)?;
     }
@@ -124,26 +124,42 @@ struct BranchWrites<'a> {
     deletes: RangeSet<'a>,
 }
 
-/// A union of key ranges, sorted, with overlapping ranges merged. Nested transactions can hold 100
-/// 000 deletes and as many puts, so comparing each key with every range would be too slow.
+/// A union of key ranges, sorted, with overlapping ranges merged. Nested transactions can hold
+/// 100 000 deletes and as many puts, so comparing each key with every range would be too slow.
 #[derive(Default)]
-struct RangeSet<'a>(BTreeMap<&'a [u8], RangeLimit<'a>>);
+struct RangeSet<'a> {
+    /// The end of each range, by its first key.
+    ranges: BTreeMap<&'a [u8], RangeLimit<'a>>,
+}
 
-/// The end of a range: a key, and whether that key belongs to the range (`true`) or not (`false`).
-/// For the same key, the inclusive end sorts after the exclusive one.
+/// The end of a range. For the same key, the inclusive end sorts after the exclusive one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct RangeLimit<'a>(&'a [u8], bool);
+struct RangeLimit<'a> {
+    key: &'a [u8],
+    is_inclusive: bool,
+}
+
+impl<'a> RangeLimit<'a> {
+    fn inclusive(key: &'a [u8]) -> RangeLimit<'a> {
+        RangeLimit { key, is_inclusive: true }
+    }
+
+    fn exclusive(key: &'a [u8]) -> RangeLimit<'a> {
+        RangeLimit { key, is_inclusive: false }
+    }
+}
 
 impl<'a> RangeSet<'a> {
     /// Adds the keys of a delete. Empty and open-ended ranges add nothing.
     fn add(&mut self, range: &'a KeyRange) {
         let until = match range.end() {
-            RangeEnd::Single => RangeLimit(&range.key, true),
-            RangeEnd::Before(end) => RangeLimit(end, false),
+            RangeEnd::Single => RangeLimit::inclusive(&range.key),
+            RangeEnd::Before(end) => RangeLimit::exclusive(end),
             // etcd treats the zero byte literally here, as an end before every key. As a result, an
             // open-ended delete does not conflict with puts in the same transaction.
             RangeEnd::Open => return,
         };
+
         if !range.is_empty() {
             self.merge(&range.key, until);
         }
@@ -151,21 +167,20 @@ impl<'a> RangeSet<'a> {
 
     fn merge(&mut self, mut from: &'a [u8], mut until: RangeLimit<'a>) {
         // Work backwards from the end, merging every range that overlaps or touches the new range.
-        while let Some((begin, end)) = self.last_before(until)
-            && end >= RangeLimit(from, false)
+        while let Some((&start, &end)) = self.ranges.range(..=until.key).next_back()
+            && end >= RangeLimit::exclusive(from)
         {
-            self.0.remove(begin);
-            (from, until) = (from.min(begin), until.max(end));
+            self.ranges.remove(start);
+            from = from.min(start);
+            until = until.max(end);
         }
-        self.0.insert(from, until);
-    }
 
-    fn last_before(&self, until: RangeLimit<'a>) -> Option<(&'a [u8], RangeLimit<'a>)> {
-        self.0.range(..=until.0).next_back().map(|(begin, end)| (*begin, *end))
+        self.ranges.insert(from, until);
     }
 
     fn contains(&self, key: &[u8]) -> bool {
-        self.0.range(..=key).next_back().is_some_and(|(_, until)| *until >= RangeLimit(key, true))
+        let Some((_, end)) = self.ranges.range(..=key).next_back() else { return false };
+        *end >= RangeLimit::inclusive(key)
     }
 }
 
@@ -173,14 +188,36 @@ impl<'a> BranchWrites<'a> {
     /// Records a put. A key may be put only once, and not if it is also deleted. Two mutually
     /// exclusive branches may both put the same key.
     fn put(&mut self, key: &'a Bytes, other_branch: &BTreeSet<&'a Bytes>) -> Result<(), Error> {
-        let twice = !self.puts.insert(key) && !other_branch.contains(key);
-        if twice || self.deletes.contains(key) {
+        let is_first_put = self.puts.insert(key);
+        let is_duplicate = !is_first_put && !other_branch.contains(key);
+        if is_duplicate || self.deletes.contains(key) {
             return Err(Error::DuplicateKey);
+        }
+        Ok(())
+    }
+
+    /// Checks both branches of a nested transaction, and records their writes.
+    fn add_nested(&mut self, txn: &'a TxnRequest) -> Result<(), Error> {
+        let success = check_duplicates(&txn.success)?;
+        let failure = check_duplicates(&txn.failure)?;
+
+        for key in &success.puts {
+            self.put(key, &BTreeSet::new())?;
+        }
+        for key in &failure.puts {
+            self.put(key, &success.puts)?;
+        }
+
+        for (from, until) in success.deletes.ranges.into_iter().chain(failure.deletes.ranges) {
+            self.deletes.merge(from, until);
         }
         Ok(())
     }
 }
 
+/// Rejects a branch that puts a key twice, or both puts and deletes it. Returns the branch's
+/// writes.
+///
 /// Follows etcd's `checkIntervals`: this branch's deletes first, then nested transactions in order,
 /// then this branch's puts. As a result, a nested put followed by a nested delete of the same key
 /// passes, but the reverse order fails.
@@ -191,31 +228,28 @@ fn check_duplicates(ops: &[TxnOp]) -> Result<BranchWrites<'_>, Error> {
             writes.deletes.add(range);
         }
     }
+
     for op in ops {
         if let TxnOp::Txn(inner) = op {
-            let (success, failure) =
-                (check_duplicates(&inner.success)?, check_duplicates(&inner.failure)?);
-            for key in &success.puts {
-                writes.put(key, &BTreeSet::new())?;
-            }
-            for key in &failure.puts {
-                writes.put(key, &success.puts)?;
-            }
-            for (from, until) in success.deletes.0.into_iter().chain(failure.deletes.0) {
-                writes.deletes.merge(from, until);
-            }
+            writes.add_nested(inner)?;
         }
     }
+
     for op in ops {
         if let TxnOp::Put(put) = op {
             writes.put(&put.key, &BTreeSet::new())?;
         }
     }
+
     Ok(writes)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
+    use fastrand::Rng;
+
     use super::*;
 
     fn put(key: &str) -> TxnOp {
@@ -237,25 +271,48 @@ mod tests {
         TxnOp::Txn(Box::new(TxnRequest { compare: Vec::new(), success, failure }))
     }
 
-    fn of(success: Vec<TxnOp>) -> Result<(), Error> {
+    /// A branch with `depth` levels of nested transactions.
+    fn deeply_nested(depth: usize) -> Vec<TxnOp> {
+        let mut ops = Vec::new();
+        for _ in 0..depth {
+            ops = vec![nested(ops, vec![])];
+        }
+        ops
+    }
+
+    /// A key made of few different bytes, so that ranges often overlap.
+    fn random_key(rng: &mut Rng, len: Range<usize>) -> Vec<u8> {
+        const BYTES: [u8; 4] = [0, 1, 2, 0xff];
+        (0..rng.usize(len)).map(|_| BYTES[rng.usize(..BYTES.len())]).collect()
+    }
+
+    fn random_range(rng: &mut Rng) -> KeyRange {
+        let key = random_key(rng, 1..4);
+        let range_end = random_key(rng, 0..4);
+        KeyRange::new(key, range_end)
+    }
+
+    fn check_branch(success: Vec<TxnOp>) -> Result<(), Error> {
         check_txn(&TxnRequest { success, ..TxnRequest::default() })
     }
 
     #[test]
     fn a_key_may_be_put_once() {
         let refused = Err(Error::DuplicateKey);
-        assert_eq!(of(vec![put("a"), put("b"), range("a")]), Ok(()));
-        assert_eq!(of(vec![put("a"), put("a")]), refused);
-        assert_eq!(of(vec![put("a"), nested(vec![put("a")], vec![])]), refused);
+        assert_eq!(check_branch(vec![put("a"), put("b"), range("a")]), Ok(()));
+        assert_eq!(check_branch(vec![put("a"), put("a")]), refused);
+
+        assert_eq!(check_branch(vec![put("a"), nested(vec![put("a")], vec![])]), refused);
         assert_eq!(
-            of(vec![nested(vec![put("a")], vec![put("a")])]),
+            check_branch(vec![nested(vec![put("a")], vec![put("a")])]),
             Ok(()),
-            "either the one or the other"
+            "only one of the branches runs"
         );
         assert_eq!(
-            of(vec![nested(vec![put("a")], vec![]), nested(vec![], vec![put("a")])]),
+            check_branch(vec![nested(vec![put("a")], vec![]), nested(vec![], vec![put("a")])]),
             refused
         );
+
         let both = TxnRequest {
             success: vec![put("a")],
             failure: vec![put("a")],
@@ -267,37 +324,38 @@ mod tests {
     #[test]
     fn a_deleted_key_may_not_be_put() {
         let refused = Err(Error::DuplicateKey);
-        assert_eq!(of(vec![put("a"), delete("a", "")]), refused);
-        assert_eq!(of(vec![delete("a", "c"), put("b")]), refused);
-        assert_eq!(of(vec![delete("a", "c"), put("c")]), Ok(()));
-        assert_eq!(of(vec![delete("a", "\0"), put("c")]), Ok(()), "as etcd has it");
-        assert_eq!(of(vec![delete("a", "\0"), delete("b", ""), put("b")]), refused);
-        assert_eq!(of(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
-        let (puts, deletes) =
-            (|| nested(vec![put("a")], vec![]), || nested(vec![delete("a", "")], vec![]));
-        assert_eq!(of(vec![deletes(), puts()]), refused);
-        assert_eq!(of(vec![puts(), deletes()]), Ok(()), "as etcd has it");
-        assert_eq!(of(vec![puts(), delete("a", "")]), refused);
-        assert_eq!(of(vec![put("a"), deletes()]), refused);
+        assert_eq!(check_branch(vec![put("a"), delete("a", "")]), refused);
+        assert_eq!(check_branch(vec![delete("a", "c"), put("b")]), refused);
+        assert_eq!(check_branch(vec![delete("a", "c"), put("c")]), Ok(()));
+        assert_eq!(check_branch(vec![delete("a", "\0"), put("c")]), Ok(()), "as in etcd");
+        assert_eq!(check_branch(vec![delete("a", "\0"), delete("b", ""), put("b")]), refused);
+        assert_eq!(check_branch(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
+
+        let puts = || nested(vec![put("a")], vec![]);
+        let deletes = || nested(vec![delete("a", "")], vec![]);
+        assert_eq!(check_branch(vec![deletes(), puts()]), refused);
+        assert_eq!(check_branch(vec![puts(), deletes()]), Ok(()), "as in etcd");
+        assert_eq!(check_branch(vec![puts(), delete("a", "")]), refused);
+        assert_eq!(check_branch(vec![put("a"), deletes()]), refused);
     }
 
     #[test]
     fn merged_ranges_hold_the_same_keys() {
-        let mut rng = fastrand::Rng::with_seed(1);
-        let mut key = |len: std::ops::Range<usize>| -> Vec<u8> {
-            (0..rng.usize(len)).map(|_| [0, 1, 2, 0xff][rng.usize(..4)]).collect()
-        };
+        let mut rng = Rng::with_seed(1);
         for _ in 0..2000 {
-            let many: Vec<KeyRange> = (0..4).map(|_| KeyRange::new(key(1..4), key(0..4))).collect();
-            let mut ranges = RangeSet::default();
-            many.iter().for_each(|range| ranges.add(range));
+            let ranges: Vec<KeyRange> = (0..4).map(|_| random_range(&mut rng)).collect();
+
+            let mut merged = RangeSet::default();
+            for range in &ranges {
+                merged.add(range);
+            }
+
             for _ in 0..20 {
-                let key = key(1..4);
-                assert_eq!(
-                    ranges.contains(&key),
-                    many.iter().any(|range| range.end() != RangeEnd::Open && range.contains(&key)),
-                    "{many:?} {key:?}"
-                );
+                let key = random_key(&mut rng, 1..4);
+                let expected = ranges
+                    .iter()
+                    .any(|range| range.end() != RangeEnd::Open && range.contains(&key));
+                assert_eq!(merged.contains(&key), expected, "{ranges:?} {key:?}");
             }
         }
     }
@@ -307,42 +365,48 @@ mod tests {
     #[test]
     fn many_deletes_and_many_puts_are_quick() {
         let mut number = 0u32;
-        let mut leaf = |name: &str| -> String {
+        let mut unique_key = |name: &str| -> String {
             number += 1;
             format!("{name}{number:x}")
         };
         let mut branch = |len: usize| -> Vec<TxnOp> {
-            (0..len)
-                .map(|_| {
-                    let puts = (0..32).map(|_| put(&leaf("p"))).collect();
-                    nested(puts, (0..32).map(|_| delete(&leaf("d"), "")).collect())
-                })
-                .collect()
+            let mut ops = Vec::new();
+            for _ in 0..len {
+                let puts = (0..32).map(|_| put(&unique_key("p"))).collect();
+                let deletes = (0..32).map(|_| delete(&unique_key("d"), "")).collect();
+                ops.push(nested(puts, deletes));
+            }
+            ops
         };
         let wide: Vec<TxnOp> = (0..32).map(|_| nested(branch(64), branch(64))).collect();
         let command = Command::Txn(TxnRequest { success: wide, ..TxnRequest::default() });
-        assert!(command.encode().len() > limits::COMMAND_BYTES_MAX, "more than can be asked for");
+
+        assert!(command.encode().len() > limits::COMMAND_BYTES_MAX, "exceeds any real command");
         assert_eq!(check(&command), Ok(()));
     }
 
     #[test]
     fn nested_operations_are_counted() {
         let ranges = |count: usize| vec![range("a"); count];
-        assert_eq!(of(ranges(limits::TXN_OPS_MAX)), Ok(()));
-        assert_eq!(of(ranges(limits::TXN_OPS_MAX + 1)), Err(Error::TooManyOps));
-        assert_eq!(of(vec![nested(ranges(limits::TXN_OPS_MAX - 1), vec![])]), Ok(()));
-        assert_eq!(of(vec![nested(vec![], ranges(limits::TXN_OPS_MAX))]), Err(Error::TooManyOps));
-        let deep = |depth| (0..depth).fold(Vec::new(), |inner, _| vec![nested(inner, vec![])]);
-        assert_eq!(of(deep(limits::TXN_DEPTH_MAX)), Ok(()));
-        assert_eq!(of(deep(limits::TXN_DEPTH_MAX + 1)), Err(Error::TooManyOps));
+        assert_eq!(check_branch(ranges(limits::TXN_OPS_MAX)), Ok(()));
+        assert_eq!(check_branch(ranges(limits::TXN_OPS_MAX + 1)), Err(Error::TooManyOps));
+
+        assert_eq!(check_branch(vec![nested(ranges(limits::TXN_OPS_MAX - 1), vec![])]), Ok(()));
+        assert_eq!(
+            check_branch(vec![nested(vec![], ranges(limits::TXN_OPS_MAX))]),
+            Err(Error::TooManyOps)
+        );
+
+        assert_eq!(check_branch(deeply_nested(limits::TXN_DEPTH_MAX)), Ok(()));
+        assert_eq!(check_branch(deeply_nested(limits::TXN_DEPTH_MAX + 1)), Err(Error::TooManyOps));
     }
 
     /// Every member can decode a command that passes this check.
     #[test]
     fn the_deepest_accepted_command_can_be_decoded() {
-        let deep =
-            (0..limits::TXN_DEPTH_MAX).fold(Vec::new(), |inner, _| vec![nested(inner, vec![])]);
+        let deep = deeply_nested(limits::TXN_DEPTH_MAX);
         let command = Command::Txn(TxnRequest { success: deep, ..TxnRequest::default() });
+
         assert_eq!(check(&command), Ok(()));
         assert_eq!(Command::decode(&command.encode()), Ok(command));
     }
@@ -351,10 +415,11 @@ mod tests {
     fn keys_must_not_be_empty_or_too_long() {
         let long = "k".repeat(limits::KEY_BYTES_MAX + 1);
         let too_long = Err(Error::KeyTooLong { bytes: long.len() });
-        assert_eq!(of(vec![put("")]), Err(Error::EmptyKey));
-        assert_eq!(of(vec![nested(vec![], vec![range("")])]), Err(Error::EmptyKey));
-        assert_eq!(of(vec![put(&long)]), too_long);
-        assert_eq!(of(vec![delete("a", &long)]), too_long);
-        assert_eq!(of(vec![put(&long[1..])]), Ok(()));
+
+        assert_eq!(check_branch(vec![put("")]), Err(Error::EmptyKey));
+        assert_eq!(check_branch(vec![nested(vec![], vec![range("")])]), Err(Error::EmptyKey));
+        assert_eq!(check_branch(vec![put(&long)]), too_long);
+        assert_eq!(check_branch(vec![delete("a", &long)]), too_long);
+        assert_eq!(check_branch(vec![put(&long[1..])]), Ok(()));
     }
 }

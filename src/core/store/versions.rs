@@ -4,10 +4,10 @@
 //!   a key's versions   90 .. 75 | 74 .. 31 | 30 .. 12
 //!   its rows           key, 75    key, 31    key, 12      each begins with the newest version
 //!
-//!   row   | postcard(Version) |                                        one version, made at the row's revision
-//!         | postcard(Version) | main ahead | sub | older | older ..    the newest one, and those before it
-//!   older | 2 * back |                                the version before, made `back` revisions earlier, as change 0
-//!         | 2 * back + 1 | sub | postcard(Version) |  any other
+//!   row   | postcard(Version) |                               one version, at the row's revision
+//!         | postcard(Version) | main ahead | sub | older ..   the newest version, then the others
+//!   older | 2 * back |                                        the short form, with sub 0
+//!         | 2 * back + 1 | sub | postcard(Version) |          the long form
 //! ```
 //!
 //! A put modifies the page that holds its key. Packing keeps the table small, so that many puts in
@@ -22,12 +22,14 @@
 //!   are added to them.
 //!
 //! In the diagram, `main ahead` is the newest version's revision minus the revision in the row's
-//! key, and `sub` numbers the changes within a revision. The short form of `older` is used if the
-//! version differs from the next newer one only by a version number that is one lower.
+//! key, `back` is the number of revisions between a version and the next newer one, and `sub`
+//! numbers the changes within a revision. The short form of `older` is used if the version differs
+//! from the next newer one only by a version number that is one lower.
 //!
 //! `Versions` decodes a row, `VersionWriter` adds versions, and `remove` deletes them. A key's
 //! *prefix* is its encoded form, with which all its row keys start.
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use solder_base::types::{KeyRev, Revision};
 
@@ -52,20 +54,23 @@ pub(super) struct Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
+    /// Decodes the newest version of a row. `first` is the revision in the row's key.
     pub(super) fn parse(first: KeyRev, row: &'a [u8]) -> Result<Versions<'a>, StoreError> {
-        let (version, rest) = take(row)?;
-        let (mut rev, mut older) = (first, rest);
-        if !rest.is_empty() {
-            let ((ahead, sub), rest) = take::<(u64, u32)>(rest)?;
-            let main = first.main.0.checked_add_unsigned(ahead).ok_or_else(bad_row)?;
-            (rev, older) = (KeyRev { main: Revision(main), sub }, rest);
-        }
-        let last = KeyVersion { rev, version };
-        if rev < first {
-            Err(bad_row())
+        let mut rest = row;
+        let version = take(&mut rest)?;
+
+        let rev = if rest.is_empty() {
+            first
         } else {
-            Ok(Versions { first, last, is_newest: true, older })
+            let (ahead, sub) = take::<(u64, u32)>(&mut rest)?;
+            let main = first.main.0.checked_add_unsigned(ahead).ok_or_else(bad_row)?;
+            KeyRev { main: Revision(main), sub }
+        };
+        if rev < first {
+            return Err(bad_row());
         }
+
+        Ok(Versions { first, last: KeyVersion { rev, version }, is_newest: true, older: rest })
     }
 
     pub(super) fn newest(&self) -> KeyVersion {
@@ -73,23 +78,30 @@ impl<'a> Versions<'a> {
     }
 
     /// The newest version that is not newer than `at`.
-    pub(super) fn at(mut self, at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
-        self.find(|found| found.as_ref().is_ok_and(|found| found.rev <= at) || found.is_err())
-            .transpose()
+    pub(super) fn at(self, at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
+        for found in self {
+            let found = found?;
+            if found.rev <= at {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
     }
 
     /// Decodes the version before `last`. An odd code means that its fields follow, and an even
     /// code that they are as predicted.
     fn take_older(&mut self) -> Result<KeyVersion, StoreError> {
-        let (code, mut rest) = take::<u64>(self.older)?;
-        let main =
-            Revision(self.last.rev.main.0.checked_sub_unsigned(code / 2).ok_or_else(bad_row)?);
-        let mut found = predict_older(&self.last, main);
-        if code % 2 == 1 {
-            (found.rev.sub, found.version, rest) =
-                take::<(u32, Version)>(rest).map(|((sub, version), rest)| (sub, version, rest))?;
+        let code: u64 = take(&mut self.older)?;
+        let back = code / 2;
+        let is_long_form = code % 2 == 1;
+
+        let main = self.last.rev.main.0.checked_sub_unsigned(back).ok_or_else(bad_row)?;
+        let mut found = predict_older(&self.last, Revision(main));
+        if is_long_form {
+            found.rev.sub = take(&mut self.older)?;
+            found.version = take(&mut self.older)?;
         }
-        self.older = rest;
+
         let is_in_order = self.first <= found.rev && found.rev < self.last.rev;
         if is_in_order { Ok(found) } else { Err(bad_row()) }
     }
@@ -99,19 +111,21 @@ impl Iterator for Versions<'_> {
     type Item = Result<KeyVersion, StoreError>;
 
     fn next(&mut self) -> Option<Result<KeyVersion, StoreError>> {
-        if !std::mem::take(&mut self.is_newest) {
-            if self.older.is_empty() {
-                return None;
-            }
-            match self.take_older() {
-                Ok(found) => self.last = found,
-                Err(error) => {
-                    self.older = &[];
-                    return Some(Err(error));
-                }
-            }
+        if self.is_newest {
+            self.is_newest = false;
+            return Some(Ok(self.last));
         }
-        Some(Ok(self.last))
+        if self.older.is_empty() {
+            return None;
+        }
+
+        let result = self.take_older();
+        match &result {
+            Ok(found) => self.last = *found,
+            // Nothing after a damaged version can be decoded.
+            Err(_) => self.older = &[],
+        }
+        Some(result)
     }
 }
 
@@ -122,8 +136,11 @@ fn predict_older(newer: &KeyVersion, main: Revision) -> KeyVersion {
     KeyVersion { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
 }
 
-fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), StoreError> {
-    postcard::take_from_bytes(bytes).map_err(|_| bad_row())
+/// Decodes a value, and advances `bytes` past it.
+fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, StoreError> {
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|_| bad_row())?;
+    *bytes = rest;
+    Ok(value)
 }
 
 fn bad_row() -> StoreError {
@@ -131,14 +148,16 @@ fn bad_row() -> StoreError {
 }
 
 /// Begins a row with its newest version.
-fn newest(first: KeyRev, found: &KeyVersion) -> Vec<u8> {
+fn encode_newest(first: KeyRev, found: &KeyVersion) -> Vec<u8> {
     let mut bytes = format::encode_version(&found.version);
     if found.rev != first {
-        push(&mut bytes, &((found.rev.main.0 - first.main.0) as u64, found.rev.sub));
+        let ahead = (found.rev.main.0 - first.main.0) as u64;
+        push(&mut bytes, &(ahead, found.rev.sub));
     }
     bytes
 }
 
+/// Appends `older` to a row that ends with `newer`.
 fn encode_older(bytes: &mut Vec<u8>, newer: &KeyVersion, older: &KeyVersion) {
     let back = (newer.rev.main.0 - older.rev.main.0) as u64;
     if *older == predict_older(newer, older.rev.main) {
@@ -148,8 +167,8 @@ fn encode_older(bytes: &mut Vec<u8>, newer: &KeyVersion, older: &KeyVersion) {
     }
 }
 
-fn push<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    *bytes = postcard::to_io(value, std::mem::take(bytes)).expect("writing to a Vec cannot fail");
+fn push<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
+    postcard::to_io(value, bytes).expect("writing to a Vec cannot fail");
 }
 
 /// Adds versions to the database. The caller must pass them grouped by key, oldest first.
@@ -159,8 +178,10 @@ pub(super) struct VersionWriter {
     row: Option<PackedRow>,
 }
 
+/// A row of `keys` to which versions are being added.
 struct PackedRow {
     key: Vec<u8>,
+    /// The revision in `key`.
     first: KeyRev,
     versions: Vec<u8>,
     is_changed: bool,
@@ -176,16 +197,26 @@ impl VersionWriter {
         version: &[u8],
     ) -> Result<(), StoreError> {
         let (prefix, rev) = format::split_version_key(key)?;
-        if !self.row.as_ref().is_some_and(|row| row.key.starts_with(prefix)) {
+        let is_same_key = self.row.as_ref().is_some_and(|row| row.key.starts_with(prefix));
+        if !is_same_key {
             self.finish(txn)?;
             self.row = PackedRow::load_newest(txn, prefix)?;
         }
+
         let new = KeyVersion { rev, version: format::decode_version(version)? };
-        let fits = self.row.as_mut().map_or(Ok(false), |row| row.add(&new))?;
+        let fits = match &mut self.row {
+            Some(row) => row.add(&new)?,
+            None => false,
+        };
+
         if !fits {
             self.finish(txn)?;
-            let (key, versions) = (key.to_vec(), version.to_vec());
-            self.row = Some(PackedRow { key, first: rev, versions, is_changed: true });
+            self.row = Some(PackedRow {
+                key: key.to_vec(),
+                first: rev,
+                versions: version.to_vec(),
+                is_changed: true,
+            });
         }
         Ok(())
     }
@@ -202,16 +233,14 @@ impl VersionWriter {
 impl PackedRow {
     fn load_newest(txn: &dyn Transaction, prefix: &[u8]) -> Result<Option<PackedRow>, StoreError> {
         let row = txn.seek(Table::Keys, prefix)?.filter(|(key, _)| key.starts_with(prefix));
-        row.map(|(key, versions)| {
-            let first = format::decode_version_rev(key, prefix.len())?;
-            Ok(PackedRow {
-                key: key.to_vec(),
-                first,
-                versions: versions.to_vec(),
-                is_changed: false,
-            })
-        })
-        .transpose()
+        let Some((key, versions)) = row else { return Ok(None) };
+
+        Ok(Some(PackedRow {
+            key: key.to_vec(),
+            first: format::decode_version_rev(key, prefix.len())?,
+            versions: versions.to_vec(),
+            is_changed: false,
+        }))
     }
 
     /// Adds a version to the row, unless the row's newest version is at least as new. Returns false
@@ -221,13 +250,16 @@ impl PackedRow {
         if last.rev >= new.rev {
             return Ok(true);
         }
-        let mut versions = newest(self.first, new);
+
+        let mut versions = encode_newest(self.first, new);
         encode_older(&mut versions, new, &last);
         versions.extend_from_slice(older);
         if versions.len() > ROW_BYTES_MAX {
             return Ok(false);
         }
-        (self.versions, self.is_changed) = (versions, true);
+
+        self.versions = versions;
+        self.is_changed = true;
         Ok(true)
     }
 }
@@ -242,12 +274,14 @@ pub(super) fn remove(
         let from = format::with_rev(prefix.to_vec(), rev);
         let row = txn.seek(Table::Keys, &from)?.filter(|(key, _)| key.starts_with(prefix));
         let Some((key, versions)) = row else { return Ok(()) };
+
         let first = format::decode_version_rev(key, prefix.len())?;
         let revs_in_row = revs.iter().take_while(|&&rev| rev >= first).count();
-        let left = without(first, versions, &revs[..revs_in_row])?;
+        let remaining = without(first, versions, &revs[..revs_in_row])?;
+
         let key = key.to_vec();
-        match left {
-            Some(left) => txn.put(Table::Keys, &key, &left)?,
+        match remaining {
+            Some(versions) => txn.put(Table::Keys, &key, &versions)?,
             None => txn.delete(Table::Keys, &key)?,
         }
         revs = &revs[revs_in_row..];
@@ -257,21 +291,22 @@ pub(super) fn remove(
 
 /// Re-encodes a row without the versions in `revs`. Returns `None` if no versions are left.
 fn without(first: KeyRev, versions: &[u8], revs: &[KeyRev]) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut left: Option<(Vec<u8>, KeyVersion)> = None;
+    let mut bytes = Vec::new();
+    let mut last_kept = None;
     for found in Versions::parse(first, versions)? {
         let found = found?;
         if revs.contains(&found.rev) {
             continue;
         }
-        left = Some(match left {
-            None => (newest(first, &found), found),
-            Some((mut bytes, newer)) => {
-                encode_older(&mut bytes, &newer, &found);
-                (bytes, found)
-            }
-        });
+
+        match &last_kept {
+            None => bytes = encode_newest(first, &found),
+            Some(newer) => encode_older(&mut bytes, newer, &found),
+        }
+        last_kept = Some(found);
     }
-    Ok(left.map(|(bytes, _)| bytes))
+
+    if last_kept.is_some() { Ok(Some(bytes)) } else { Ok(None) }
 }
 
 #[cfg(test)]
@@ -298,8 +333,11 @@ mod tests {
         fn change(&mut self, rng: &mut Rng) -> Vec<(&'static [u8], KeyVersion)> {
             let mut changes = Vec::new();
             for _ in 0..rng.u32(1..40) {
-                self.main += if rng.u8(..20) == 0 { rng.i64(1..1 << 40) } else { 1 };
-                for sub in 0..if rng.u8(..9) == 0 { 3 } else { 1 } {
+                let skips_revisions = rng.u8(..20) == 0;
+                self.main += if skips_revisions { rng.i64(1..1 << 40) } else { 1 };
+
+                let changes_in_revision = if rng.u8(..9) == 0 { 3 } else { 1 };
+                for sub in 0..changes_in_revision {
                     let key = KEYS[rng.usize(..KEYS.len())];
                     let rev = KeyRev { main: Revision(self.main), sub };
                     let versions = self.keys.entry(key).or_default();
@@ -320,9 +358,9 @@ mod tests {
                 let stays = |found: &KeyVersion| {
                     found.rev > newest.rev || (found.rev == newest.rev && !newest.version.tombstone)
                 };
-                let gone =
-                    versions.iter().rev().filter(|found| !stays(found)).map(|found| found.rev);
-                removed.push((key, gone.collect()));
+
+                let obsolete = versions.iter().rev().filter(|found| !stays(found));
+                removed.push((key, obsolete.map(|found| found.rev).collect()));
                 versions.retain(stays);
             }
             removed
@@ -344,66 +382,82 @@ mod tests {
     }
 
     fn write(backend: &SimBackend, changes: &[(&'static [u8], KeyVersion)]) {
-        let mut rows: Vec<(Vec<u8>, Vec<u8>)> = changes
-            .iter()
-            .map(|(key, found)| {
-                (format::version_key(key, found.rev), format::encode_version(&found.version))
-            })
-            .collect();
+        let mut rows = Vec::new();
+        for (key, found) in changes {
+            rows.push((
+                format::version_key(key, found.rev),
+                format::encode_version(&found.version),
+            ));
+        }
         rows.sort();
-        let write = |txn: &mut dyn Transaction| {
+
+        let result = backend.write(&mut |txn| {
             let mut writer = VersionWriter::default();
-            rows.iter().rev().try_for_each(|(key, version)| writer.add(txn, key, version))?;
+            for (key, version) in rows.iter().rev() {
+                writer.add(txn, key, version)?;
+            }
             writer.finish(txn)
-        };
-        backend.write(&mut |txn| write(txn)).expect("room");
+        });
+        result.expect("the write succeeds");
     }
 
     /// The versions of a key in the database, from the oldest to the newest.
     fn versions(backend: &SimBackend, key: &[u8]) -> Vec<KeyVersion> {
-        let (snapshot, prefix) = (backend.read().expect("readable"), format::key_prefix(key));
+        let snapshot = backend.read().expect("readable");
+        let prefix = format::key_prefix(key);
+
         let mut found = Vec::new();
         for row in snapshot.scan(Table::Keys, &prefix).expect("readable") {
             let (row, versions) = row.expect("readable");
             let Some(rev) = row.strip_prefix(&prefix[..]) else { break };
             assert!(versions.len() <= ROW_BYTES_MAX && !rev.is_empty());
+
             let first = format::decode_version_rev(row, prefix.len()).expect("a revision");
-            let versions = Versions::parse(first, versions).expect("whole");
-            found.extend(versions.map(|version| version.expect("whole")));
+            let versions = Versions::parse(first, versions).expect("valid");
+            found.extend(versions.map(|version| version.expect("valid")));
         }
+
         found.reverse();
         found
     }
 
     fn newest_at(backend: &SimBackend, key: &[u8], at: KeyRev) -> Option<KeyVersion> {
-        let (snapshot, prefix) = (backend.read().expect("readable"), format::key_prefix(key));
+        let snapshot = backend.read().expect("readable");
+        let prefix = format::key_prefix(key);
         let row = snapshot.seek(Table::Keys, &format::version_key(key, at)).expect("readable");
         let (row, versions) = row.filter(|(row, _)| row.starts_with(&prefix))?;
+
         let first = format::decode_version_rev(row, prefix.len()).expect("a revision");
-        Versions::parse(first, versions).expect("whole").at(at).expect("whole")
+        Versions::parse(first, versions).expect("valid").at(at).expect("valid")
     }
 
     #[test]
     fn rows_hold_what_was_added_and_not_removed() {
         for seed in 0..300 {
-            let (backend, mut model, mut rng) =
-                (SimBackend::new(), Model::default(), Rng::with_seed(seed));
+            let backend = SimBackend::new();
+            let mut model = Model::default();
+            let mut rng = Rng::with_seed(seed);
             let mut compacted = KeyRev::default();
+
             for _ in 0..rng.u32(1..30) {
                 let changes = model.change(&mut rng);
                 write(&backend, &changes);
                 if rng.bool() {
+                    // A retried flush adds the same versions again.
                     write(&backend, &changes);
                 }
+
                 if rng.u8(..4) == 0 {
                     compacted = KeyRev::end_of(Revision(rng.i64(compacted.main.0..=model.main)));
                     for (key, revs) in model.compact(compacted) {
                         let prefix = format::key_prefix(key);
-                        backend.write(&mut |txn| remove(txn, &prefix, &revs)).expect("room");
+                        backend.write(&mut |txn| remove(txn, &prefix, &revs)).expect("writable");
                     }
                 }
+
                 for (key, expected) in &model.keys {
                     assert_eq!(&versions(&backend, key), expected, "seed {seed}");
+
                     let at = KeyRev::end_of(Revision(rng.i64(compacted.main.0..=model.main)));
                     let expected = expected.iter().rev().find(|found| found.rev <= at).copied();
                     assert_eq!(
@@ -427,33 +481,38 @@ mod tests {
             versions: format::encode_version(&version(1)),
             is_changed: false,
         };
-        let alone = row.versions.len();
+        let single_version_bytes = row.versions.len();
+
         for number in 2..=60 {
             let new = KeyVersion { rev: KeyRev::new(1000 * number, 0), version: version(number) };
-            assert!(row.add(&new).expect("whole"), "{number}");
+            assert!(row.add(&new).expect("valid"), "{number}");
         }
-        assert_eq!(row.versions.len(), alone + 4 + 59 * 2);
+
+        // The newest version's position takes 4 bytes, and each older version takes 2.
+        assert_eq!(row.versions.len(), single_version_bytes + 4 + 59 * 2);
     }
 
     #[test]
-    fn damaged_rows_are_refused_or_read() {
+    fn damaged_rows_never_yield_versions_out_of_order() {
         let backend = SimBackend::new();
-        let (mut model, mut rng) = (Model::default(), Rng::with_seed(5));
+        let mut model = Model::default();
+        let mut rng = Rng::with_seed(5);
         write(&backend, &model.change(&mut rng));
+
         let snapshot = backend.read().expect("readable");
         for row in snapshot.scan(Table::Keys, &[]).expect("readable") {
             let (key, versions) = row.expect("readable");
-            let (_, first) = format::split_version_key(key).expect("whole");
+            let (_, first) = format::split_version_key(key).expect("valid");
+
             for bit in 0..versions.len() * 8 {
                 let mut damaged = versions.to_vec();
                 damaged[bit / 8] ^= 1 << (bit % 8);
+
                 let Ok(versions) = Versions::parse(first, &damaged) else { continue };
                 let revs: Vec<KeyRev> =
                     versions.map_while(|found| found.ok()).map(|found| found.rev).collect();
-                assert!(
-                    revs.iter().rev().is_sorted() && revs.iter().all(|rev| *rev >= first),
-                    "bit {bit}"
-                );
+                assert!(revs.iter().rev().is_sorted(), "bit {bit}");
+                assert!(revs.iter().all(|rev| *rev >= first), "bit {bit}");
             }
         }
     }

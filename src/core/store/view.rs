@@ -32,10 +32,12 @@ pub(super) struct KeyVersion {
 
 impl<'a> View<'a> {
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<&'a [u8]>, StoreError> {
-        match self.pending.layers().find_map(|layer| layer.get(table, key)) {
-            Some(value) => Ok(value),
-            None => self.base.get(table, key),
+        for layer in self.pending.layers() {
+            if let Some(value) = layer.get(table, key) {
+                return Ok(value);
+            }
         }
+        self.base.get(table, key)
     }
 
     /// The last row before `key`.
@@ -48,17 +50,38 @@ impl<'a> View<'a> {
     ) -> Result<Option<Row<'a>>, StoreError> {
         let mut before = key;
         loop {
-            let base = self.base.seek_before(table, before)?.map(|(key, value)| (key, Some(value)));
-            let rows =
-                self.pending.layers().map(|layer| layer.row_before(table, before)).chain([base]);
-            // `max_by_key` returns the last of equal rows. As the order is reversed, that is the
-            // newest layer's.
-            match rows.flatten().collect::<Vec<_>>().into_iter().rev().max_by_key(|&(key, _)| key) {
+            match self.row_or_marker_before(table, before)? {
                 Some((key, Some(value))) => return Ok(Some((key, value))),
                 Some((key, None)) => before = key,
                 None => return Ok(None),
             }
         }
+    }
+
+    /// The last row or deletion marker before `key`, across all layers and the database.
+    fn row_or_marker_before(
+        &self,
+        table: Table,
+        key: &[u8],
+    ) -> Result<Option<LayerRow<'a>>, StoreError> {
+        let base = self.base.seek_before(table, key)?;
+
+        // Sources are visited newest first, so a row with an equal key never replaces `last`.
+        let mut last: Option<LayerRow<'a>> = None;
+        for layer in self.pending.layers() {
+            if let Some((row, value)) = layer.row_before(table, key)
+                && last.is_none_or(|(last, _)| row > last)
+            {
+                last = Some((row, value));
+            }
+        }
+        if let Some((row, value)) = base
+            && last.is_none_or(|(last, _)| row > last)
+        {
+            last = Some((row, Some(value)));
+        }
+
+        Ok(last)
     }
 
     /// The first row of `keys` at or after `key`. This relies on two facts: layers never delete
@@ -78,10 +101,16 @@ impl<'a> View<'a> {
     /// All rows at or after `key`.
     pub(super) fn scan(&self, table: Table, key: &[u8]) -> Result<MergedRows<'a>, StoreError> {
         let base = self.base.scan(table, key)?;
-        let layers = self.pending.layers().map(|layer| MergeSource::from_layer(layer, table, key));
-        let mut sources: Vec<MergeSource<'a>> =
-            layers.filter(|source| source.head.is_some()).collect();
+
+        let mut sources = Vec::new();
+        for layer in self.pending.layers() {
+            let source = MergeSource::from_layer(layer, table, key);
+            if source.head.is_some() {
+                sources.push(source);
+            }
+        }
         sources.push(MergeSource::from_base(base)?);
+
         Ok(MergedRows { sources })
     }
 
@@ -105,18 +134,22 @@ impl<'a> View<'a> {
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
         let prefix = &from[..prefix_len];
+
         // A layer's versions are newer than those in older layers, so the first match is the newest
         // version.
         for layer in self.pending.layers() {
             if let Some((key, Some(value))) = layer.rows_from(Table::Keys, from).next()
                 && key.starts_with(prefix)
             {
-                return self.newest_in(format::decode_version_rev(key, prefix_len)?, value, at);
+                let first = format::decode_version_rev(key, prefix_len)?;
+                return self.newest_in(first, value, at);
             }
         }
+
         match self.base.seek(Table::Keys, from)? {
             Some((key, value)) if key.starts_with(prefix) => {
-                self.newest_in(format::decode_version_rev(key, prefix_len)?, value, at)
+                let first = format::decode_version_rev(key, prefix_len)?;
+                self.newest_in(first, value, at)
             }
             _ => Ok(None),
         }
@@ -135,7 +168,10 @@ impl<'a> View<'a> {
         // at or before it comes from the database, and any versions in it after `state` must be
         // ignored.
         let state = self.base.state();
-        Versions::parse(first, versions)?.at(if first <= state { at.min(state) } else { at })
+        let is_from_database = first <= state;
+        let at = if is_from_database { at.min(state) } else { at };
+
+        Versions::parse(first, versions)?.at(at)
     }
 
     /// The version of `key` at position `at`, or `None` if the key does not exist there.
@@ -150,11 +186,9 @@ impl<'a> View<'a> {
 
     /// The record that belongs to a row of `keys`.
     pub(super) fn record_of(&self, found: &KeyVersion) -> Result<RecordRef<'a>, StoreError> {
-        self.record(found.rev)?.ok_or_else(|| StoreError::Corrupt {
-            what: format!(
-                "table keys names revision {}, but table revs has no such record",
-                found.rev
-            ),
+        let rev = found.rev;
+        self.record(rev)?.ok_or_else(|| StoreError::Corrupt {
+            what: format!("table keys names revision {rev}, but table revs has no such record"),
         })
     }
 
@@ -176,12 +210,12 @@ impl<'a> View<'a> {
             // Appending a zero byte gives the smallest key after `after`.
             from.push(0);
         }
+
         let mut keys = Vec::new();
         let mut scan = self.scan(Table::LeaseKeys, &from)?;
-        while keys.len() < rows
-            && let Some((row, _)) = scan.next()?
-            && let Some(key) = row.strip_prefix(&lease)
-        {
+        while keys.len() < rows {
+            let Some((row, _)) = scan.next()? else { break };
+            let Some(key) = row.strip_prefix(&lease) else { break };
             keys.push(key);
         }
         Ok(keys)
@@ -208,7 +242,9 @@ pub(super) struct MergedRows<'a> {
     sources: Vec<MergeSource<'a>>,
 }
 
+/// The remaining rows of one layer or of the database.
 struct MergeSource<'a> {
+    /// The next row, or `None` at the end.
     head: Option<LayerRow<'a>>,
     rest: SourceRows<'a>,
 }
@@ -219,19 +255,23 @@ enum SourceRows<'a> {
 }
 
 impl<'a> MergedRows<'a> {
+    /// Returns the next row that is not deleted.
     pub(super) fn next(&mut self) -> Result<Option<Row<'a>>, StoreError> {
         if let [base] = &mut self.sources[..] {
             return base.take();
         }
+
         loop {
             let heads = self.sources.iter().filter_map(|source| source.head);
             // `min_by_key` returns the first of equal rows, which is the newest layer's.
             let Some((key, value)) = heads.min_by_key(|&(key, _)| key) else { return Ok(None) };
+
             for source in &mut self.sources {
                 if source.head.is_some_and(|(head, _)| head == key) {
                     source.advance()?;
                 }
             }
+
             if let Some(value) = value {
                 return Ok(Some((key, value)));
             }
@@ -254,7 +294,10 @@ impl<'a> MergeSource<'a> {
     /// Takes the next row when the database is the only source. The database has no deletion
     /// markers.
     fn take(&mut self) -> Result<Option<Row<'a>>, StoreError> {
-        let row = self.head.and_then(|(key, value)| value.map(|value| (key, value)));
+        let row = match self.head {
+            Some((key, Some(value))) => Some((key, value)),
+            _ => None,
+        };
         self.advance()?;
         Ok(row)
     }
@@ -263,7 +306,8 @@ impl<'a> MergeSource<'a> {
         self.head = match &mut self.rest {
             SourceRows::Layer(rows) => rows.next(),
             SourceRows::Base(rows) => {
-                rows.next().transpose()?.map(|(key, value)| (key, Some(value)))
+                let row = rows.next().transpose()?;
+                row.map(|(key, value)| (key, Some(value)))
             }
         };
         Ok(())

@@ -96,21 +96,31 @@ const STEPS_PER_SEEK: u32 = 4;
 /// After this many keys, a seeking walk tries stepping again.
 const KEYS_PER_TRIAL: u32 = 128;
 
+/// A walk may waste the steps of this many extra keys, so that the first few skipped rows do not
+/// end the stepping.
+const ALLOWANCE_KEYS: u32 = 2;
+
+/// Why a walk skips a row.
+enum Skip {
+    /// The row is newer than the walk's position. A later row of the same key may be old enough.
+    TooNew,
+    /// The walk has already handled the row's key.
+    TooOld,
+}
+
 impl<'a> KeyWalk<'a> {
     pub(super) fn new(
         view: View<'a>,
         bounds: &Bounds,
         at: KeyRev,
     ) -> Result<KeyWalk<'a>, StoreError> {
-        let stepping = Some(view.scan(Table::Keys, &bounds.from)?);
-        let (from, until, last_prefix) = (Vec::new(), bounds.until.clone(), Vec::new());
         Ok(KeyWalk {
             view,
-            stepping,
-            from,
-            until,
+            stepping: Some(view.scan(Table::Keys, &bounds.from)?),
+            from: Vec::new(),
+            until: bounds.until.clone(),
             at,
-            last_prefix,
+            last_prefix: Vec::new(),
             keys: 0,
             wasted: 0,
             gap_bytes: 0,
@@ -121,26 +131,31 @@ impl<'a> KeyWalk<'a> {
     pub(super) fn next(&mut self) -> Result<Option<KeyVersion>, StoreError> {
         // The first key has no known predecessor, so it counts as far apart.
         self.gap_bytes = if self.last_prefix.is_empty() { PAGE_GAP_BYTES } else { 0 };
+
         while let Some((row, value)) = self.next_row()? {
             self.gap_bytes += (row.len() + value.len()) as u64 + ROW_OVERHEAD_BYTES;
             if row >= &self.until[..] {
                 break;
             }
+
             if !self.last_prefix.is_empty() && row.starts_with(&self.last_prefix) {
-                self.skip_row(&row[..self.last_prefix.len()], None);
+                self.skip_row(&row[..self.last_prefix.len()], Skip::TooOld);
                 continue;
             }
             let (prefix, first) = format::split_version_key(row)?;
             if first > self.at {
-                self.skip_row(prefix, Some(self.at));
-            } else {
-                self.last_prefix.clear();
-                self.last_prefix.extend_from_slice(prefix);
-                self.count_key()?;
-                let found = self.view.newest_in(first, value, self.at)?;
-                if found.is_some_and(|found| !found.version.tombstone) {
-                    return Ok(found);
-                }
+                self.skip_row(prefix, Skip::TooNew);
+                continue;
+            }
+
+            self.last_prefix.clear();
+            self.last_prefix.extend_from_slice(prefix);
+            self.count_key()?;
+
+            if let Some(found) = self.view.newest_in(first, value, self.at)?
+                && !found.version.tombstone
+            {
+                return Ok(Some(found));
             }
         }
         Ok(None)
@@ -166,20 +181,17 @@ impl<'a> KeyWalk<'a> {
 
     /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such
     /// rows of this key.
-    ///
-    /// For a row that is too new, `at` is the position to seek to within the same key. For a row
-    /// that is too old, it is `None`, and the seek goes to the next key.
-    fn skip_row(&mut self, prefix: &[u8], at: Option<KeyRev>) {
+    fn skip_row(&mut self, prefix: &[u8], reason: Skip) {
         self.wasted += 1;
-        // The allowance of two extra keys keeps the first few skipped rows from ending the
-        // stepping.
-        if self.stepping.is_some() && self.wasted <= STEPS_PER_SEEK * (self.keys + 2) {
+        let wasted_max = STEPS_PER_SEEK * (self.keys + ALLOWANCE_KEYS);
+        if self.stepping.is_some() && self.wasted <= wasted_max {
             return;
         }
+
         self.stepping = None;
-        self.from = match at {
-            None => format::after_prefix(prefix),
-            Some(at) => format::with_rev(prefix.to_vec(), at),
+        self.from = match reason {
+            Skip::TooOld => format::after_prefix(prefix),
+            Skip::TooNew => format::with_rev(prefix.to_vec(), self.at),
         };
     }
 
@@ -189,11 +201,14 @@ impl<'a> KeyWalk<'a> {
         if self.stepping.is_some() {
             return Ok(());
         }
+
         self.from.clear();
         self.from.extend_from_slice(&self.last_prefix);
         self.from.extend(format::AFTER_REVISIONS);
+
         if self.keys >= KEYS_PER_TRIAL {
-            (self.keys, self.wasted) = (0, 0);
+            self.keys = 0;
+            self.wasted = 0;
             self.stepping = Some(self.view.scan(Table::Keys, &self.from)?);
         }
         Ok(())
@@ -205,6 +220,7 @@ impl<'a> KeyWalk<'a> {
 pub(super) fn gap_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Result<u64, StoreError> {
     /// The maximum number of rows to examine.
     const ROWS_MAX: u32 = 8;
+
     let mut rows = view.scan(Table::Keys, &format::after_prefix(earlier))?;
     let mut bytes = 0;
     for _ in 0..ROWS_MAX {
@@ -214,6 +230,7 @@ pub(super) fn gap_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Resul
             return Ok(bytes);
         }
     }
+
     Ok(PAGE_GAP_BYTES)
 }
 
@@ -228,13 +245,15 @@ pub(super) fn last_key(
         if row < &bounds.from[..] {
             break;
         }
+
         let (prefix, _) = format::split_version_key(row)?;
         bounds.end_before(prefix);
+
         let from = format::with_rev(prefix.to_vec(), at);
-        let found =
-            view.newest_from(&from, prefix.len(), at)?.filter(|found| !found.version.tombstone);
-        if found.is_some() {
-            return Ok(found);
+        if let Some(found) = view.newest_from(&from, prefix.len(), at)?
+            && !found.version.tombstone
+        {
+            return Ok(Some(found));
         }
     }
     Ok(None)

@@ -1,14 +1,14 @@
 //! Defragments the LMDB file by replacing it with a copy that holds only the pages in use.
 //!
 //! ```text
-//!   make    data.mdb --pages in use--> data.mdb.copy, synced        the database is read-only during this step
+//!   make    data.mdb --pages in use--> data.mdb.copy, synced; nothing else writes meanwhile
 //!   adopt   close; check the copy; rename; sync the directory; open
 //! ```
 //!
 //! A crash before the rename leaves the old file, and the next start deletes the copy. A crash
 //! after the rename leaves the new file.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +21,9 @@ use super::{
     io_error,
 };
 
+/// An LMDB file starts with two meta pages, which `Usage::used_bytes` does not include.
+const META_PAGES: u64 = 2;
+
 fn copy_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb.copy")
 }
@@ -29,61 +32,74 @@ fn copy_path(dir: &Path) -> PathBuf {
 pub(super) fn remove(dir: &Path) -> Result<(), StoreError> {
     let path = copy_path(dir);
     if_exists(fs::remove_file(&path))
-        .map(drop)
-        .map_err(|error| io_error(&path, "cannot be removed", error))
+        .map_err(|error| io_error(&path, "cannot be removed", error))?;
+    Ok(())
 }
 
+/// Writes the copy. Returns `Full` if the disk has no space for it.
 pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
     let Usage { used_bytes, page_bytes, .. } = lmdb.usage()?;
-    let needed_bytes = used_bytes + 2 * u64::from(page_bytes);
+    let needed_bytes = used_bytes + META_PAGES * u64::from(page_bytes);
     let free_bytes = lmdb.free_bytes(&lmdb.lock_shared())?;
     if free_bytes < needed_bytes {
         let dir = lmdb.dir.display();
-        return Err(StoreError::Full {
-            what: format!(
-                "defragmenting {dir} needs {needed_bytes} bytes of disk space, but only {free_bytes} are \
-                 free. Free some space"
-            ),
-        });
+        let what = format!(
+            "defragmenting {dir} needs {needed_bytes} bytes of disk space, but only {free_bytes} \
+             are free. Free some space"
+        );
+        return Err(StoreError::Full { what });
     }
-    write(lmdb)
+
+    let path = copy_path(&lmdb.dir);
+    let mut file = create(&path)?;
+    let result = write(lmdb, &mut file, &path);
+    if result.is_err() {
+        // Delete a partial copy, so that it does not waste disk space.
+        remove(&lmdb.dir)?;
+    }
+    result
 }
 
-fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
-    let path = copy_path(&lmdb.dir);
+fn create(path: &Path) -> Result<File, StoreError> {
     // Sync each 1 MiB chunk that LMDB writes before it writes the next, so that a WAL sync never
     // waits for more than one chunk.
     let sync = OFlags::DSYNC.bits().cast_signed();
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).custom_flags(sync).mode(0o600);
-    let file = options.open(&path);
-    let mut file = file.map_err(|error| io_error(&path, "cannot be created", error))?;
-    // LMDB reads one snapshot during the whole copy.
-    let guard = lmdb.txn_gate.read();
-    let copied = lmdb.lock_shared().env.copy_to_file(&mut file, CompactionOption::Enabled);
-    drop(guard);
-    let done = copied
-        .map_err(|error| db_error(&lmdb.dir, error))
-        .and_then(|()| file.sync_all().map_err(|error| io_error(&path, "cannot be synced", error)));
-    // Delete a partial copy, so that it does not waste disk space.
-    done.or_else(|error| remove(&lmdb.dir).and(Err(error)))
+
+    options.open(path).map_err(|error| io_error(path, "cannot be created", error))
 }
 
+fn write(lmdb: &Lmdb, file: &mut File, path: &Path) -> Result<(), StoreError> {
+    // LMDB reads one snapshot during the whole copy.
+    let guard = lmdb.txn_gate.read();
+    let copied = lmdb.lock_shared().env.copy_to_file(file, CompactionOption::Enabled);
+    drop(guard);
+    copied.map_err(|error| db_error(&lmdb.dir, error))?;
+
+    file.sync_all().map_err(|error| io_error(path, "cannot be synced", error))
+}
+
+/// Replaces the database with the copy, if the copy passes `check`. After an error, the database
+/// stays closed.
 pub(super) fn adopt(lmdb: &Lmdb, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
     let mut exclusive = lmdb.lock_exclusive();
     // The old file must be closed first: a small board does not have enough address space for both.
     *exclusive = None;
-    let (path, data) = (copy_path(&lmdb.dir), data_path(&lmdb.dir));
+
+    let path = copy_path(&lmdb.dir);
     verify_copy(&path, check)?;
-    rename_durably(&path, &data)
+    rename_durably(&path, &data_path(&lmdb.dir))
         .map_err(|error| io_error(&path, "cannot replace the database", error))?;
+
     *exclusive = Some(OpenEnv::new(&lmdb.dir, &lmdb.options)?);
     Ok(())
 }
 
 fn verify_copy(path: &Path, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
-    let bytes = fs::metadata(path).map_err(|error| io_error(path, "cannot be read", error))?.len();
-    let open = OpenEnv::open_path(path, bytes, EnvFlags::NO_SUB_DIR)?;
+    let metadata = fs::metadata(path).map_err(|error| io_error(path, "cannot be read", error))?;
+    let open = OpenEnv::open_path(path, metadata.len(), EnvFlags::NO_SUB_DIR)?;
+
     let txn = open.reader().map_err(|error| db_error(path, error))?;
     check(&ReadTxn { txn, tables: open.tables, dir: path, _guard: None, _open: None })
 }

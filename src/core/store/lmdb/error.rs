@@ -1,6 +1,6 @@
 //! Classifies the errors of LMDB and the file system, and converts them to `StoreError`.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use heed::MdbError;
@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use crate::store::StoreError;
 
-pub(super) fn io_error(path: &Path, what: &str, error: std::io::Error) -> StoreError {
+pub(super) fn io_error(path: &Path, what: &str, error: io::Error) -> StoreError {
     StoreError::Io { what: format!("{} {what}", path.display()), error }
 }
 
@@ -23,7 +23,7 @@ pub(super) fn map_full(dir: &Path) -> StoreError {
     }
 }
 
-fn is_full(error: &std::io::Error) -> bool {
+fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
@@ -31,7 +31,7 @@ pub(super) fn is_map_full(error: &heed::Error) -> bool {
     matches!(error, heed::Error::Mdb(MdbError::MapFull))
 }
 
-pub(super) fn is_eio(error: &std::io::Error) -> bool {
+pub(super) fn is_eio(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }
 
@@ -43,9 +43,9 @@ pub(super) fn db_error(path: &Path, error: heed::Error) -> StoreError {
         heed::Error::Io(error) if is_full(&error) => disk_full(path),
         heed::Error::Mdb(MdbError::Invalid | MdbError::VersionMismatch) => StoreError::Foreign {
             what: format!(
-                "{dir}/data.mdb cannot be opened on this board. It is damaged, or was created with another \
-                 word size (32 or 64 bits) or LMDB version. Clear the data directory and join the cluster \
-                 again, or restore a snapshot"
+                "{dir}/data.mdb cannot be opened on this board. It is damaged, or was created \
+                 with another word size (32 or 64 bits) or LMDB version. Clear the data directory \
+                 and join the cluster again, or restore a snapshot"
             ),
         },
         heed::Error::EnvAlreadyOpened => StoreError::InUse { path: dir.to_string().into() },
@@ -53,9 +53,8 @@ pub(super) fn db_error(path: &Path, error: heed::Error) -> StoreError {
         error @ heed::Error::Mdb(MdbError::PageNotFound | MdbError::Corrupted) => {
             StoreError::Corrupt { what: format!("{dir}: {error}") }
         }
-        error => StoreError::Io {
-            what: dir.to_string(),
-            error: std::io::Error::other(error.to_string()),
-        },
+        error => {
+            StoreError::Io { what: dir.to_string(), error: io::Error::other(error.to_string()) }
+        }
     }
 }

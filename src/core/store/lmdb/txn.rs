@@ -10,6 +10,7 @@ use super::txn_gate::ReadGuard;
 use super::{EnvGuard, Tables};
 use crate::store::{Row, Rows, Snapshot, StoreError, Table, Transaction};
 
+/// A read transaction, together with the guards that keep its pages valid.
 pub(super) struct ReadTxn<'a> {
     /// Holds its own reference to the environment, so it does not borrow from `_open`.
     pub(super) txn: RoTxn<'static, WithoutTls>,
@@ -21,6 +22,7 @@ pub(super) struct ReadTxn<'a> {
     pub(super) _open: Option<EnvGuard<'a>>,
 }
 
+/// A write transaction. Dropping it without a commit aborts it.
 pub(super) struct WriteTxn<'a> {
     pub(super) txn: RwTxn<'a>,
     pub(super) tables: &'a Tables,
@@ -32,10 +34,11 @@ pub(super) struct WriteTxn<'a> {
 impl WriteTxn<'_> {
     /// Converts the result of a change, and remembers whether it failed because the map is full.
     fn check<T>(&mut self, result: heed::Result<T>) -> Result<(), StoreError> {
-        result.map(|_| ()).map_err(|error| {
+        if let Err(error) = result {
             self.map_is_full = is_map_full(&error);
-            db_error(self.dir, error)
-        })
+            return Err(db_error(self.dir, error));
+        }
+        Ok(())
     }
 }
 
@@ -53,9 +56,9 @@ impl From<StoreError> for TxnError {
 }
 
 /// Implements `Snapshot` for a read or write transaction.
-macro_rules! snapshot {
-    ($view:ident) => {
-        impl Snapshot for $view<'_> {
+macro_rules! impl_snapshot {
+    ($txn:ident) => {
+        impl Snapshot for $txn<'_> {
             fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
                 self.tables[table as usize]
                     .get(&self.txn, key)
@@ -88,6 +91,7 @@ macro_rules! snapshot {
                 // LMDB has no empty keys.
                 let from = if key.is_empty() { Bound::Unbounded } else { Bound::Included(key) };
                 let bounds = (from, Bound::Unbounded);
+
                 let rows = self.tables[table as usize].range(&self.txn, &bounds);
                 let rows = rows.map_err(|error| db_error(self.dir, error))?;
                 Ok(Box::new(rows.map(move |row| row.map_err(|error| db_error(self.dir, error)))))
@@ -96,8 +100,8 @@ macro_rules! snapshot {
     };
 }
 
-snapshot!(ReadTxn);
-snapshot!(WriteTxn);
+impl_snapshot!(ReadTxn);
+impl_snapshot!(WriteTxn);
 
 impl Transaction for WriteTxn<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {

@@ -20,7 +20,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 /// one in progress.
 const GENERATIONS: usize = 3;
 
-const NO_PANIC: &str = "the lock is not poisoned";
+const NOT_POISONED: &str = "the lock is not poisoned";
 
 /// Coordinates read and write transactions in place of LMDB's own locks.
 #[derive(Default)]
@@ -66,6 +66,7 @@ pub(super) struct WriteGuard<'a> {
 }
 
 impl TxnGate {
+    /// Registers a reader. It does not wait for a write transaction.
     pub(super) fn read(&self) -> ReadGuard<'_> {
         let mut state = self.state();
         let generation = state.commits % GENERATIONS;
@@ -75,18 +76,20 @@ impl TxnGate {
 
     /// Waits for the previous write transaction, and for snapshots that are too old.
     pub(super) fn write(&self) -> WriteGuard<'_> {
-        let exclusive = self.writer.lock().expect(NO_PANIC);
+        let exclusive = self.writer.lock().expect(NOT_POISONED);
+
         let mut state = self.state();
         while state.has_stale_reader() {
             state.writer_waits = true;
-            state = self.reader_ended.wait(state).expect(NO_PANIC);
+            state = self.reader_ended.wait(state).expect(NOT_POISONED);
         }
         drop(state);
+
         WriteGuard { gate: self, _exclusive: exclusive }
     }
 
     fn state(&self) -> MutexGuard<'_, GateState> {
-        self.state.lock().expect(NO_PANIC)
+        self.state.lock().expect(NOT_POISONED)
     }
 }
 
@@ -94,7 +97,9 @@ impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.gate.state();
         state.open[self.generation] -= 1;
-        if std::mem::take(&mut state.writer_waits) {
+
+        if state.writer_waits {
+            state.writer_waits = false;
             drop(state);
             self.gate.reader_ended.notify_one();
         }
@@ -117,25 +122,28 @@ mod tests {
     #[test]
     fn a_reader_delays_only_the_second_write_after_its_snapshot() {
         let gate = TxnGate::default();
-        let old = gate.read();
+        let stale_reader = gate.read();
         drop(gate.write());
-        let young = gate.read();
+        let recent_reader = gate.read();
         drop(gate.write());
-        let (tell, told) = mpsc::channel();
+
+        let (sender, receiver) = mpsc::channel();
         thread::scope(|scope| {
             scope.spawn(|| {
-                let turn = gate.write();
-                tell.send("written").expect("it is heard");
-                drop(turn);
+                let _guard = gate.write();
+                sender.send("written").expect("the receiver exists");
             });
-            // The other thread cannot have written yet, however slow it is.
-            assert!(told.try_recv().is_err());
+
+            // The other thread cannot have written yet, however fast it is.
+            assert!(receiver.try_recv().is_err());
             thread::yield_now();
-            assert!(told.try_recv().is_err());
-            drop(old);
-            assert_eq!(told.recv(), Ok("written"));
+            assert!(receiver.try_recv().is_err());
+
+            drop(stale_reader);
+            assert_eq!(receiver.recv(), Ok("written"));
         });
-        drop(young);
+
+        drop(recent_reader);
         drop(gate.write());
     }
 }

@@ -1,0 +1,418 @@
+//! Reads one *slice* of a range: the bounded work of one call of `Store::range`.
+//!
+//! A single key needs one lookup. A range in ascending or descending key order needs one walk,
+//! which collects rows up to the limit and then only counts keys. Other sort orders are implemented
+//! in `sorted`.
+//!
+//! Reads of the current revision use and fill two caches. The row cache holds blocks of adjacent
+//! rows. The count cache divides the key space into *segments* at keys called *boundaries*, and
+//! holds the number of keys in each segment. It matters because a response reports the number of
+//! all keys in the range, whatever the limit.
+//!
+//! A key's *prefix* is its encoded form, with which all its rows in the `keys` table start (see
+//! `format`). Bounds and cache positions use this encoding.
+
+use std::cell::RefMut;
+
+use solder_base::types::{KeyRev, RangeAt, RangeEnd, RangeRequest, Revision};
+
+use super::caches::Caches;
+use super::count_cache::CountCache;
+use super::range::ScanMode;
+use super::row_cache::{BlockBuilder, CacheBlock};
+use super::view::{KeyVersion, View};
+use super::walk::{self, Bounds, KeyWalk};
+use super::{RangeTotals, RecordBuffer, RecordRef, SliceLimits, StoreError, format};
+
+/// The state for reading one slice of a range.
+pub(super) struct SliceReader<'a> {
+    pub(super) view: View<'a>,
+    pub(super) request: &'a RangeRequest,
+    pub(super) at: KeyRev,
+    pub(super) limits: SliceLimits,
+    pub(super) totals: &'a mut RangeTotals,
+    /// The caches. They are only used for reads of the current revision.
+    caches: Option<RefMut<'a, Caches>>,
+    pub(super) rows: RecordBuffer,
+    /// The size of `rows` that counts against the limit.
+    pub(super) bytes: u64,
+    /// The number of keys examined so far.
+    examined: u32,
+}
+
+/// Space is reserved for this many rows of a range without a limit.
+const EXPECTED_ROWS: u64 = 16;
+
+impl<'a> SliceReader<'a> {
+    pub(super) fn new(
+        view: View<'a>,
+        range: &'a RangeAt,
+        limits: SliceLimits,
+        totals: &'a mut RangeTotals,
+        caches: Option<RefMut<'a, Caches>>,
+    ) -> SliceReader<'a> {
+        SliceReader {
+            view,
+            request: &range.request,
+            at: range.at,
+            limits,
+            totals,
+            caches,
+            rows: RecordBuffer::default(),
+            bytes: 0,
+            examined: 0,
+        }
+    }
+
+    /// Reads until the range is finished (true) or the slice is full (false).
+    pub(super) fn advance(&mut self, mode: &mut ScanMode) -> Result<bool, StoreError> {
+        match mode {
+            ScanMode::Single => self.single(),
+            ScanMode::Count { bounds } => self.count(bounds),
+            ScanMode::Ascending { bounds, returned } => self.ascending(bounds, returned),
+            ScanMode::Descending { bounds, returned } => self.descending(bounds, returned),
+            ScanMode::Sorted(sorted) => self.sorted(sorted),
+        }
+    }
+
+    /// Reads a single key. Like the other methods that `advance` calls, it returns true when the
+    /// range is finished.
+    fn single(&mut self) -> Result<bool, StoreError> {
+        let prefix = format::key_prefix(&self.request.range.key);
+        let prefix_len = prefix.len();
+        let from = format::with_rev(prefix, self.at);
+
+        if let Some(found) = self.view.newest_from(&from, prefix_len, self.at)?
+            && !found.version.tombstone
+        {
+            let mut returned = 0;
+            self.visit(&from[..prefix_len], &found, &mut returned)?;
+        }
+        Ok(true)
+    }
+
+    /// Returns rows, from the row cache where possible, until the limit is exceeded. Then counts
+    /// the remaining keys.
+    fn ascending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
+        // Only the start of a range is worth caching. A client that reads further reads everything,
+        // and only once.
+        let fills_cache = *returned == 0 && !self.request.keys_only && !self.request.has_filters();
+
+        while !self.totals.more {
+            if bounds.from() >= bounds.until() {
+                return Ok(true);
+            }
+            if !self.has_budget() {
+                return Ok(false);
+            }
+
+            let block = self.caches.as_ref().and_then(|caches| caches.rows.block_at(bounds.from()));
+            match block {
+                Some(block) => self.read_cached(&block, bounds, returned),
+                None => self.read_uncached(bounds, returned, fills_cache)?,
+            }
+        }
+
+        self.count(bounds)
+    }
+
+    /// Takes rows from a cached block until the block ends, the request's limit is reached, or the
+    /// slice is full.
+    fn read_cached(&mut self, block: &CacheBlock, bounds: &mut Bounds, returned: &mut u64) {
+        let mut end = block.end().min(bounds.until()).to_vec();
+        for row in block.between(bounds.from(), bounds.until()) {
+            self.examined += 1;
+            let found = KeyVersion::from_record(&row);
+            let is_included = self.count_and_filter(&found, returned);
+            if is_included {
+                let output =
+                    if self.request.keys_only { found.without_value(row.key) } else { row };
+                self.push(&output);
+            }
+
+            if self.totals.more || !self.has_budget() {
+                end = format::after_prefix(&format::key_prefix(row.key));
+                break;
+            }
+        }
+
+        bounds.start_at(&end);
+    }
+
+    /// Reads uncached rows until the next cached block starts, the request's limit is reached, or
+    /// the slice is full.
+    fn read_uncached(
+        &mut self,
+        bounds: &mut Bounds,
+        returned: &mut u64,
+        fills_cache: bool,
+    ) -> Result<(), StoreError> {
+        let start = bounds.from().to_vec();
+        let until = self.uncached_until(bounds);
+        let mut builder = if fills_cache && self.caches.is_some() {
+            Some(BlockBuilder::starting_at(&start))
+        } else {
+            None
+        };
+        let mut walk = KeyWalk::new(self.view, &bounds.up_to(&until), self.at)?;
+
+        // `end` is where the new cache block ends: the builder has every row before it.
+        let mut end = start;
+        while !self.totals.more && self.has_budget() {
+            let Some(found) = walk.next()? else {
+                bounds.start_at(&until);
+                end = until;
+                break;
+            };
+            self.examined += 1;
+            bounds.start_after(walk.prefix());
+
+            let is_included = self.count_and_filter(&found, returned);
+            if is_included {
+                self.emit_and_cache(walk.prefix(), &found, builder.as_mut())?;
+                end.clear();
+                end.extend_from_slice(bounds.from());
+            }
+        }
+
+        if let (Some(builder), Some(caches)) = (&mut builder, &mut self.caches) {
+            builder.finish(&mut caches.rows, &end);
+        }
+        Ok(())
+    }
+
+    /// The start of the next cached block, or the end of `bounds` if that comes first.
+    fn uncached_until(&self, bounds: &Bounds) -> Vec<u8> {
+        let next_block =
+            self.caches.as_ref().and_then(|caches| caches.rows.next_start(bounds.from()));
+        match next_block {
+            Some(start) => start.min(bounds.until()).to_vec(),
+            None => bounds.until().to_vec(),
+        }
+    }
+
+    /// Like `emit`, but also adds the row to the cache block that is being built, if there is one.
+    fn emit_and_cache(
+        &mut self,
+        prefix: &[u8],
+        found: &KeyVersion,
+        builder: Option<&mut BlockBuilder>,
+    ) -> Result<(), StoreError> {
+        let (Some(builder), Some(caches)) = (builder, &mut self.caches) else {
+            return self.emit(prefix, found);
+        };
+
+        let row = self.view.record_of(found)?;
+        builder.push(&mut caches.rows, prefix, &row);
+        self.push(&row);
+        Ok(())
+    }
+
+    /// Returns whether the slice may examine another key.
+    fn has_budget(&self) -> bool {
+        self.examined < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
+    }
+
+    /// Counts the remaining keys without returning them.
+    fn count(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
+        while bounds.from() < bounds.until() {
+            if let Some((end, count)) = self.cached_count(bounds) {
+                self.totals.count += count;
+                bounds.start_at(&end);
+                continue;
+            }
+
+            let is_segment_done = self.count_segment(bounds)?;
+            if !is_segment_done {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Counts keys from the start of `bounds` using only the caches. Returns the end position and
+    /// the count. The result covers either whole segments, or the part of one segment whose rows
+    /// are cached.
+    fn cached_count(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
+        let Caches { counts, rows, .. } = self.caches.as_deref()?;
+        let from = bounds.from();
+        let until = bounds.until();
+        if let Some((end, count)) = counts.cached_count(from, until) {
+            return Some((end.to_vec(), count));
+        }
+
+        if !counts.is_counted(from) {
+            return None;
+        }
+        let block = rows.block_at(from)?;
+        let end = block.end().min(until).min(counts.boundary_after(from));
+        Some((end.to_vec(), block.between(from, end).count() as u64))
+    }
+
+    /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is
+    /// full.
+    fn count_segment(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
+        let segment = self.caches.as_deref().map(|caches| CountSegment::at(&caches.counts, bounds));
+        let mut walk = KeyWalk::new(self.view, bounds, self.at)?;
+
+        let mut count = 0;
+        while self.has_budget() {
+            let stop = match walk.next()? {
+                None => Some(bounds.until().to_vec()),
+                Some(_) => segment.as_ref().and_then(|segment| segment.stop(walk.prefix(), count)),
+            };
+            if let Some(stop) = stop {
+                if let (Some(segment), Some(caches)) = (&segment, &mut self.caches) {
+                    segment.cache_count(&mut caches.counts, &stop, count);
+                }
+                bounds.start_at(&stop);
+                return Ok(true);
+            }
+
+            bounds.start_after(walk.prefix());
+            count += 1;
+            self.totals.count += 1;
+            self.examined += 1;
+        }
+        Ok(false)
+    }
+
+    /// Like `ascending`, but from the last key backwards, and without the row cache.
+    fn descending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
+        while self.has_budget() {
+            if self.totals.more {
+                return self.count(bounds);
+            }
+
+            let Some(found) = walk::last_key(&self.view, bounds, self.at)? else { return Ok(true) };
+            self.examined += 1;
+            // `last_key` has moved `until` to the prefix of the key that it found.
+            self.visit(bounds.until(), &found, returned)?;
+        }
+        Ok(false)
+    }
+
+    /// Counts a key, and adds its row to the slice if it belongs in the response.
+    fn visit(
+        &mut self,
+        prefix: &[u8],
+        found: &KeyVersion,
+        returned: &mut u64,
+    ) -> Result<(), StoreError> {
+        let is_included = self.count_and_filter(found, returned);
+        if is_included {
+            self.emit(prefix, found)?;
+        }
+        Ok(())
+    }
+
+    /// Counts one more key, and returns whether it belongs in the response.
+    ///
+    /// A key that passes the filters increments `returned`. If the limit was already reached, it
+    /// sets `totals.more` instead.
+    fn count_and_filter(&mut self, found: &KeyVersion, returned: &mut u64) -> bool {
+        self.totals.count += 1;
+        if self.totals.more || !passes_filters(self.request, found) {
+            return false;
+        }
+
+        if self.request.rows_max() == Some(*returned) {
+            self.totals.more = true;
+            return false;
+        }
+
+        *returned += 1;
+        true
+    }
+
+    /// Adds a key's row to the slice. Its value is only read if the request needs it.
+    pub(super) fn emit(&mut self, prefix: &[u8], found: &KeyVersion) -> Result<(), StoreError> {
+        if self.request.keys_only {
+            let key = format::decode_prefix(prefix)?;
+            self.push(&found.without_value(&key));
+        } else {
+            let row = self.view.record_of(found)?;
+            self.push(&row);
+        }
+        Ok(())
+    }
+
+    /// Adds a row to the slice, and reserves memory for the rows that are likely to follow.
+    fn push(&mut self, row: &RecordRef<'_>) {
+        let weight_bytes = row.weight_bytes();
+        self.bytes += weight_bytes;
+
+        let expected_total = match self.request.range.end() {
+            RangeEnd::Single => 1,
+            _ => self.request.rows_max().unwrap_or(EXPECTED_ROWS),
+        };
+        let expected_more = expected_total.saturating_sub(self.rows.len() as u64 + 1);
+
+        // The rows of a range tend to have similar sizes.
+        let rows_that_fit = self.limits.bytes.saturating_sub(self.bytes) / weight_bytes;
+        self.rows.push(row, expected_more.min(rows_that_fit) as usize);
+    }
+}
+
+/// Returns whether a row passes the request's revision filters.
+pub(super) fn passes_filters(request: &RangeRequest, found: &KeyVersion) -> bool {
+    is_within(found.rev.main, request.min_mod_revision, request.max_mod_revision)
+        && is_within(found.version.create, request.min_create_revision, request.max_create_revision)
+}
+
+/// Returns whether `revision` is within the inclusive limits. A limit of 0 is not set.
+fn is_within(revision: Revision, min: Revision, max: Revision) -> bool {
+    (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
+}
+
+/// The part of the key space whose key count a walk can add to the `CountCache`. It extends from
+/// `from` to the next boundary, or to a new boundary that the walk sets.
+struct CountSegment {
+    from: Vec<u8>,
+    /// The next boundary.
+    end: Vec<u8>,
+    /// `from` is a boundary, so the count up to the next boundary can be cached.
+    starts_at_boundary: bool,
+    /// A boundary is set after this many keys.
+    keys_max: u32,
+}
+
+impl CountSegment {
+    /// Starts a segment at the start of `bounds`. A segment whose count is already cached is never
+    /// split.
+    fn at(counts: &CountCache, bounds: &Bounds) -> CountSegment {
+        let from = bounds.from().to_vec();
+        let end = counts.boundary_after(&from).to_vec();
+        let keys_max = if counts.is_counted(&from) { u32::MAX } else { counts.stride() };
+        CountSegment { starts_at_boundary: counts.is_boundary(&from), from, end, keys_max }
+    }
+
+    /// Returns the end of the segment if the walk has reached it at key `prefix`, having counted
+    /// `count` keys.
+    fn stop(&self, prefix: &[u8], count: u32) -> Option<Vec<u8>> {
+        if prefix >= &self.end[..] {
+            Some(self.end.clone())
+        } else if count >= self.keys_max {
+            Some(prefix.to_vec())
+        } else {
+            None
+        }
+    }
+
+    /// Records that the walk counted `count` keys before `stop`.
+    ///
+    /// If the walk stopped at `keys_max`, `stop` becomes a new boundary. The count is only cached
+    /// if it covers a whole segment, from one boundary to the next.
+    fn cache_count(&self, counts: &mut CountCache, stop: &[u8], count: u32) {
+        let is_split = count >= self.keys_max && stop < &self.end[..];
+        if is_split {
+            counts.split(stop);
+        }
+
+        let ends_at_boundary = is_split || stop == &self.end[..];
+        // `split` may have cleared all boundaries to stay within its memory limit.
+        if self.starts_at_boundary && ends_at_boundary && counts.is_boundary(&self.from) {
+            counts.set_count(&self.from, count);
+        }
+    }
+}
