@@ -51,13 +51,13 @@ impl Action {
     /// Parses `on`, `40%`, `on for 10min` or `pulse`.
     pub fn parse(raw: &str) -> Result<Action, ActionError> {
         let text = input::unquote(raw).to_ascii_lowercase();
+        if text == "pulse" {
+            return Ok(Action::Pulse);
+        }
         let Some((level, duration)) = text.split_once(" for") else {
-            return if text == "pulse" {
-                Ok(Action::Pulse)
-            } else {
-                parse_level(raw).map(Action::Level)
-            };
+            return parse_level(raw).map(Action::Level);
         };
+
         let duration = input::parse_duration(duration, input::SECOND)?;
         match level {
             "pulse" | "toggle" => Err(ActionError::DurationWithoutLevel),
@@ -69,7 +69,8 @@ impl Action {
     /// Tells whether this leaves an output at its safe level. A timed "on" never does, because it
     /// ends in "off".
     pub fn is_safe(self, safe_level: Level) -> bool {
-        self.level() == safe_level && (matches!(self, Action::Level(_)) || !safe_level.is_on())
+        let is_permanent = matches!(self, Action::Level(_));
+        self.level() == safe_level && (is_permanent || !safe_level.is_on())
     }
 
     pub fn level(self) -> Level {
@@ -83,14 +84,17 @@ impl Action {
 /// Parses `on`, `off`, `1`, `high` or `40%`.
 pub fn parse_level(raw: &str) -> Result<Level, ActionError> {
     let text = input::unquote(raw);
-    let is_on = match text.to_ascii_lowercase().as_str() {
-        "high" | "active" => Some(true),
-        "low" | "inactive" => Some(false),
-        _ => input::parse_bool(text),
+    let level = match text.to_ascii_lowercase().as_str() {
+        "high" | "active" => Some(Level::ON),
+        "low" | "inactive" => Some(Level::OFF),
+        _ => input::parse_bool(text).map(Level::from).or_else(|| parse_percent(text)),
     };
-    let percent = || Level::from_percent(text.strip_suffix('%')?.trim().parse().ok()?);
-    let level = is_on.map(Level::from).or_else(percent);
     level.ok_or_else(|| ActionError::InvalidLevel { excerpt: excerpt(text) })
+}
+
+fn parse_percent(text: &str) -> Option<Level> {
+    let percent = text.strip_suffix('%')?.trim().parse().ok()?;
+    Level::from_percent(percent)
 }
 
 /// Shortens a client's value for an error message, because such messages are stored with the
@@ -110,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels() {
+    fn parses_levels_and_explains_invalid_ones() {
         for (text, millionths) in [
             ("on", 1_000_000),
             ("OFF\n", 0),
@@ -122,7 +126,9 @@ mod tests {
         ] {
             assert_eq!(parse_level(text).map(Level::as_millionths), Ok(millionths), "{text}");
         }
+
         assert!(parse_level(&"x".repeat(1000)).is_err_and(|error| error.to_string().len() < 120));
+
         for text in ["", "maybe", "101%", "-1%", "NaN%", "40"] {
             assert!(
                 parse_level(text).is_err_and(|error| error.to_string().contains("Use on, off")),
@@ -138,11 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn actions() {
+    fn parses_actions_and_explains_invalid_ones() {
         for text in ["on", "40%", "on for 10m", "off for 2h", "40% for 1s500ms", "pulse"] {
             assert_eq!(Action::parse(text).map(|action| action.to_string()).as_deref(), Ok(text));
         }
+
         assert_eq!(Action::parse(" ON For 10 min\n"), Action::parse("on for 600"));
+
         for text in ["on for 0", "on for ever", "on for", "toggle for 5s"] {
             assert!(
                 Action::parse(text).is_err_and(|error| error.to_string().contains("write")),

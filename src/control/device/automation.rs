@@ -9,6 +9,9 @@
 //!
 //! `paused` comes before all of these. `while` comes last, because a device's name may contain
 //! spaces.
+//!
+//! A *wire* switches the output by an on/off input, a *threshold* by a sensor's value, and a
+//! *schedule* by the time of day. A *gate* is the condition after `while`.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,10 +20,16 @@ use serde::{Deserialize, Serialize};
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{AutomationError, DeviceName, IfUnknown, KeyPart, Window, Wire, parse_level};
+use super::{AutomationError, DeviceName, IfUnknown, KeyPart, Level, Window, Wire, parse_level};
 
 /// Limits the work of finding the next change.
 pub(super) const WINDOWS_MAX: usize = 24;
+
+/// Up to this magnitude, an `f64` holds every whole number exactly.
+const LIMIT_MAX: f64 = 1e15;
+
+const GATE_SEPARATOR: &str = " while ";
+const THRESHOLD_OPTIONS: [&str; 6] = ["below", "above", "until", "min-on", "min-off", "if-unknown"];
 
 /// A rule that switches an output, with its optional condition.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,23 +80,24 @@ pub struct AutomationStatus {
 impl Automation {
     /// Parses the value of a key `wire/...` or `schedule`.
     pub fn parse(part: &KeyPart, raw: &str) -> Result<Automation, AutomationError> {
-        let (text, lower) = (input::unquote(raw), input::unquote(raw).to_ascii_lowercase());
-        let (rule, gate) = match lower.find(" while ") {
-            Some(at) => (&lower[..at], Some(Gate::parse(&text[at + " while ".len()..])?)),
-            None => (&*lower, None),
-        };
-        let (is_paused, rule) =
-            rule.strip_prefix("paused").map_or((false, rule), |rest| (true, rest.trim()));
-        let rule = if *part == KeyPart::Schedule {
-            Rule::Schedule(
-                input::unquote(rule).split(';').map(Window::parse).collect::<Result<_, _>>()?,
-            )
-        } else if rule.starts_with("below") || rule.starts_with("above") {
-            Rule::Threshold(Threshold::parse(rule)?)
-        } else {
-            Rule::Wire(Wire::parse(rule)?)
-        };
-        match rule {
+        let text = input::unquote(raw);
+        let lowercase = text.to_ascii_lowercase();
+        let mut rule_text = lowercase.as_str();
+
+        let mut gate = None;
+        if let Some(index) = lowercase.find(GATE_SEPARATOR) {
+            // The gate comes from the original text, because device names are case-sensitive.
+            gate = Some(Gate::parse(&text[index + GATE_SEPARATOR.len()..])?);
+            rule_text = &lowercase[..index];
+        }
+
+        let mut is_paused = false;
+        if let Some(rest) = rule_text.strip_prefix("paused") {
+            is_paused = true;
+            rule_text = rest.trim();
+        }
+
+        match Rule::parse(part, rule_text)? {
             Rule::Wire(_) if gate.is_some() => Err(AutomationError::WireWithGate),
             Rule::Schedule(windows) if windows.len() > WINDOWS_MAX => {
                 Err(AutomationError::TooManyWindows)
@@ -98,36 +108,60 @@ impl Automation {
 
     /// The devices that the automation in this key reads.
     pub fn inputs<'a>(&'a self, part: &'a KeyPart) -> impl Iterator<Item = &'a DeviceName> {
-        part.input().into_iter().chain(self.gate.iter().map(|gate| &gate.device))
+        let gate_device = self.gate.as_ref().map(|gate| &gate.device);
+        [part.input(), gate_device].into_iter().flatten()
     }
 }
 
 impl fmt::Display for Automation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_paused { "paused " } else { "" })?;
+        if self.is_paused {
+            f.write_str("paused ")?;
+        }
+
         match &self.rule {
             Rule::Wire(wire) => wire.fmt(f)?,
             Rule::Threshold(threshold) => threshold.fmt(f)?,
             Rule::Schedule(windows) => {
-                f.write_str(&Vec::from_iter(windows.iter().map(Window::to_string)).join("; "))?
+                let windows: Vec<String> = windows.iter().map(Window::to_string).collect();
+                f.write_str(&windows.join("; "))?;
             }
         }
-        let Some(Gate { device, is_on }) = &self.gate else { return Ok(()) };
-        write!(f, " while {device} {}", if *is_on { "on" } else { "off" })
+
+        if let Some(Gate { device, is_on }) = &self.gate {
+            write!(f, "{GATE_SEPARATOR}{device} {}", Level::from(*is_on))?;
+        }
+        Ok(())
+    }
+}
+
+impl Rule {
+    /// Parses the lowercase text between `paused` and `while`.
+    fn parse(part: &KeyPart, text: &str) -> Result<Rule, AutomationError> {
+        if *part == KeyPart::Schedule {
+            let windows = input::unquote(text).split(';').map(Window::parse);
+            Ok(Rule::Schedule(windows.collect::<Result<_, _>>()?))
+        } else if text.starts_with("below") || text.starts_with("above") {
+            Ok(Rule::Threshold(Threshold::parse(text)?))
+        } else {
+            Ok(Rule::Wire(Wire::parse(text)?))
+        }
     }
 }
 
 impl Gate {
     /// Parses `attic/window off`.
     pub fn parse(raw: &str) -> Result<Gate, AutomationError> {
-        let gate = input::unquote(raw).rsplit_once([' ', '=']).and_then(|(name, level)| {
-            let level = parse_level(level).ok().filter(|level| *level == level.is_on().into())?;
-            Some(Gate {
-                device: DeviceName::parse(name.trim_end_matches([' ', '=']))?,
-                is_on: level.is_on(),
-            })
-        });
-        gate.ok_or_else(|| AutomationError::InvalidGate { excerpt: excerpt(raw) })
+        let invalid = || AutomationError::InvalidGate { excerpt: excerpt(raw) };
+        let (name, level) = input::unquote(raw).rsplit_once([' ', '=']).ok_or_else(invalid)?;
+
+        let is_on = match parse_level(level) {
+            Ok(Level::ON) => true,
+            Ok(Level::OFF) => false,
+            _ => return Err(invalid()),
+        };
+        let device = DeviceName::parse(name.trim_end_matches([' ', '='])).ok_or_else(invalid)?;
+        Ok(Gate { device, is_on })
     }
 }
 
@@ -137,10 +171,11 @@ impl Threshold {
         let digits = input::unquote(raw).replace('−', "-");
         // "1,000" may mean a thousand.
         let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
-        let number =
-            digits.replace(',', ".").parse().ok().filter(|number: &f64| number.abs() < 1e15);
-        let invalid = || AutomationError::InvalidLimit { excerpt: excerpt(raw) };
-        number.filter(|_| !is_ambiguous).ok_or_else(invalid)
+
+        match digits.replace(',', ".").parse::<f64>() {
+            Ok(limit) if limit.abs() < LIMIT_MAX && !is_ambiguous => Ok(limit),
+            _ => Err(AutomationError::InvalidLimit { excerpt: excerpt(raw) }),
+        }
     }
 
     /// Checks that there is a hysteresis, and that it points the right way.
@@ -161,27 +196,34 @@ impl Threshold {
         })
     }
 
+    /// Parses pairs of an option and its value. The text must start with `below` or `above`.
     fn parse(text: &str) -> Result<Threshold, AutomationError> {
         let words: Vec<&str> = text.split_whitespace().collect();
-        let is_known =
-            |name| ["below", "above", "until", "min-on", "min-off", "if-unknown"].contains(&name);
-        if let Some(invalid) = words.chunks(2).find(|pair| pair.len() < 2 || !is_known(pair[0])) {
-            return Err(AutomationError::InvalidThresholdOption { excerpt: excerpt(invalid[0]) });
+        for pair in words.chunks(2) {
+            if pair.len() < 2 || !THRESHOLD_OPTIONS.contains(&pair[0]) {
+                return Err(AutomationError::InvalidThresholdOption { excerpt: excerpt(pair[0]) });
+            }
         }
-        let value =
+
+        let value_of =
             |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| excerpt(pair[1]));
-        let time = |name| {
-            value(name)
-                .map_or(Ok(Duration::ZERO), |text| input::parse_duration(&text, input::SECOND))
+        let duration_of = |name| match value_of(name) {
+            Some(text) => input::parse_duration(&text, input::SECOND),
+            None => Ok(Duration::ZERO),
         };
-        let end = value("until").map(|text| Threshold::parse_limit(&text)).transpose()?;
-        Ok(Threshold {
-            min_on: time("min-on")?,
-            min_off: time("min-off")?,
-            if_unknown: value("if-unknown")
-                .map_or(Ok(IfUnknown::Off), |text| IfUnknown::parse(&text))?,
-            ..Threshold::new(words[0] == "below", Threshold::parse_limit(words[1])?, end)?
-        })
+
+        let end = value_of("until").map(|text| Threshold::parse_limit(&text)).transpose()?;
+        let min_on = duration_of("min-on")?;
+        let min_off = duration_of("min-off")?;
+        let if_unknown = match value_of("if-unknown") {
+            Some(text) => IfUnknown::parse(&text)?,
+            None => IfUnknown::Off,
+        };
+
+        let is_below = words[0] == "below";
+        let start = Threshold::parse_limit(words[1])?;
+        let threshold = Threshold::new(is_below, start, end)?;
+        Ok(Threshold { min_on, min_off, if_unknown, ..threshold })
     }
 
     /// Applies the hysteresis.
@@ -193,22 +235,18 @@ impl Threshold {
 
 impl fmt::Display for Threshold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} {} until {}",
-            if self.is_below { "below" } else { "above" },
-            self.start,
-            self.end
-        )?;
+        let side = if self.is_below { "below" } else { "above" };
+        write!(f, "{side} {} until {}", self.start, self.end)?;
+
         for (name, time) in [("min-on", self.min_on), ("min-off", self.min_off)] {
             if !time.is_zero() {
                 write!(f, " {name} {}", input::write_duration(time))?;
             }
         }
-        if self.if_unknown == IfUnknown::Off {
-            Ok(())
-        } else {
-            write!(f, " if-unknown {}", self.if_unknown)
+
+        if self.if_unknown != IfUnknown::Off {
+            write!(f, " if-unknown {}", self.if_unknown)?;
         }
+        Ok(())
     }
 }

@@ -1,4 +1,7 @@
 //! Reads the board lists of older versions, and decides what those versions support.
+//!
+//! A board's *list* is the key `devices/<board>`. Its field `protocol` grows with the features of
+//! the board's version. *Early 0.2.0* is the first of the two releases with that version number.
 
 use super::{BoardList, BoardOverview, ListedLine};
 
@@ -37,9 +40,13 @@ impl BoardList {
     /// device only as the consumer of a line, so a name may be truncated. Returns nothing for the
     /// list of a later version.
     pub fn v0_1_devices(&self) -> impl Iterator<Item = (&str, &ListedLine)> {
-        let lines = self.lines.iter().filter(|_| self.devices.is_none());
-        let devices = lines.filter_map(|line| Some((line.consumer.strip_prefix("solder ")?, line)));
-        devices.filter(|(name, _)| !name.is_empty())
+        let is_v0_1 = self.devices.is_none();
+        let lines = if is_v0_1 { self.lines.as_slice() } else { &[] };
+
+        lines.iter().filter_map(|line| match line.consumer.strip_prefix("solder ") {
+            None | Some("") => None,
+            Some(name) => Some((name, line)),
+        })
     }
 
     /// Boards of early 0.2.0 and older execute commands without claiming them.

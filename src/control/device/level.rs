@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+const MILLIONTHS_PER_PERCENT: u32 = 10_000;
+
 /// A level in millionths. A relay is only off or on. A dimmer or servo can have any level in
 /// between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,8 +20,12 @@ impl Level {
 
     /// Returns `None` unless the percentage is between 0 and 100.
     pub fn from_percent(percent: f64) -> Option<Level> {
-        let is_level = (0.0..=100.0).contains(&percent);
-        is_level.then(|| Level::from_millionths((percent * 10_000.0).round() as u32))
+        if !(0.0..=100.0).contains(&percent) {
+            return None;
+        }
+
+        let millionths = percent * f64::from(MILLIONTHS_PER_PERCENT);
+        Some(Level::from_millionths(millionths.round() as u32))
     }
 
     pub fn as_millionths(self) -> u32 {
@@ -54,12 +60,17 @@ impl From<bool> for Level {
 /// `on`, `off`, or a percentage such as `37.5%`.
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (percent, rest) = (self.0 / 10_000, self.0 % 10_000);
+        let percent = self.0 / MILLIONTHS_PER_PERCENT;
+        let remainder = self.0 % MILLIONTHS_PER_PERCENT;
+
         match *self {
             Level::OFF => f.write_str("off"),
             Level::ON => f.write_str("on"),
-            _ if rest == 0 => write!(f, "{percent}%"),
-            _ => write!(f, "{percent}.{}%", format!("{rest:04}").trim_end_matches('0')),
+            _ if remainder == 0 => write!(f, "{percent}%"),
+            _ => {
+                let decimals = format!("{remainder:04}");
+                write!(f, "{percent}.{}%", decimals.trim_end_matches('0'))
+            }
         }
     }
 }
@@ -69,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_text() {
+    fn parses_only_the_displayed_forms() {
         for (millionths, text) in [
             (0, "off"),
             (1, "0.0001%"),
@@ -83,6 +94,7 @@ mod tests {
             assert_eq!(level.to_string(), text);
             assert_eq!(Level::parse(text), Some(level));
         }
+
         for text in ["", "21.5", "ON", "unknown", "101%", "NaN%", "%"] {
             assert_eq!(Level::parse(text), None, "{text}");
         }

@@ -1,17 +1,17 @@
 //! Devices without I/O: their keys and values, the controller of one board, and the registry of all
 //! boards.
 //!
-//! | key | value | written by |
-//! |---|---|---|
-//! | `devices/kitchen/lamp` | the state of the hardware | its board, on a lease |
-//! | `devices/kitchen/lamp/info` | a [`Report`] | its board, on the same lease |
-//! | `devices/kitchen/lamp/set` | a [`StoredCommand`] | clients; its board, to claim a command or to show the current intent |
-//! | `devices/kitchen/lamp/asked` | the client that wrote `set`, in the same revision | that client's server |
-//! | `devices/kitchen/lamp/reason` | what switched it last. While this is older than `set`, the command is new | its board |
-//! | `devices/kitchen/lamp/saved` | a [`controller::SavedState`] | its board |
-//! | `devices/kitchen/lamp/wire/hall/button` | an [`Automation`]: a wire or a threshold | clients |
-//! | `devices/kitchen/lamp/schedule` | an [`Automation`] | clients |
-//! | `devices/kitchen` | a [`BoardList`] | the board |
+//! The board `kitchen` writes its [`BoardList`] to `devices/kitchen`. It writes the hardware state
+//! of its device `lamp` to `devices/kitchen/lamp`, on a lease. These keys are below the device's:
+//!
+//! - `info`: a [`Report`]. The board writes it on the same lease.
+//! - `set`: a [`StoredCommand`], written by clients. The board rewrites it to show the level that
+//!   the output should keep, or to *claim* a command, which its client can then no longer withdraw.
+//! - `asked`: the client that wrote `set`. That client's server writes it in the same revision.
+//! - `reason`: what switched the device last, written by the board. While this key is older than
+//!   `set`, the command is new.
+//! - `saved`: a [`controller::SavedState`], written by the board.
+//! - `wire/hall/button` and `schedule`: each an [`Automation`], written by clients.
 //!
 //! [`controller`] decides what this board's devices do. [`remote`] follows a command for another
 //! board. [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI,

@@ -45,12 +45,25 @@ impl KeyPart {
 
     /// The name of an automation in reports and saved states: its input, or `schedule`.
     pub fn automation_id(&self) -> String {
-        self.input().map_or("schedule".to_owned(), DeviceName::to_string)
+        match self.input() {
+            Some(input) => input.to_string(),
+            None => "schedule".to_owned(),
+        }
     }
 
     /// The inverse of [`KeyPart::automation_id`].
     pub fn from_automation_id(source: &str) -> KeyPart {
         DeviceName::parse(source).map_or(KeyPart::Schedule, KeyPart::Wire)
+    }
+
+    /// Parses what follows `devices/<board>/<name>/` in a key.
+    fn from_suffix(suffix: &str) -> Option<KeyPart> {
+        if let Some(input) = suffix.strip_prefix("wire/") {
+            return DeviceName::parse(input).map(KeyPart::Wire);
+        }
+
+        let (part, _) = KEY_SUFFIXES.iter().find(|(_, known)| *known == suffix)?;
+        Some(part.clone())
     }
 }
 
@@ -73,15 +86,20 @@ impl DeviceName {
     /// Parses exactly the form `kitchen/lamp`.
     pub fn parse(text: &str) -> Option<DeviceName> {
         let (board, name) = text.split_once('/')?;
-        let is_valid = !board.is_empty() && !name.is_empty() && !name.contains('/');
-        is_valid.then(|| DeviceName::new(board, name))
+        if board.is_empty() || name.is_empty() || name.contains('/') {
+            return None;
+        }
+        Some(DeviceName::new(board, name))
     }
 
     pub fn key(&self, part: &KeyPart) -> Bytes {
-        let key = match (part, KEY_SUFFIXES.iter().find(|(known, _)| known == part)) {
-            (KeyPart::Wire(input), _) => format!("{DEVICES}{self}/wire/{input}"),
-            (_, Some((_, suffix))) => format!("{DEVICES}{self}/{suffix}"),
-            (_, None) => format!("{DEVICES}{self}"),
+        let key = if let KeyPart::Wire(input) = part {
+            format!("{DEVICES}{self}/wire/{input}")
+        } else if let Some((_, suffix)) = KEY_SUFFIXES.iter().find(|(known, _)| known == part) {
+            format!("{DEVICES}{self}/{suffix}")
+        } else {
+            // `KeyPart::State` has no suffix.
+            format!("{DEVICES}{self}")
         };
         key.into_bytes().into()
     }
@@ -92,12 +110,13 @@ impl DeviceName {
         let (board, rest) = path.split_once('/')?;
         let (name, part) = match rest.split_once('/') {
             None => (rest, KeyPart::State),
-            Some((name, suffix)) => match KEY_SUFFIXES.iter().find(|(_, known)| *known == suffix) {
-                Some((part, _)) => (name, part.clone()),
-                None => (name, KeyPart::Wire(DeviceName::parse(suffix.strip_prefix("wire/")?)?)),
-            },
+            Some((name, suffix)) => (name, KeyPart::from_suffix(suffix)?),
         };
-        (!board.is_empty() && !name.is_empty()).then(|| (DeviceName::new(board, name), part))
+
+        if board.is_empty() || name.is_empty() {
+            return None;
+        }
+        Some((DeviceName::new(board, name), part))
     }
 }
 
@@ -106,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_names() {
+    fn converts_between_names_and_keys() {
         let lamp = DeviceName::new("kitchen", "lamp");
         let wire = KeyPart::Wire(DeviceName::new("hall", "button"));
         for (part, key) in [
@@ -123,6 +142,7 @@ mod tests {
             assert_eq!(lamp.key(&part)[..], *key.as_bytes());
             assert_eq!(DeviceName::from_key(key.as_bytes()), Some((lamp.clone(), part)));
         }
+
         for key in [
             "devices/kitchen",
             "devices//lamp",

@@ -37,11 +37,15 @@ pub struct BoardOverview {
 impl DeviceRegistry {
     pub fn overview(&self) -> Overview {
         let devices = self.devices().map(|(name, state)| (name.to_string(), state)).collect();
-        let board = |(name, list): (&str, Option<&BoardList>)| {
+
+        let mut boards = BTreeMap::new();
+        for (name, list) in self.boards() {
             let BoardList { host, lines, protocol, located, sensors, .. } =
                 list.cloned().unwrap_or_default();
-            (name.to_owned(), BoardOverview { host, lines, protocol, located, sensors })
-        };
-        Overview { devices, boards: self.boards().map(board).collect(), notes: Vec::new() }
+            let board = BoardOverview { host, lines, protocol, located, sensors };
+            boards.insert(name.to_owned(), board);
+        }
+
+        Overview { devices, boards, notes: Vec::new() }
     }
 }

@@ -3,10 +3,9 @@
 //! Solder trusts a protected key to hold what a board has reported, so clients with limited
 //! permissions may not change it.
 //!
-//! | key | written by |
-//! |---|---|
-//! | `set`, `press`, `label`, `schedule`, `wire/..` | clients |
-//! | all others | the device's board. Wires act on these keys, and Home Assistant and the web UI show them |
+//! Clients write a device's keys `set`, `press`, `label`, `schedule` and `wire/...`. All others
+//! belong to the device's board. Automations act on those, and Home Assistant and the web UI show
+//! them.
 
 use solder_base::types::KeyRange;
 
@@ -27,31 +26,32 @@ pub fn protected_from_write(range: &KeyRange) -> Option<KeyRange> {
 /// Returns the part of the range that a limited client may not delete. The result may also cover
 /// keys that are not protected.
 pub fn protected_from_delete(range: &KeyRange) -> Option<KeyRange> {
-    let part = range.intersection(&KeyRange::prefix(DEVICES.as_bytes()))?;
-    let is_writable = if part.is_single() {
-        matches!(
-            DeviceName::from_key(&part.key),
-            Some((
-                _,
-                KeyPart::Set
-                    | KeyPart::Press
-                    | KeyPart::Label
-                    | KeyPart::Schedule
-                    | KeyPart::Wire(_)
-            ))
-        )
-    } else {
-        wires(&part.key).is_some_and(|wires| part.intersection(&wires).as_ref() == Some(&part))
-    };
-    (!is_writable).then_some(part)
+    let overlap = range.intersection(&KeyRange::prefix(DEVICES.as_bytes()))?;
+    let is_writable =
+        if overlap.is_single() { is_client_key(&overlap.key) } else { covers_only_wires(&overlap) };
+
+    if is_writable { None } else { Some(overlap) }
 }
 
-/// Returns the range of all wires of the key's output, or `None` if the key is not below `wire/`.
-fn wires(key: &[u8]) -> Option<KeyRange> {
-    let mut slashes =
-        key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(index, _)| index);
-    let parent = &key[..=slashes.nth(3)?];
-    parent.ends_with(b"/wire/").then(|| KeyRange::prefix(parent))
+fn is_client_key(key: &[u8]) -> bool {
+    let Some((_, part)) = DeviceName::from_key(key) else { return false };
+    matches!(
+        part,
+        KeyPart::Set | KeyPart::Press | KeyPart::Label | KeyPart::Schedule | KeyPart::Wire(_)
+    )
+}
+
+/// Tells whether the whole range lies below `devices/<board>/<name>/wire/` of one output.
+fn covers_only_wires(range: &KeyRange) -> bool {
+    let key = &range.key;
+    let mut slashes = (0..key.len()).filter(|&index| key[index] == b'/');
+    let Some(fourth_slash) = slashes.nth(3) else { return false };
+
+    let prefix = &key[..=fourth_slash];
+    if !prefix.ends_with(b"/wire/") {
+        return false;
+    }
+    range.intersection(&KeyRange::prefix(prefix)).as_ref() == Some(range)
 }
 
 #[cfg(test)]
@@ -59,8 +59,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_clients_write_is_open() {
+    fn clients_may_write_only_commands_labels_and_automations() {
         let single = |key: &str| protected_from_write(&KeyRange::single(key.as_bytes()));
+
         for key in [
             "devices/kitchen/lamp/set",
             "devices/kitchen/button/press",
@@ -71,6 +72,7 @@ mod tests {
         ] {
             assert_eq!(single(key), None, "{key}");
         }
+
         for key in [
             "devices/",
             "devices/kitchen",
@@ -86,8 +88,9 @@ mod tests {
     }
 
     #[test]
-    fn ranges() {
+    fn ranges_are_protected_except_for_deleting_wires() {
         let prefix = |key: &str| protected_from_delete(&KeyRange::prefix(key.as_bytes()));
+
         let all = Some(KeyRange::prefix(b"devices/"));
         assert_eq!([prefix(""), prefix("dev")], [all.clone(), all]);
         assert_eq!(prefix("devices/kitchen/"), Some(KeyRange::prefix(b"devices/kitchen/")));
@@ -95,12 +98,15 @@ mod tests {
             prefix("devices/kitchen/lamp/wire"),
             Some(KeyRange::prefix(b"devices/kitchen/lamp/wire"))
         );
+
         assert_eq!(
             [prefix("devices/kitchen/lamp/wire/"), prefix("e"), prefix("hall/")],
             [None, None, None]
         );
+
         let beyond = KeyRange::new("devices/kitchen/lamp/wire/a", "devices/kitchen/lamp/wirf");
         assert_eq!(protected_from_delete(&beyond), Some(beyond));
+
         let wires = KeyRange::prefix(b"devices/kitchen/lamp/wire/");
         assert_eq!(protected_from_write(&wires), Some(wires));
     }

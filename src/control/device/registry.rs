@@ -1,20 +1,18 @@
 //! The device registry. It combines the keys of all boards into one `DeviceState` per device.
 //!
-//! | the board's list | the device's report | the device is |
-//! |---|---|---|
-//! | includes the device | present | healthy, or failed with a reason |
-//! | includes the device | missing | offline, with its last seen state |
-//! | does not include it | | removed |
-//! | is from version 0.1 | missing, like all reports of the board | offline, if it was seen before |
-//! | is from version 0.1 | missing, but the board has other reports | removed |
-//! | is from a board that is not a member | | removed |
-//!
-//! A command is pending until a report or the key `reason` has caught up with the revision of
-//! `set`.
-//!
 //! A board's *list* is the key `devices/<board>`, which has no lease. A device's *report* is its
-//! key `info`, which expires when the board goes offline. Clients write commands to `set`, and the
-//! board acknowledges them in `reason`. A *wire* is a rule that lets an input switch an output.
+//! key `info`, which expires when the board goes offline. Together they decide how a device
+//! appears:
+//!
+//! - A listed device with a report is healthy, or failed with a reason.
+//! - A listed device without a report is offline, with its last seen state.
+//! - A device that is not listed, or whose board is not a member, was removed.
+//! - Version 0.1 does not list its devices. If all reports of such a board are missing, the devices
+//!   that were seen before are offline. If only some are missing, those devices were removed.
+//!
+//! Clients write commands to `set`, and the board acknowledges them in `reason`. A command is
+//! pending until a report or `reason` has caught up with the revision of `set`. A *wire* is a rule
+//! that lets an input switch an output.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +20,7 @@ use solder_base::types::{AlarmKind, Revision};
 
 use super::{
     Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, KeyRow, Label, Level,
-    ListedDevice, PendingLevel, Report, UNKNOWN,
+    ListedDevice, ListedLine, PendingLevel, Report, UNKNOWN,
 };
 
 /// An in-memory registry of all boards and their devices.
@@ -79,6 +77,7 @@ struct DeviceEntry {
     set: Option<(Revision, Action)>,
     /// The revision of the key `asked`, and the client that wrote `set` in that revision.
     asked: Option<(Revision, String)>,
+    /// The revision of the key `reason`.
     reason: Revision,
     label: Option<Label>,
     wires: BTreeMap<String, String>,
@@ -104,24 +103,63 @@ impl BoardEntry {
     /// of a line.
     fn v0_1_device(&self, name: &str) -> Option<ListedDevice> {
         let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
-        let (line, direction) = (line.name.clone(), line.direction.clone());
-        Some(ListedDevice { line, direction, ..ListedDevice::default() })
+        Some(ListedDevice {
+            line: line.name.clone(),
+            direction: line.direction.clone(),
+            ..ListedDevice::default()
+        })
     }
 
     /// Returns all devices that may exist on this board. `board` is the board's name.
     fn device_names(&self, board: &str) -> Vec<DeviceName> {
-        let listed = self.listed().into_iter().flat_map(BTreeMap::keys).map(String::as_str);
-        let from_v0_1 = self.list.iter().flat_map(BoardList::v0_1_devices).map(|(name, _)| name);
-        let entry = self.devices.keys().map(String::as_str);
-        let from_v0_1 = from_v0_1.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
-        let names: BTreeSet<&str> = entry.chain(listed).chain(from_v0_1).collect();
+        let mut names: BTreeSet<&str> = self.devices.keys().map(String::as_str).collect();
+        if let Some(listed) = self.listed() {
+            names.extend(listed.keys().map(String::as_str));
+        }
+
+        if let Some(list) = &self.list {
+            // A name of the maximum length may have been truncated.
+            let v0_1_names = list.v0_1_devices().map(|(name, _)| name);
+            names.extend(v0_1_names.filter(|name| name.len() < ListedLine::DEVICE_BYTES_MAX));
+        }
+
         names.into_iter().map(|name| DeviceName::new(board, name)).collect()
     }
 
     /// Tells whether any device has a current report. A board without devices sends no reports.
     fn has_reports(&self) -> bool {
-        let mut reports = self.devices.values().filter_map(|device| device.report.as_ref());
-        reports.any(|report| report.device.exists())
+        self.devices.values().any(|device| device.current_report().is_some())
+    }
+
+    /// Tells whether a device of another board exists, even if that board is offline.
+    fn has_device(&self, name: &str, device: &DeviceEntry) -> bool {
+        if let Some(listed) = self.listed() {
+            return listed.contains_key(name);
+        }
+        if self.v0_1_device(name).is_some() || device.current_report().is_some() {
+            return true;
+        }
+
+        // If the list was deleted, a report that was seen earlier proves nothing.
+        if self.had_list && self.list.is_none() {
+            return false;
+        }
+
+        // If all reports of the board are missing, it is offline. If only this one is, the device
+        // was removed.
+        device.last_seen_report().is_some() && !self.has_reports()
+    }
+
+    /// Returns a device's state according to its newest report, or else to the board's list.
+    fn last_known_state(&self, name: &str, device: &DeviceEntry) -> DeviceState {
+        if let Some(report) = device.current_report().or(device.last_seen_report()) {
+            return state_from_report(report);
+        }
+
+        match self.listed().and_then(|listed| listed.get(name)) {
+            Some(listed) => DeviceState::from_listed(listed),
+            None => DeviceState::from_listed(&self.v0_1_device(name).unwrap_or_default()),
+        }
     }
 }
 
@@ -136,7 +174,8 @@ impl DeviceRegistry {
     /// seen report of each device.
     pub fn reset(mut self) -> DeviceRegistry {
         for board in self.boards.values_mut() {
-            board.had_list = board.list.take().is_some();
+            board.had_list = board.list.is_some();
+            board.list = None;
             for device in board.devices.values_mut() {
                 *device = DeviceEntry {
                     last_report: device.last_report.take(),
@@ -144,6 +183,7 @@ impl DeviceRegistry {
                 };
             }
         }
+
         DeviceRegistry { is_cut_off: false, changed: ChangeSet::default(), ..self }
     }
 
@@ -152,8 +192,11 @@ impl DeviceRegistry {
         let entry = self.boards.entry(board.to_owned()).or_default();
         if list.is_none() {
             // The board was renamed, or no longer has devices.
-            entry.devices.values_mut().for_each(|device| device.last_report = None);
+            for device in entry.devices.values_mut() {
+                device.last_report = None;
+            }
         }
+
         entry.list = list;
         self.changed.boards.insert(board.to_owned());
         self.mark_board_changed(board);
@@ -161,7 +204,7 @@ impl DeviceRegistry {
 
     /// Applies a changed or deleted key.
     pub fn apply(&mut self, row: &KeyRow) {
-        let value = (!row.tombstone).then_some(&row.value[..]);
+        let value = row.live_value();
         if let Some((device, part)) = DeviceName::from_key(&row.key) {
             self.apply_key(&device, row.rev.main, part, value);
         } else if let Some(board) = BoardList::board_from_key(&row.key) {
@@ -183,26 +226,14 @@ impl DeviceRegistry {
         if is_local_report || matches!(part, KeyPart::State | KeyPart::Press | KeyPart::Saved) {
             return;
         }
+
         let board = self.boards.entry(device.board.clone()).or_default();
         let had_reports = board.has_reports();
         let entry = board.devices.entry(device.name.clone()).or_default();
-        match (part, value.map(String::from_utf8_lossy)) {
-            (KeyPart::Info, _) => entry.set_report(value.and_then(Report::parse)),
-            (KeyPart::Set, text) => {
-                let action = text.and_then(|text| Action::parse(&text).ok());
-                entry.set = action.map(|action| (revision, action));
-            }
-            (KeyPart::Asked, text) => entry.asked = text.map(|text| (revision, text.into())),
-            (KeyPart::Label, text) => entry.label = text.as_deref().and_then(Label::parse),
-            (KeyPart::Schedule, text) => entry.schedule = text.map(String::from),
-            (KeyPart::Wire(input), Some(text)) => {
-                drop(entry.wires.insert(input.to_string(), text.into()))
-            }
-            (KeyPart::Wire(input), None) => drop(entry.wires.remove(&input.to_string())),
-            // Only `KeyPart::Reason` is left.
-            _ => entry.reason = revision,
-        }
+        entry.apply(revision, part, value);
+
         self.changed.devices.insert(device.clone());
+        // A board that goes offline or comes back changes the state of all its devices.
         if had_reports != self.boards[&device.board].has_reports() {
             self.mark_board_changed(&device.board);
         }
@@ -210,16 +241,17 @@ impl DeviceRegistry {
 
     /// Replaces the reports of all devices of this server's board.
     pub fn set_local_reports(&mut self, reports: BTreeMap<String, Report>) {
-        let Some(own) = self.local_board.clone() else { return };
-        let board = self.boards.entry(own.clone()).or_default();
+        let Some(board_name) = &self.local_board else { return };
+        let board = self.boards.entry(board_name.clone()).or_default();
         for name in reports.keys() {
             board.devices.entry(name.clone()).or_default();
         }
+
         for (name, device) in &mut board.devices {
             let report = reports.get(name);
             if device.report.as_ref() != report {
                 device.set_report(report.cloned());
-                self.changed.devices.insert(DeviceName::new(&own, name));
+                self.changed.devices.insert(DeviceName::new(board_name, name));
             }
         }
     }
@@ -244,9 +276,9 @@ impl DeviceRegistry {
             AlarmKind::Corrupt => Some(Obstacle::Corrupt),
             AlarmKind::NoSpace => {
                 let uses_reserve = board.list.as_ref().is_some_and(BoardList::reports_when_full);
-                let is_current =
-                    !state.is_known() || uses_reserve && state.kind == DeviceKind::Output;
-                (!is_current).then_some(Obstacle::StoreFull)
+                let is_published = uses_reserve && state.kind == DeviceKind::Output;
+                // An unknown state cannot be out of date.
+                if is_published || !state.is_known() { None } else { Some(Obstacle::StoreFull) }
             }
         }
     }
@@ -270,12 +302,16 @@ impl DeviceRegistry {
     /// Tells whether a board belongs to the cluster: by the member ID in its list, or else by its
     /// name. While the members are unknown, every board does.
     fn is_member(&self, name: &str, board: &BoardEntry) -> bool {
-        let id = board.list.as_ref().map_or("", |list| &list.member);
-        // A member publishes its name soon after its start.
-        let is_named = || self.members.values().any(|member| member == name || member.is_empty());
-        // Version 0.1 does not write its member ID.
-        self.members.is_empty()
-            || if id.is_empty() { is_named() } else { self.members.contains_key(id) }
+        if self.members.is_empty() {
+            return true;
+        }
+
+        match &board.list {
+            Some(list) if !list.member.is_empty() => self.members.contains_key(&list.member),
+            // Version 0.1 does not write its member ID. A member that has just started may not have
+            // published its name yet, so it could be this board.
+            _ => self.members.values().any(|member| member == name || member.is_empty()),
+        }
     }
 
     fn mark_board_changed(&mut self, board: &str) {
@@ -294,9 +330,11 @@ impl DeviceRegistry {
 
     /// All boards that have published something, with their lists.
     pub fn boards(&self) -> impl Iterator<Item = (&str, Option<&BoardList>)> {
-        let boards = self.boards.iter().filter(|(name, board)| self.is_member(name, board));
-        let boards = boards.map(|(name, board)| (name.as_str(), board.list.as_ref()));
-        boards.filter(|(name, list)| list.is_some() || self.is_online(name))
+        self.boards
+            .iter()
+            .filter(|(name, board)| self.is_member(name, board))
+            .filter(|(name, board)| board.list.is_some() || self.is_online(name))
+            .map(|(name, board)| (name.as_str(), board.list.as_ref()))
     }
 
     /// Returns all wires as pairs of output and input, whether those devices exist or not.
@@ -329,8 +367,10 @@ impl DeviceRegistry {
     /// Tells whether the board is known to be online. Another board without devices sends no
     /// reports, so it never is.
     pub fn is_online(&self, board: &str) -> bool {
-        self.is_local(board)
-            || !self.is_cut_off && self.boards.get(board).is_some_and(BoardEntry::has_reports)
+        if self.is_local(board) {
+            return true;
+        }
+        !self.is_cut_off && self.boards.get(board).is_some_and(BoardEntry::has_reports)
     }
 
     pub fn devices(&self) -> impl Iterator<Item = (DeviceName, DeviceState)> {
@@ -341,53 +381,32 @@ impl DeviceRegistry {
 
     /// Returns `None` if the device does not exist or was removed.
     pub fn state(&self, name: &DeviceName) -> Option<DeviceState> {
-        let board =
-            self.boards.get(&name.board).filter(|board| self.is_member(&name.board, board))?;
-        let is_local = self.is_local(&name.board);
+        let board = self.boards.get(&name.board)?;
+        if !self.is_member(&name.board, board) {
+            return None;
+        }
+
         let empty = DeviceEntry::default();
         let device = board.devices.get(&name.name).unwrap_or(&empty);
-        // A report without a line only carries the error about an unknown device name.
-        let report = device.report.as_ref().filter(|report| report.device.exists());
-        let last = device.last_report.as_ref().filter(|report| report.device.exists());
-        // `None`: there is no list that names devices. `Some(None)`: the list does not include this
-        // device.
-        let listed = board.listed().map(|listed| listed.get(&name.name));
-        let from_v0_1 = board.v0_1_device(&name.name);
-        let exists = match listed {
-            _ if is_local => report.is_some(),
-            Some(listed) => listed.is_some(),
-            None if from_v0_1.is_some() => true,
-            // The list was deleted, so a report that was seen earlier proves nothing.
-            None if board.had_list && board.list.is_none() => report.is_some(),
-            // If all reports of the board are missing, it is offline. If only this one is, the
-            // device was removed.
-            None => report.is_some() || last.is_some() && !board.has_reports(),
-        };
+        let is_local = self.is_local(&name.board);
+        let has_report = device.current_report().is_some();
+        let exists = if is_local { has_report } else { board.has_device(&name.name, device) };
         if !exists {
             return None;
         }
-        let mut state = match (report.or(last), listed.flatten()) {
-            (Some(report), _) => state_from_report(report),
-            (None, listed) => {
-                DeviceState::from_listed(&listed.cloned().or(from_v0_1).unwrap_or_default())
-            }
-        };
-        if !is_local && self.is_cut_off {
-            (state.health, state.reason) =
-                (Health::Away, "this server is cut off from the cluster".into());
-        } else if !is_local && report.is_none() {
-            let alternative =
-                if self.alarm.is_some() { ", or cannot publish during the alarm" } else { "" };
-            state.health = Health::Away;
-            state.reason = format!("{} is offline{alternative}", name.board);
-        } else if !is_local && let Some(obstacle) = self.publishing_obstacle(board, &state) {
-            state.health = Health::Away;
-            state.reason = format!("{} cannot publish changes while {obstacle}", name.board);
-        }
+
+        let mut state = board.last_known_state(&name.name, device);
         state.label = device.label.clone();
-        (state.wires, state.schedule) = (device.wires.clone(), device.schedule.clone());
-        state.progress.retain(|_, _| state.health != Health::Away);
-        if let Some((level, by)) = device.pending_command(listed.is_some() || is_local) {
+        state.wires = device.wires.clone();
+        state.schedule = device.schedule.clone();
+
+        if !is_local && let Some(reason) = self.stale_reason(&name.board, has_report, &state) {
+            state.health = Health::Away;
+            state.reason = reason;
+            state.progress.clear();
+        }
+
+        if let Some((level, by)) = device.pending_command(self.acknowledges(&name.board)) {
             let why = match state.health {
                 Health::Away => state.reason.clone(),
                 _ => format!("{} has not responded yet", name.board),
@@ -396,9 +415,59 @@ impl DeviceRegistry {
         }
         Some(state)
     }
+
+    /// Explains why the state of another board's device may be out of date. `None`: it is current.
+    fn stale_reason(&self, board: &str, has_report: bool, state: &DeviceState) -> Option<String> {
+        if self.is_cut_off {
+            return Some("this server is cut off from the cluster".into());
+        }
+
+        if !has_report {
+            let alternative =
+                if self.alarm.is_some() { ", or cannot publish during the alarm" } else { "" };
+            return Some(format!("{board} is offline{alternative}"));
+        }
+
+        let obstacle = self.publishing_obstacle(&self.boards[board], state)?;
+        Some(format!("{board} cannot publish changes while {obstacle}"))
+    }
 }
 
 impl DeviceEntry {
+    /// Applies the value of one key. `None`: the key was deleted.
+    fn apply(&mut self, revision: Revision, part: KeyPart, value: Option<&[u8]>) {
+        let text = value.map(String::from_utf8_lossy);
+        match part {
+            KeyPart::Info => self.set_report(value.and_then(Report::parse)),
+            KeyPart::Set => {
+                let action = text.and_then(|text| Action::parse(&text).ok());
+                self.set = action.map(|action| (revision, action));
+            }
+            KeyPart::Asked => self.asked = text.map(|text| (revision, text.into())),
+            KeyPart::Reason => self.reason = revision,
+            KeyPart::Label => self.label = text.as_deref().and_then(Label::parse),
+            KeyPart::Schedule => self.schedule = text.map(String::from),
+            KeyPart::Wire(input) => {
+                if let Some(text) = text {
+                    self.wires.insert(input.to_string(), text.into());
+                } else {
+                    self.wires.remove(&input.to_string());
+                }
+            }
+            KeyPart::State | KeyPart::Press | KeyPart::Saved => {}
+        }
+    }
+
+    /// Returns the report, unless it only carries the error about an unknown device name.
+    fn current_report(&self) -> Option<&Report> {
+        self.report.as_ref().filter(|report| report.device.exists())
+    }
+
+    /// Like `current_report`, but the report may have expired.
+    fn last_seen_report(&self) -> Option<&Report> {
+        self.last_report.as_ref().filter(|report| report.device.exists())
+    }
+
     fn set_report(&mut self, report: Option<Report>) {
         if report.is_some() {
             self.last_report.clone_from(&report);
@@ -409,36 +478,50 @@ impl DeviceEntry {
     /// Returns the command that the board has not processed yet, and its client. `acknowledges`
     /// says whether the board writes `reason` for each command.
     fn pending_command(&self, acknowledges: bool) -> Option<(Action, String)> {
-        let (revision, action) = self.set.as_ref()?;
-        let seen = self
-            .last_report
-            .as_ref()
-            .map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
-        let is_seen = seen.is_some_and(|seen| seen >= *revision) || self.reason >= *revision;
-        let is_certain = acknowledges || seen.is_some();
-        if is_seen || !is_certain {
+        let (revision, action) = self.set?;
+        if self.reason >= revision {
             return None;
         }
 
-        let by = self.asked.as_ref().filter(|(at, _)| at == revision).map(|(_, by)| by.clone());
-        Some((*action, by.unwrap_or_default()))
+        let is_pending = match &self.last_report {
+            Some(report) => Revision(i64::try_from(report.set).unwrap_or(i64::MAX)) < revision,
+            // Without reports or acknowledgements, nothing shows that the command is still waiting.
+            None => acknowledges,
+        };
+        if !is_pending {
+            return None;
+        }
+
+        let client = match &self.asked {
+            Some((asked_revision, client)) if *asked_revision == revision => client.clone(),
+            _ => String::new(),
+        };
+        Some((action, client))
     }
 }
 
 fn state_from_report(report: &Report) -> DeviceState {
-    let error_or =
-        |other: &String| if report.error.is_empty() { other } else { &report.error }.clone();
-    let wanted = PendingLevel {
-        level: report.wanted.clone(),
-        why: error_or(&report.why),
-        ..PendingLevel::default()
+    // An error takes precedence over the other explanations.
+    let has_error = !report.error.is_empty();
+    let reason = if has_error { &report.error } else { &report.note };
+    let why = if has_error { &report.error } else { &report.why };
+
+    let wanted = if report.wanted.is_empty() {
+        None
+    } else {
+        Some(PendingLevel {
+            level: report.wanted.clone(),
+            why: why.clone(),
+            ..PendingLevel::default()
+        })
     };
+
     DeviceState {
         throttled: report.throttled,
         state: report.state.clone(),
         health: if report.state == UNKNOWN { Health::Failed } else { Health::Healthy },
-        reason: error_or(&report.note),
-        wanted: (!report.wanted.is_empty()).then_some(wanted),
+        reason: reason.clone(),
+        wanted,
         since: report.since.clone(),
         by: report.by.clone(),
         progress: report.progress.clone(),
@@ -449,18 +532,15 @@ fn state_from_report(report: &Report) -> DeviceState {
 impl DeviceState {
     /// Returns the state of a device of which only the configuration is known.
     pub fn from_listed(listed: &ListedDevice) -> DeviceState {
-        let ListedDevice { unit, dims, momentary, counter, class, line, .. } = listed.clone();
-        let kind = listed.device_kind();
-        let state = UNKNOWN.to_owned();
         DeviceState {
-            kind,
-            dims,
-            momentary,
-            counter,
-            class,
-            line,
-            unit,
-            state,
+            kind: listed.device_kind(),
+            dims: listed.dims,
+            momentary: listed.momentary,
+            counter: listed.counter,
+            class: listed.class.clone(),
+            line: listed.line.clone(),
+            unit: listed.unit.clone(),
+            state: UNKNOWN.to_owned(),
             ..DeviceState::default()
         }
     }
@@ -490,68 +570,77 @@ mod tests {
     }
 
     /// Formats the health, the state and the pending command.
-    fn seen(registry: &DeviceRegistry, name: &DeviceName) -> String {
+    fn summary(registry: &DeviceRegistry, name: &DeviceName) -> String {
         let Some(state) = registry.state(name) else { return "none".into() };
-        let waits = state
-            .wanted
-            .map_or(String::new(), |wanted| format!(", {} waits by {}", wanted.level, wanted.by));
+        let waits = match state.wanted {
+            Some(wanted) => format!(", {} waits by {}", wanted.level, wanted.by),
+            None => String::new(),
+        };
         format!("{:?} {}{waits}", state.health, state.state)
     }
 
     #[test]
-    fn a_lost_board_is_away_and_a_removed_device_is_gone() {
+    fn distinguishes_offline_boards_from_removed_devices() {
         let mut registry = DeviceRegistry::new(None);
         registry.apply_list("kitchen", list(&["lamp", "fan"]));
-        assert_eq!(seen(&registry, &lamp()), "Away unknown", "this server has not seen it");
+        assert_eq!(summary(&registry, &lamp()), "Away unknown", "this server has not seen it");
+
         registry.apply_key(&lamp(), Revision(5), KeyPart::Info, Some(&report("on", 0)));
-        assert_eq!(seen(&registry, &lamp()), "Healthy on");
+        assert_eq!(summary(&registry, &lamp()), "Healthy on");
+
         registry.apply_key(&lamp(), Revision(6), KeyPart::Info, None);
-        assert_eq!(seen(&registry, &lamp()), "Away on", "what was seen last");
+        assert_eq!(summary(&registry, &lamp()), "Away on", "what was seen last");
+
         registry.take_changed();
         registry.apply_list("kitchen", list(&["fan"]));
-        assert_eq!(seen(&registry, &lamp()), "none");
+        assert_eq!(summary(&registry, &lamp()), "none");
         assert!(registry.take_changed().devices.contains(&lamp()));
     }
 
     /// When a board's lease expires, all of its reports disappear together. When a device is
     /// removed, only its report does.
     #[test]
-    fn boards_of_released_builds() {
+    fn infers_the_devices_of_v0_1_boards_from_their_reports() {
         let fan = DeviceName::new("kitchen", "fan");
         let mut registry = DeviceRegistry::new(None);
         registry.apply_list("kitchen", Some(BoardList::default()));
         for name in [&lamp(), &fan] {
             registry.apply_key(name, Revision(5), KeyPart::Info, Some(&report("on", 0)));
         }
+
         registry.apply_key(&lamp(), Revision(6), KeyPart::Info, None);
-        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["none", "Healthy on"]);
+        assert_eq!([summary(&registry, &lamp()), summary(&registry, &fan)], ["none", "Healthy on"]);
+
         registry.take_changed();
         registry.apply_key(&fan, Revision(6), KeyPart::Info, None);
-        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["Away on", "Away on"]);
+        assert_eq!([summary(&registry, &lamp()), summary(&registry, &fan)], ["Away on", "Away on"]);
         assert_eq!(registry.take_changed().devices.len(), 2);
+
         // Only their reports show whether they have seen a command.
         registry.apply_key(&lamp(), Revision(7), KeyPart::Set, Some(b"off"));
-        assert_eq!(seen(&registry, &lamp()), "Away on, off waits by ");
+        assert_eq!(summary(&registry, &lamp()), "Away on, off waits by ");
     }
 
     #[test]
-    fn boards_of_released_builds_that_were_never_seen() {
+    fn infers_the_devices_of_offline_v0_1_boards_from_their_lines() {
         let mut registry = DeviceRegistry::new(None);
-        let line = |user: &str| super::super::ListedLine {
+        let line = |user: &str| ListedLine {
             name: "GPIO17".into(),
             direction: "output".into(),
             consumer: user.into(),
             ..Default::default()
         };
         let list = |user: &str| Some(BoardList { lines: vec![line(user)], ..BoardList::default() });
+
         registry.apply_list("kitchen", list("solder lamp"));
-        assert_eq!(seen(&registry, &lamp()), "Away unknown");
+        assert_eq!(summary(&registry, &lamp()), "Away unknown");
         assert_eq!(
             registry.devices().map(|(name, state)| (name, state.line)).collect::<Vec<_>>(),
             [(lamp(), "GPIO17".into())]
         );
+
         registry.apply_list("kitchen", list("another program"));
-        assert_eq!(seen(&registry, &lamp()), "none");
+        assert_eq!(summary(&registry, &lamp()), "none");
     }
 
     #[test]
@@ -567,11 +656,16 @@ mod tests {
                 .map(|(id, name)| ((*id).to_owned(), (*name).to_owned()))
                 .collect::<BTreeMap<_, _>>()
         };
+
         registry.set_members(members(&[("7", "kitchen"), ("8", "attic")]));
-        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["Away unknown", "Away on"]);
+        assert_eq!(
+            [summary(&registry, &lamp()), summary(&registry, &fan)],
+            ["Away unknown", "Away on"]
+        );
+
         registry.take_changed();
         registry.set_members(members(&[("9", "kitchen")]));
-        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["none", "none"]);
+        assert_eq!([summary(&registry, &lamp()), summary(&registry, &fan)], ["none", "none"]);
         assert_eq!(registry.take_changed().devices.len(), 2);
         assert_eq!(registry.boards().count(), 0);
     }
@@ -580,21 +674,25 @@ mod tests {
     fn a_command_waits_until_its_board_has_seen_it() {
         let mut registry = DeviceRegistry::new(None);
         registry.apply_list("kitchen", list(&["lamp"]));
+
         registry.apply_key(&lamp(), Revision(5), KeyPart::Asked, Some(b"phone"));
         registry.apply_key(&lamp(), Revision(5), KeyPart::Set, Some(b"on"));
-        assert_eq!(seen(&registry, &lamp()), "Away unknown, on waits by phone");
+        assert_eq!(summary(&registry, &lamp()), "Away unknown, on waits by phone");
+
         registry.apply_key(&lamp(), Revision(6), KeyPart::Info, Some(&report("off", 4)));
-        assert_eq!(seen(&registry, &lamp()), "Healthy off, on waits by phone");
+        assert_eq!(summary(&registry, &lamp()), "Healthy off, on waits by phone");
+
         registry.apply_key(&lamp(), Revision(7), KeyPart::Reason, Some(b"phone"));
         registry.apply_key(&lamp(), Revision(7), KeyPart::Info, Some(&report("on", 5)));
         registry.apply_key(&lamp(), Revision(8), KeyPart::Info, None);
-        assert_eq!(seen(&registry, &lamp()), "Away on");
+        assert_eq!(summary(&registry, &lamp()), "Away on");
+
         // A server that starts now derives the same state from the keys.
         let mut registry = DeviceRegistry::new(None);
         registry.apply_list("kitchen", list(&["lamp"]));
         registry.apply_key(&lamp(), Revision(5), KeyPart::Set, Some(b"on"));
         registry.apply_key(&lamp(), Revision(7), KeyPart::Reason, Some(b"phone"));
-        assert_eq!(seen(&registry, &lamp()), "Away unknown");
+        assert_eq!(summary(&registry, &lamp()), "Away unknown");
     }
 
     #[test]
@@ -606,34 +704,37 @@ mod tests {
         registry.apply_key(&bell, Revision(5), KeyPart::Info, Some(&report("on", 0)));
         let own = Report::parse(&report("off", 0)).expect("a report");
         registry.set_local_reports([("bell".to_owned(), own)].into());
+
         assert_eq!(
-            [seen(&registry, &lamp()), seen(&registry, &bell)],
+            [summary(&registry, &lamp()), summary(&registry, &bell)],
             ["Healthy on", "Healthy off"]
         );
+
         registry.take_changed();
         registry.set_cut_off(true);
-        assert_eq!([seen(&registry, &lamp()), seen(&registry, &bell)], ["Away on", "Healthy off"]);
+        assert_eq!(
+            [summary(&registry, &lamp()), summary(&registry, &bell)],
+            ["Away on", "Healthy off"]
+        );
         assert!(registry.take_changed().devices.contains(&lamp()));
         assert!(!registry.is_online("kitchen") && registry.is_online("hall"));
+
         registry.set_local_reports(BTreeMap::new());
-        assert_eq!(seen(&registry, &bell), "none");
+        assert_eq!(summary(&registry, &bell), "none");
     }
 
     #[test]
-    fn a_sensor_is_one_whatever_it_measures() {
+    fn recognizes_sensors_by_kind_or_path() {
         let mut registry = DeviceRegistry::new(None);
-        for (at, (kind, line, state)) in [
-            ("sensor", "/bin/count", "1"),
-            ("", "/sys/w1/28-0/temperature", "0"),
-            ("", "GPIO5", "on"),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            let name = DeviceName::new("kitchen", &at.to_string());
+        for (name, kind, line, state, expected) in [
+            ("marked", "sensor", "/bin/count", "1", DeviceKind::Sensor),
+            ("unmarked", "", "/sys/w1/28-0/temperature", "0", DeviceKind::Sensor),
+            ("button", "", "GPIO5", "on", DeviceKind::Input),
+        ] {
+            let name = DeviceName::new("kitchen", name);
             let report = format!(r#"{{"state":"{state}","kind":"{kind}","line":"{line}"}}"#);
             registry.apply_key(&name, Revision(5), KeyPart::Info, Some(report.as_bytes()));
-            let expected = if at < 2 { DeviceKind::Sensor } else { DeviceKind::Input };
+
             assert_eq!(registry.state(&name).map(|state| state.kind), Some(expected), "{line}");
         }
     }

@@ -1,12 +1,13 @@
 //! The client's side of a command for another board: when to wait, when to withdraw, and what to
 //! report.
 //!
-//! ```text
-//!   client                          key `set`                         board
-//!   put on a lease  ------------->  revision R  ------------------->  claims it: rewrites `set` if still at revision R
-//!   no answer in 5 s: withdraws it, if it still has revision R        switches the output, only if the claim succeeded
-//!   reports the answer <----------  `answers` in the key `info` <---  publishes the answer with the new state
-//! ```
+//! 1. The client puts the command in the device's key `set`, on a lease, in revision R.
+//! 2. The board *claims* the command: it rewrites `set` if that is still at revision R. It switches
+//!    the output only if the claim has succeeded.
+//! 3. The board publishes the outcome with the new state, in `answers` of its report (the key
+//!    `info`).
+//! 4. If no outcome arrives within [`CLAIM_TIMEOUT`], the client *withdraws* the command, provided
+//!    that `set` is still at revision R.
 //!
 //! The claim and the withdrawal have the same condition, so at most one of them succeeds. A command
 //! is reported as failed only if the board reports a failure, or if the command can no longer be
@@ -120,7 +121,8 @@ impl RemoteCommand {
 
     /// After the first timeout, the command is withdrawn. After the second, the client gives up.
     pub fn timed_out(&mut self) -> NextStep {
-        if std::mem::take(&mut self.may_withdraw) {
+        if self.may_withdraw {
+            self.may_withdraw = false;
             NextStep::Withdraw
         } else {
             NextStep::ReportUnconfirmed

@@ -1,7 +1,7 @@
 //! The JSON values that a board publishes about its devices.
 //!
 //! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1.
-//! Fields marked "After early 0.2.0" are unknown to early 0.2.0 too.
+//! Fields marked "After early 0.2.0" are also unknown to the first of the two 0.2.0 releases.
 
 use std::collections::BTreeMap;
 
@@ -119,9 +119,12 @@ pub struct BoardList {
 }
 
 impl BoardList {
-    /// 1: the board claims and answers commands, and supports timed commands, pulses and
-    /// `if-unknown`. 2: it supports thresholds, schedules, gestures and pausing. 3: it lists safe
-    /// levels, and reports its outputs while the store is full.
+    /// The feature level of this version. Each level includes the earlier ones:
+    ///
+    /// 1. The board claims and answers commands, and supports timed commands, pulses and
+    ///    `if-unknown`.
+    /// 2. It supports thresholds, schedules, gestures and pausing.
+    /// 3. It lists safe levels, and reports its outputs while the store is full.
     pub const PROTOCOL: u64 = 3;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
@@ -135,7 +138,10 @@ impl BoardList {
     /// Returns the board's name if the key has the form `devices/<board>`.
     pub fn board_from_key(key: &[u8]) -> Option<&str> {
         let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
-        (!board.is_empty() && !board.contains('/')).then_some(board)
+        if board.is_empty() || board.contains('/') {
+            return None;
+        }
+        Some(board)
     }
 }
 
@@ -223,7 +229,8 @@ impl ListedDevice {
 
 /// Returns the value of the field `direction` in reports and lists.
 pub fn direction(is_output: bool) -> String {
-    if is_output { OUTPUT } else { INPUT }.to_owned()
+    let direction = if is_output { OUTPUT } else { INPUT };
+    direction.to_owned()
 }
 
 pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {

@@ -13,3 +13,10 @@ pub struct KeyRow {
     /// The key was deleted, so it has no value and no lease.
     pub tombstone: bool,
 }
+
+impl KeyRow {
+    /// Returns the value, or `None` if the key was deleted.
+    pub(super) fn live_value(&self) -> Option<&[u8]> {
+        if self.tombstone { None } else { Some(&self.value) }
+    }
+}

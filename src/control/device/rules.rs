@@ -1,4 +1,7 @@
 //! The safety and startup rules of an output. Only the board's own config can change them.
+//!
+//! An output's *safe level* is the level of its failsafe, or else "off". To *catch up* is to act on
+//! a change of unknown age, such as one that happened while the board was offline.
 
 use std::time::Duration;
 
@@ -78,15 +81,28 @@ impl OutputRules {
         let fails_on = self.safe_level().is_on();
         let starts_on = self.initial.is_on();
 
-        match (self.longest_on, &self.interlock, self.pulse) {
-            (Some(_), ..) if fails_on => Err(RulesError::LongestOnFailsOn),
-            (_, Some(_), _) if fails_on => Err(RulesError::InterlockFailsOn),
-            (_, Some(_), _) if starts_on => Err(RulesError::InterlockStartsOn),
-            (.., Some(Duration::ZERO)) => Err(RulesError::ZeroPulse),
-            (.., Some(_)) if fails_on || starts_on => Err(RulesError::PulseRestsOn),
-            (Some(longest), _, Some(pulse)) if pulse > longest => Err(RulesError::PulseTooLong),
-            _ => Ok(()),
+        if self.longest_on.is_some() && fails_on {
+            return Err(RulesError::LongestOnFailsOn);
         }
+        if self.interlock.is_some() && fails_on {
+            return Err(RulesError::InterlockFailsOn);
+        }
+        if self.interlock.is_some() && starts_on {
+            return Err(RulesError::InterlockStartsOn);
+        }
+
+        if let Some(pulse) = self.pulse {
+            if pulse.is_zero() {
+                return Err(RulesError::ZeroPulse);
+            }
+            if fails_on || starts_on {
+                return Err(RulesError::PulseRestsOn);
+            }
+            if self.longest_on.is_some_and(|longest| pulse > longest) {
+                return Err(RulesError::PulseTooLong);
+            }
+        }
+        Ok(())
     }
 
     pub fn safe_level(&self) -> Level {

@@ -11,6 +11,9 @@ use super::{AutomationStatus, Level};
 /// the full text.
 const LABEL_CHARS_MAX: usize = 80;
 
+/// Some editors put this at the start of a file.
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
 /// A device as users see it: its report, combined with its label, its automations and any pending
 /// command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -127,20 +130,27 @@ pub struct Label {
 impl Label {
     /// Parses JSON. Any other text is the name alone. Returns `None` if the label is empty.
     pub fn parse(value: &str) -> Option<Label> {
-        let text = value.trim_start_matches('\u{feff}').trim();
-        let named = |_| Label { name: text.to_owned(), ..Label::default() };
-        let mut label = serde_json::from_str(text).unwrap_or_else(named);
+        let text = value.trim_start_matches(BYTE_ORDER_MARK).trim();
+        let mut label = match serde_json::from_str(text) {
+            Ok(label) => label,
+            Err(_) => Label { name: text.to_owned(), ..Label::default() },
+        };
+
         for text in [&mut label.name, &mut label.room, &mut label.picture] {
             *text = text.trim().chars().take(LABEL_CHARS_MAX).collect();
         }
-        (label != Label::default()).then_some(label)
+
+        if label == Label::default() { None } else { Some(label) }
     }
 }
 
 impl DeviceState {
     /// Returns `None` for a sensor, or if the state is unknown.
     pub fn level(&self) -> Option<Level> {
-        (self.kind != DeviceKind::Sensor).then(|| Level::parse(&self.state)).flatten()
+        match self.kind {
+            DeviceKind::Input | DeviceKind::Output => Level::parse(&self.state),
+            DeviceKind::Sensor => None,
+        }
     }
 
     pub fn is_known(&self) -> bool {
@@ -160,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_as_people_write_them() {
+    fn parses_labels_from_json_or_plain_text() {
         let named = |name: &str| Some(Label { name: name.into(), ..Label::default() });
         let whole = Label {
             name: "Ceiling light".into(),
@@ -169,15 +179,18 @@ mod tests {
             favourite: true,
         };
         let json = r#"{"name":"Ceiling light","room":"Kitchen","picture":"lamp","favourite":true}"#;
+
         assert_eq!(serde_json::to_string(&whole).unwrap(), json);
         assert_eq!(Label::parse(json), Some(whole));
         assert_eq!(
             Label::parse("\u{feff}{\"name\": \" Ceiling light \", \"colour\": 3}\r\n"),
             named("Ceiling light")
         );
+
         assert_eq!(Label::parse("Ceiling light\n"), named("Ceiling light"));
         assert_eq!(Label::parse("{\"name\":"), named("{\"name\":"));
-        assert_eq!((Label::parse(""), Label::parse("{}")), (None, None));
+        assert_eq!(Label::parse(""), None);
+        assert_eq!(Label::parse("{}"), None);
         assert_eq!(Label::parse(&"é".repeat(100)), named(&"é".repeat(80)));
     }
 }

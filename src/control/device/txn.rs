@@ -16,7 +16,10 @@ pub fn delete(range: KeyRange) -> TxnOp {
 /// Runs `success` only if the key still has this mod revision. Revision 0 means that the key must
 /// not exist.
 pub fn if_unchanged(key: Bytes, revision: Revision, success: Vec<TxnOp>) -> TxnRequest {
-    let (range, value) = (KeyRange::single(key), CompareValue::Mod(revision));
-    let compare = Compare { range, result: CompareResult::Equal, value };
+    let compare = Compare {
+        range: KeyRange::single(key),
+        result: CompareResult::Equal,
+        value: CompareValue::Mod(revision),
+    };
     TxnRequest { compare: vec![compare], success, failure: Vec::new() }
 }

@@ -58,8 +58,10 @@ const GESTURES: [(&str, Gesture); 5] = [
 impl Gesture {
     pub fn parse(raw: &str) -> Result<Gesture, AutomationError> {
         let text = input::unquote(raw).to_ascii_lowercase().replace([' ', '_'], "-");
-        let found = GESTURES.iter().find(|(name, _)| *name == text).map(|(_, gesture)| *gesture);
-        found.ok_or_else(|| AutomationError::UnknownGesture { excerpt: excerpt(raw) })
+        match GESTURES.iter().find(|(name, _)| *name == text) {
+            Some((_, gesture)) => Ok(*gesture),
+            None => Err(AutomationError::UnknownGesture { excerpt: excerpt(raw) }),
+        }
     }
 
     pub(super) fn names() -> [&'static str; GESTURES.len()] {
@@ -68,7 +70,12 @@ impl Gesture {
 
     /// Its index in `Report::gestures`, if the input's board has to time it.
     pub(super) fn counter_index(self) -> Option<usize> {
-        [Gesture::Short, Gesture::Long, Gesture::Double].iter().position(|timed| *timed == self)
+        match self {
+            Gesture::Press | Gesture::Change => None,
+            Gesture::Short => Some(0),
+            Gesture::Long => Some(1),
+            Gesture::Double => Some(2),
+        }
     }
 }
 
@@ -99,20 +106,15 @@ impl Wire {
         let text = input::unquote(raw).to_ascii_lowercase();
         let mut wire = Wire::default();
         let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
+
         while let Some(word) = words.next() {
-            let mut time = || {
-                let Some(text) = words.next() else {
-                    return Err(AutomationError::MissingDuration { option: word.to_owned() });
-                };
-                Ok(input::parse_duration(&excerpt(text), input::SECOND)?)
-            };
             match word {
                 "follow" => wire.trigger = Trigger::Follow,
                 "toggle" => wire.trigger = Trigger::Toggle,
-                "hold" => wire.trigger = Trigger::Hold(time()?),
+                "hold" => wire.trigger = Trigger::Hold(parse_duration_option(word, words.next())?),
                 "on" => wire.gesture = Gesture::parse(words.next().unwrap_or_default())?,
                 "invert" => wire.inverts = true,
-                "debounce" => wire.debounce = time()?,
+                "debounce" => wire.debounce = parse_duration_option(word, words.next())?,
                 "if-unknown" => {
                     wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?)
                 }
@@ -121,6 +123,7 @@ impl Wire {
                 }
             }
         }
+
         if wire.trigger == Trigger::Toggle && wire.if_unknown.is_some() {
             return Err(AutomationError::ToggleWithIfUnknown);
         }
@@ -131,10 +134,19 @@ impl Wire {
     }
 }
 
+fn parse_duration_option(option: &str, value: Option<&str>) -> Result<Duration, AutomationError> {
+    let Some(value) = value else {
+        return Err(AutomationError::MissingDuration { option: option.to_owned() });
+    };
+    Ok(input::parse_duration(&excerpt(value), input::SECOND)?)
+}
+
 impl fmt::Display for Wire {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.trigger)?;
-        if let Some((name, _)) = GESTURES[1..].iter().find(|(_, gesture)| *gesture == self.gesture)
+
+        if self.gesture != Gesture::default()
+            && let Some((name, _)) = GESTURES.iter().find(|(_, gesture)| *gesture == self.gesture)
         {
             write!(f, " on {name}")?;
         }
@@ -144,7 +156,10 @@ impl fmt::Display for Wire {
         if !self.debounce.is_zero() {
             write!(f, " debounce {}", input::write_duration(self.debounce))?;
         }
-        self.if_unknown.map_or(Ok(()), |level| write!(f, " if-unknown {level}"))
+        if let Some(if_unknown) = self.if_unknown {
+            write!(f, " if-unknown {if_unknown}")?;
+        }
+        Ok(())
     }
 }
 
@@ -153,14 +168,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_form() {
+    fn parses_wires_and_explains_invalid_ones() {
         for text in
             ["follow", "toggle invert", "hold 1m30s invert debounce 20ms", "follow if-unknown off"]
         {
             assert_eq!(Wire::parse(text).map(|wire| wire.to_string()).as_deref(), Ok(text));
         }
+
         assert_eq!(Wire::parse("Toggle, debounce 1"), Wire::parse("toggle debounce 1s"));
         assert_eq!(Wire::parse(""), Ok(Wire::default()));
+
         for text in
             ["blink", "hold", "hold x", "toggle debounce", "if-unknown", "toggle if-unknown off"]
         {

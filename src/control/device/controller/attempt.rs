@@ -4,6 +4,8 @@
 //! the level that is saved and retried. An attempt that fails is discarded, so it cannot take
 //! effect later. The exception is a command for the safe level, which becomes the intent
 //! immediately.
+//!
+//! A *waiter* is a client that waits for the outcome. `bugs` enables deliberate faults for tests.
 
 use std::time::Duration;
 
@@ -47,16 +49,29 @@ pub(super) struct Replies {
     pub(super) results: Vec<(Waiter, Outcome)>,
 }
 
+impl Replies {
+    fn answer(&mut self, waiters: impl IntoIterator<Item = Waiter>, outcome: Outcome) {
+        for waiter in waiters {
+            self.results.push((waiter, outcome.clone()));
+        }
+    }
+
+    fn answer_pulse_waiters(&mut self, outcome: Outcome) {
+        let waiters = std::mem::take(&mut self.pulse_waiters);
+        self.answer(waiters, outcome);
+    }
+}
+
 impl Output {
     /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the
     /// driver is running, or the command is for the safe level and has already become the intent.
     pub(super) fn abort_attempt(&mut self, reason: Failure) {
         let Some(attempt) = self.attempt.take() else { return };
+
         let may_act = self.driver.running.is_some() || self.is_safe(attempt.action);
-        let outcome = if may_act { Outcome::Unknown } else { Outcome::Failed };
-        self.replies
-            .results
-            .extend(attempt.waiters.iter().map(|waiter| (*waiter, outcome(reason.clone()))));
+        let outcome = if may_act { Outcome::Unknown(reason) } else { Outcome::Failed(reason) };
+        self.replies.answer(attempt.waiters, outcome);
+
         if self.bugs.has(Bug::FailedCommandStays) {
             self.intent = Intent::level(attempt.action.level(), attempt.cause);
         }
@@ -87,67 +102,81 @@ impl Output {
         waiter: Option<Waiter>,
     ) {
         if action == Action::Pulse && self.is_pulsing() {
-            let rejection = waiter.map(|waiter| (waiter, Outcome::Failed(Failure::Pulsing)));
-            self.replies.results.extend(rejection);
+            if let Some(waiter) = waiter {
+                self.replies.results.push((waiter, Outcome::Failed(Failure::Pulsing)));
+            }
             return;
         }
+
         if let Some(attempt) = &mut self.attempt
             && attempt.action == action
             && attempt.waiters.len() < WAITERS_MAX
         {
-            return attempt.waiters.extend(waiter);
+            if let Some(waiter) = waiter {
+                attempt.waiters.push(waiter);
+            }
+            return;
         }
+
         if self.is_safe(action) {
             self.decide(Action::Level(action.level()), cause.clone());
         }
         self.abort_attempt(Failure::Replaced);
         self.attempt = Some(Attempt { action, cause, waiters: waiter.into_iter().collect() });
-        (self.activity.commanded_at, self.activity.switched_at, self.is_idle) = (now, now, false);
-        self.wires.values_mut().for_each(|source| source.is_overridden = true);
+
+        self.activity.commanded_at = now;
+        self.activity.switched_at = now;
+        self.is_idle = false;
+        for runner in self.wires.values_mut() {
+            runner.is_overridden = true;
+        }
         self.driver.retry_now();
     }
 
     fn is_pulsing(&self) -> bool {
-        self.wanted().is_on()
-            || self.driver.running.map_or(self.driver.on_since.is_some(), Level::is_on)
+        self.wanted().is_on() || self.driver.may_be_on()
     }
 
-    /// Turns a confirmed attempt into the intent, and answers its waiters. The time of a timed
-    /// level starts now. An attempt that takes too long continues, but its waiters receive an
-    /// unknown outcome.
-    pub(super) fn confirm_attempt(&mut self, timer: &mut Deadlines) {
+    /// Answers the waiters of a pulse that has ended, and of an attempt that the hardware has
+    /// confirmed. An attempt that takes too long continues, but its waiters receive an unknown
+    /// outcome.
+    pub(super) fn poll_attempt(&mut self, timer: &mut Deadlines) {
         if self.driver.is_settled_at(Level::OFF) {
-            self.replies
-                .results
-                .extend(self.replies.pulse_waiters.drain(..).map(|waiter| (waiter, Outcome::Done)));
+            self.replies.answer_pulse_waiters(Outcome::Done);
         }
+
         let is_blocked = self.is_overdue && self.requested().is_on();
-        let is_confirmed = !is_blocked && self.driver.is_settled_at(self.requested());
-        if let Some(attempt) = self.attempt.take_if(|_| is_confirmed) {
-            let action = match (attempt.action, self.rules.pulse) {
-                (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
-                (action, _) => action,
-            };
-            self.decide(action, attempt.cause);
-            self.failsafe = FailsafeState::Inactive;
-            if let Action::Timed(_, time) = action {
-                self.intent.deadline = Some(timer.now + time);
-            }
-            if attempt.action == Action::Pulse && self.rules.pulse <= Some(AWAITED_PULSE_MAX) {
-                self.replies.pulse_waiters = attempt.waiters;
-            } else {
-                self.replies
-                    .results
-                    .extend(attempt.waiters.into_iter().map(|waiter| (waiter, Outcome::Done)));
-            }
+        if !is_blocked && self.driver.is_settled_at(self.requested()) {
+            self.confirm_attempt(timer.now);
         }
+
         if let Some(attempt) = &mut self.attempt
             && timer.is_due(self.activity.commanded_at + EXECUTION_TIMEOUT)
         {
-            let outcome = Outcome::Unknown(Failure::StillWaiting);
-            self.replies
-                .results
-                .extend(attempt.waiters.drain(..).map(|waiter| (waiter, outcome.clone())));
+            let waiters = attempt.waiters.drain(..);
+            self.replies.answer(waiters, Outcome::Unknown(Failure::StillWaiting));
+        }
+    }
+
+    /// Turns the attempt into the intent. The time of a timed level starts now.
+    fn confirm_attempt(&mut self, now: Duration) {
+        let Some(attempt) = self.attempt.take() else { return };
+        let action = match (attempt.action, self.rules.pulse) {
+            (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
+            (action, _) => action,
+        };
+
+        self.decide(action, attempt.cause);
+        self.failsafe = FailsafeState::Inactive;
+        if let Action::Timed(_, time) = action {
+            self.intent.deadline = Some(now + time);
+        }
+
+        let is_long_pulse = self.rules.pulse.is_some_and(|length| length > AWAITED_PULSE_MAX);
+        if attempt.action == Action::Pulse && !is_long_pulse {
+            self.replies.pulse_waiters = attempt.waiters;
+        } else {
+            self.replies.answer(attempt.waiters, Outcome::Done);
         }
     }
 
@@ -155,12 +184,14 @@ impl Output {
     pub(super) fn drive_failed(&mut self, level: Level, error: &EffectError) {
         let retrying =
             Failure::Retrying { error: error.clone(), safe_level: self.rules.safe_level() };
-        let unknown = |waiter| (waiter, Outcome::Unknown(retrying.clone()));
-        self.replies.results.extend(self.replies.pulse_waiters.drain(..).map(unknown));
+        self.replies.answer_pulse_waiters(Outcome::Unknown(retrying.clone()));
+
         let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
-        if action.level() == level || action == Action::Pulse || self.is_overdue {
-            let is_retried = action.level() == level && self.is_safe(action);
-            self.abort_attempt(if is_retried { retrying } else { Failure::Driver(error.clone()) });
+        let is_attempted_level = action.level() == level;
+        if is_attempted_level && self.is_safe(action) {
+            self.abort_attempt(retrying);
+        } else if is_attempted_level || action == Action::Pulse || self.is_overdue {
+            self.abort_attempt(Failure::Driver(error.clone()));
         }
     }
 }

@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::timer::Deadlines;
+
 const DAY_S: f64 = 86_400.0;
 
 /// Avoids ever shorter waits as a debt approaches its limit.
@@ -31,21 +33,35 @@ pub(super) struct WriteBudget {
 
 impl WriteBudget {
     pub(super) fn new(bytes_per_day: u64, burst_bytes: u64) -> WriteBudget {
-        let (bytes_per_s, burst_bytes) = (bytes_per_day.max(1) as f64 / DAY_S, burst_bytes as f64);
-        WriteBudget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
+        WriteBudget {
+            bytes_per_s: bytes_per_day.max(1) as f64 / DAY_S,
+            burst_bytes: burst_bytes as f64,
+            debts: BTreeMap::new(),
+            repaid_at: Duration::ZERO,
+        }
+    }
+
+    /// Tells whether the account may write now. If not, this schedules a wakeup to check again.
+    pub(super) fn allows(&mut self, timer: &mut Deadlines, account: &Account) -> bool {
+        let available_at = self.available_at(timer.now, account);
+        timer.is_due(available_at)
     }
 
     /// Returns `now` if the device may write. Otherwise returns when to check again.
-    pub(super) fn available_at(&mut self, now: Duration, account: &Account) -> Duration {
+    fn available_at(&mut self, now: Duration, account: &Account) -> Duration {
         self.repay(now);
-        let excess = self.debts.get(account).unwrap_or(&0.0) + self.debts.values().sum::<f64>()
-            - self.burst_bytes;
+
+        let own_debt = self.debts.get(account).copied().unwrap_or(0.0);
+        let total_debt: f64 = self.debts.values().sum();
+        let excess = own_debt + total_debt - self.burst_bytes;
         if excess < 0.0 {
             return now;
         }
+
         // The excess falls fastest if this device is the only debtor, because its debt counts
         // twice.
-        now + Duration::from_secs_f64((excess / (2.0 * self.bytes_per_s)).min(DAY_S)).max(WAIT_MIN)
+        let wait_s = excess / (2.0 * self.bytes_per_s);
+        now + Duration::from_secs_f64(wait_s.min(DAY_S)).max(WAIT_MIN)
     }
 
     pub(super) fn spend(&mut self, now: Duration, account: &Account, bytes: u64) {
@@ -53,17 +69,23 @@ impl WriteBudget {
         *self.debts.entry(account.clone()).or_default() += bytes as f64;
     }
 
+    /// Divides the bytes that have accrued since the last call equally among the debtors.
     fn repay(&mut self, now: Duration) {
         let mut remaining = now.saturating_sub(self.repaid_at).as_secs_f64() * self.bytes_per_s;
         self.repaid_at = now;
+
         while remaining > 0.0 && !self.debts.is_empty() {
             let share = remaining / self.debts.len() as f64;
+
+            // What a small debt does not need goes to the other debtors in the next round.
             remaining = 0.0;
-            self.debts.retain(|_, debt| {
+            for debt in self.debts.values_mut() {
+                if share > *debt {
+                    remaining += share - *debt;
+                }
                 *debt -= share;
-                remaining -= debt.min(0.0);
-                *debt > 0.0
-            });
+            }
+            self.debts.retain(|_, debt| *debt > 0.0);
         }
     }
 }
@@ -73,18 +95,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn noisy_devices_stay_within_the_budget_and_leave_room_for_a_quiet_one() {
-        let (per_day, burst, block) = (4 << 20, 1 << 20, 4096);
+    fn noisy_devices_stay_within_the_budget_and_do_not_throttle_a_quiet_device() {
+        let per_day = 4 << 20;
+        let burst = 1 << 20;
+        let block = 4096;
         let mut budget = WriteBudget::new(per_day, burst);
         let bell = Account::Device("bell".to_owned());
+
         let mut written = 0;
         for now in (0..86_400).map(Duration::from_secs) {
+            let mut writers = vec!["gas", "water", "power"];
             let rings = now.as_secs() % 3600 < 10;
-            assert!(
-                !rings || budget.available_at(now, &bell) == now,
-                "the bell is throttled at {now:?}"
-            );
-            for name in ["gas", "water", "power"].into_iter().chain(rings.then_some("bell")) {
+            if rings {
+                assert_eq!(budget.available_at(now, &bell), now, "the bell is throttled");
+                writers.push("bell");
+            }
+
+            for name in writers {
                 let account = Account::Device(name.to_owned());
                 if budget.available_at(now, &account) == now {
                     budget.spend(now, &account, block);
@@ -92,6 +119,7 @@ mod tests {
                 }
             }
         }
+
         assert!((per_day..=per_day + burst).contains(&written), "{written}");
     }
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use solder_base::types::{Backoff, Bugs, Revision};
 
-use super::automation::Reading;
 use super::cause::Cause;
 use super::driver::LINE_RETRY;
 use super::input::{Counter, CounterSpec, GestureDetector};
 use super::outbox::{Outbox, UtcClock};
 use super::output::Output;
+use super::runner::Reading;
 use super::saved::SavedState;
 use super::sensor::{SensorSpec, SensorState};
 use super::status::{DeviceStatus, Fault};
@@ -104,12 +104,14 @@ pub(super) struct Device {
     pub(super) saved: SavedState,
     /// `Output::decisions` when `saved` was last updated.
     pub(super) saved_decisions: u64,
+    /// The report has changed since `Controller::take_changed`.
     pub(super) is_changed: bool,
 }
 
 /// The state that only inputs and counters use.
 #[derive(Default)]
 pub(super) struct InputState {
+    /// When to try to open the line.
     pub(super) open_at: Option<Duration>,
     pub(super) gestures: GestureDetector,
     /// The time of the oldest edge that the cluster does not have.
@@ -150,41 +152,42 @@ impl Device {
         has_synced: bool,
         bugs: Bugs,
     ) -> Self {
-        let (mut output, mut sensor, mut counter, mut open_at, mut quiet_until) =
-            (None, None, None, None, now);
-        match &spec.role {
-            Role::Input(_) => open_at = Some(now),
-            Role::Output(rules) => {
-                output = Some(Output::new(now, rules.clone(), false, has_synced, bugs))
-            }
-            Role::Program(rules) => {
-                output = Some(Output::new(now, rules.clone(), true, has_synced, bugs));
-                quiet_until += FIRST_RUN_WAIT * u32::from(rules.runs_at_startup);
-            }
-            Role::Sensor(spec) => {
-                (sensor, quiet_until) =
-                    (Some(SensorState::new(now, spec.clone())), now + FIRST_READ_WAIT)
-            }
-            Role::Counter(spec) => {
-                (counter, open_at) = (Some(Counter::new(spec.clone())), Some(now))
-            }
-            Role::Missing => {}
-        }
-        Device {
+        let mut device = Device {
             name,
             spec,
             status: DeviceStatus::default(),
-            input: InputState { open_at, ..InputState::default() },
+            input: InputState::default(),
             backoff: LINE_RETRY,
-            output,
-            sensor,
-            counter,
+            output: None,
+            sensor: None,
+            counter: None,
             mailbox: Mailbox::default(),
-            outbox: Outbox { due: Some(Urgency::Immediate), quiet_until, ..Outbox::default() },
+            outbox: Outbox { due: Some(Urgency::Immediate), quiet_until: now, ..Outbox::default() },
             saved: SavedState::default(),
             saved_decisions: 0,
             is_changed: true,
+        };
+
+        match &device.spec.role {
+            Role::Input(_) => device.input.open_at = Some(now),
+            Role::Output(rules) | Role::Program(rules) => {
+                let is_program = matches!(device.spec.role, Role::Program(_));
+                device.output = Some(Output::new(now, rules.clone(), is_program, has_synced, bugs));
+                if is_program && rules.runs_at_startup {
+                    device.outbox.quiet_until = now + FIRST_RUN_WAIT;
+                }
+            }
+            Role::Sensor(spec) => {
+                device.sensor = Some(SensorState::new(now, spec.clone()));
+                device.outbox.quiet_until = now + FIRST_READ_WAIT;
+            }
+            Role::Counter(spec) => {
+                device.counter = Some(Counter::new(spec.clone()));
+                device.input.open_at = Some(now);
+            }
+            Role::Missing => {}
         }
+        device
     }
 
     /// Inherits the command state of the device that this one replaces, after a free line has
@@ -193,6 +196,7 @@ impl Device {
         self.mailbox = Mailbox { claim: None, ..previous.mailbox };
         self.input.late_reports = previous.input.late_reports + 1;
         self.saved.version = previous.saved.version;
+
         // A program that keeps reconfiguring a line must not get around the budgets.
         self.outbox.due = previous.outbox.due.max(Some(Urgency::Control));
     }
@@ -212,9 +216,15 @@ impl Device {
 
     /// `None`: the hardware has not responded yet.
     pub(super) fn reading(&self) -> Option<Reading> {
-        let level = || self.status.level.map(|level| Reading::Level(level.is_on()));
-        let failed = (self.status.fault.is_some() || !self.exists()).then_some(Reading::Unknown);
-        self.status.measurement.as_deref().map(Reading::parse).or_else(level).or(failed)
+        if let Some(measurement) = &self.status.measurement {
+            Some(Reading::parse(measurement))
+        } else if let Some(level) = self.status.level {
+            Some(Reading::Level(level.is_on()))
+        } else if self.status.fault.is_some() || !self.exists() {
+            Some(Reading::Unknown)
+        } else {
+            None
+        }
     }
 
     pub(super) fn mark_changed(&mut self, urgency: Urgency) {
@@ -226,12 +236,18 @@ impl Device {
     /// and is empty for inputs.
     pub(super) fn set_level(&mut self, now: Duration, level: Level, by: &str) {
         let status = &mut self.status;
-        let before = status.level.replace(level);
-        if before != Some(level) {
-            (status.since, status.by) = (now, by.to_owned());
-            status.changes += u64::from(before.is_some());
+        let has_changed = status.level != Some(level);
+        if has_changed {
+            if status.level.is_some() {
+                status.changes += 1;
+            }
+            status.level = Some(level);
+            status.since = now;
+            status.by = by.to_owned();
         }
-        if status.fault.take().is_some() || before != Some(level) {
+
+        if has_changed || status.fault.is_some() {
+            status.fault = None;
             self.mark_changed(Urgency::Control);
         }
     }
@@ -242,12 +258,17 @@ impl Device {
         if self.status.fault.as_ref() == Some(&fault) {
             return;
         }
+
         log::warn!("device {}: {fault}", self.name);
-        let is_first = self.status.fault.replace(fault).is_none();
+        let is_first_fault = self.status.fault.is_none();
+        self.status.fault = Some(fault);
+
         if !matches!(self.spec.role, Role::Program(_)) {
-            (self.status.level, self.status.measurement, self.status.by) = Default::default();
+            self.status.level = None;
+            self.status.measurement = None;
+            self.status.by.clear();
         }
-        self.mark_changed(if is_first { Urgency::Control } else { Urgency::Telemetry });
+        self.mark_changed(if is_first_fault { Urgency::Control } else { Urgency::Telemetry });
     }
 
     /// Shows why a command has failed, unless the reason was only its timing.
@@ -267,34 +288,48 @@ impl Device {
             self.set_error(&outcome);
             self.mailbox.completed = revision;
         }
+
         if self.mailbox.outcomes.len() >= OUTCOMES_MAX {
             self.mailbox.outcomes.pop_first();
         }
         self.mailbox.outcomes.insert(revision.0.unsigned_abs(), outcome);
+
         self.outbox.quiet_until = Duration::ZERO;
         self.mark_changed(Urgency::Immediate);
     }
 
     pub(super) fn to_listed(&self) -> ListedDevice {
-        let (kind, unit) = match &self.spec.role {
-            Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) => {
-                (SENSOR.to_owned(), unit.clone())
-            }
-            _ => Default::default(),
+        let mut listed = ListedDevice {
+            line: self.spec.line.clone(),
+            direction: direction(self.output.is_some()),
+            dims: self.spec.dimming == Dimming::Supported,
+            counter: self.counter.is_some(),
+            class: self.spec.class.clone(),
+            ..ListedDevice::default()
         };
-        let (line, dims) = (self.spec.line.clone(), self.spec.dimming == Dimming::Supported);
-        let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
-        let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
-        let direction = direction(self.output.is_some());
-        let safe_level =
-            self.output.as_ref().map_or(Level::OFF, |output| output.rules.safe_level());
-        let safe = if safe_level.is_on() { safe_level.to_string() } else { String::new() };
-        ListedDevice { line, direction, kind, unit, dims, momentary, counter, class, safe }
+
+        if let Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) =
+            &self.spec.role
+        {
+            listed.kind = SENSOR.to_owned();
+            listed.unit = unit.clone();
+        }
+
+        if let Some(output) = &self.output {
+            listed.momentary = output.rules.pulse.is_some();
+            let safe_level = output.rules.safe_level();
+            if safe_level.is_on() {
+                listed.safe = safe_level.to_string();
+            }
+        }
+        listed
     }
 
     pub(super) fn report(&self, now: Duration, clock: UtcClock) -> Report {
         let status = &self.status;
+        let cause = self.output.as_ref().map(|output| output.cause().description());
         let state = status.measurement.clone().or(status.level.map(|level| level.to_string()));
+
         Report {
             since: if state.is_some() { clock.utc(status.since) } else { String::new() },
             state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
@@ -309,11 +344,7 @@ impl Device {
             wanted: status.pending.map(|pending| pending.level.to_string()).unwrap_or_default(),
             why: status.delay_message(),
             by: status.by.clone(),
-            cause: self
-                .output
-                .as_ref()
-                .map(|output| output.cause().description())
-                .unwrap_or_default(),
+            cause: cause.unwrap_or_default(),
             error: status.error_message(),
             note: status.note(),
             throttled: status.throttled_at.is_some(),

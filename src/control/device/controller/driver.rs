@@ -1,5 +1,5 @@
-//! Tracks the hardware state of one output, and when to retry after a failure. A driver runs one
-//! operation at a time.
+//! Tracks the hardware state of one output, and when to retry after a failure. A *driver* sets the
+//! output's level, through a GPIO line or by running a program. It runs one operation at a time.
 
 use std::time::Duration;
 
@@ -14,6 +14,13 @@ pub(super) const LINE_RETRY: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
+/// The level that failed last, and when to try it again.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    level: Level,
+    at: Duration,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct DriverState {
     pub(super) is_program: bool,
@@ -22,28 +29,26 @@ pub(super) struct DriverState {
     /// No operation has failed since `confirmed` was set. A program that fails may have switched
     /// the hardware anyway.
     pub(super) is_certain: bool,
+    /// The level that is being set.
     pub(super) running: Option<Level>,
     /// Since when the output may have been on without interruption.
     pub(super) on_since: Option<Duration>,
     pub(super) off_since: Duration,
-    /// The level that failed last, and when to try it again.
-    retry: Option<(Level, Duration)>,
+    retry: Option<Retry>,
     backoff: Backoff,
 }
 
 impl DriverState {
     pub(super) fn new(is_program: bool) -> DriverState {
-        let backoff = if is_program { PROGRAM_RETRY } else { LINE_RETRY };
-        let (confirmed, running, on_since, off_since, retry) = Default::default();
         DriverState {
             is_program,
-            confirmed,
+            confirmed: None,
             is_certain: false,
-            running,
-            on_since,
-            off_since,
-            retry,
-            backoff,
+            running: None,
+            on_since: None,
+            off_since: Duration::ZERO,
+            retry: None,
+            backoff: if is_program { PROGRAM_RETRY } else { LINE_RETRY },
         }
     }
 
@@ -52,21 +57,34 @@ impl DriverState {
         self.confirmed == Some(level) && self.is_certain && self.running.is_none()
     }
 
-    /// Tells whether the hardware is on or about to be, and since when it has been on or off.
-    pub(super) fn last_switch(&self, now: Duration) -> (bool, Duration) {
-        let settled = self.on_since.map_or((false, self.off_since), |since| (true, since));
-        self.running.map_or(settled, |level| (level.is_on(), now))
+    /// Tells whether the hardware may be on. A running operation counts as done.
+    pub(super) fn may_be_on(&self) -> bool {
+        match self.running {
+            Some(level) => level.is_on(),
+            None => self.on_since.is_some(),
+        }
+    }
+
+    /// Returns when the hardware last went on or off. A running operation counts as just done.
+    pub(super) fn switched_at(&self, now: Duration) -> Duration {
+        if self.running.is_some() { now } else { self.on_since.unwrap_or(self.off_since) }
     }
 
     pub(super) fn has_failed(&self, level: Level) -> bool {
-        self.running.is_none() && self.retry.is_some_and(|(failed, _)| failed == level)
+        self.running.is_none() && self.retry.is_some_and(|retry| retry.level == level)
     }
 
     /// Tells whether the driver is free. Only the level that failed last has to wait for its retry
     /// time.
     pub(super) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
-        self.running.is_none()
-            && self.retry.is_none_or(|(failed, at)| failed != level || timer.is_due(at))
+        if self.running.is_some() {
+            return false;
+        }
+
+        match self.retry {
+            Some(retry) if retry.level == level => timer.is_due(retry.at),
+            _ => true,
+        }
     }
 
     pub(super) fn retry_now(&mut self) {
@@ -81,15 +99,20 @@ impl DriverState {
         if level.is_on() {
             self.on_since.get_or_insert(now);
         } else if is_ok {
-            (self.on_since, self.off_since) = (None, now);
+            self.on_since = None;
+            self.off_since = now;
         }
+
         self.is_certain = is_ok;
         if is_ok {
-            (self.confirmed, self.retry) = (Some(level), None);
+            self.confirmed = Some(level);
+            self.retry = None;
             self.backoff.reset();
         } else {
-            self.confirmed = self.confirmed.filter(|_| self.is_program);
-            self.retry = Some((level, now + self.backoff.next_pause()));
+            if !self.is_program {
+                self.confirmed = None;
+            }
+            self.schedule_retry(now, level);
         }
         Some(level)
     }
@@ -98,7 +121,12 @@ impl DriverState {
     pub(super) fn line_lost(&mut self, now: Duration) {
         self.is_certain = false;
         if let Some(level) = self.confirmed.take() {
-            self.retry = Some((level, now + self.backoff.next_pause()));
+            self.schedule_retry(now, level);
         }
+    }
+
+    fn schedule_retry(&mut self, now: Duration, level: Level) {
+        let pause = self.backoff.next_pause();
+        self.retry = Some(Retry { level, at: now + pause });
     }
 }

@@ -13,8 +13,9 @@ use std::time::Duration;
 use solder_base::types::LeaseId;
 
 use super::device::Urgency;
+use super::link::SyncState;
 use super::timer::Deadlines;
-use super::{Controller, Effect, SyncState};
+use super::{Controller, Effect};
 use crate::device::DeviceName;
 
 /// How long other boards get to replace their stale reports after an alarm. They retry failed
@@ -42,6 +43,7 @@ impl Controller {
         }
         self.link.has_alarm = has_alarm;
 
+        // During an alarm, some reports are *masked*: they call the state unknown. See `outbox`.
         for device in self.devices.values_mut() {
             if device.output.is_none() || device.outbox.is_masked {
                 device.mark_changed(Urgency::Control);
@@ -51,7 +53,7 @@ impl Controller {
         let inputs = self.remote_inputs();
         if has_alarm {
             for input in &inputs {
-                self.observe_remote(now, input, None, false);
+                self.observe_remote_unknown(now, input);
             }
         } else if !inputs.is_empty() {
             self.freshness.reread_at = Some(now + REPUBLISH_TIME);
@@ -62,7 +64,8 @@ impl Controller {
     pub fn lease_checked(&mut self, now: Duration, lease: LeaseId, is_alive: bool) {
         if is_alive {
             // A new leader gives every lease its full TTL again.
-            if self.freshness.expired.remove(&lease) {
+            let was_expired = self.freshness.expired.remove(&lease);
+            if was_expired {
                 self.freshness.reread_at = Some(now + REPUBLISH_TIME);
             }
             return;
@@ -71,7 +74,7 @@ impl Controller {
         self.freshness.expired.insert(lease);
         for input in self.remote_inputs() {
             if self.freshness.leases.get(&input) == Some(&lease) {
-                self.observe_remote(now, &input, None, false);
+                self.observe_remote_unknown(now, &input);
             }
         }
     }
@@ -87,10 +90,10 @@ impl Controller {
     }
 
     pub(super) fn poll_freshness(&mut self, timer: &mut Deadlines) {
-        if !self.link.has_quorum || self.link.sync != SyncState::Done || self.is_stopping {
+        if !self.link.is_connected() || self.is_stopping {
             return;
         }
-        if self.freshness.reread_at.take_if(|at| timer.is_due(*at)).is_some() {
+        if timer.take_due(&mut self.freshness.reread_at) {
             self.link.sync = SyncState::Needed;
         }
 
@@ -100,6 +103,7 @@ impl Controller {
         }
         self.freshness.checked_at = timer.now;
 
+        // Forget the leases that no automation depends on, and check the others.
         let inputs = self.remote_inputs();
         self.freshness.leases.retain(|input, _| inputs.contains(input));
         let leases: BTreeSet<LeaseId> = self.freshness.leases.values().copied().collect();

@@ -11,7 +11,7 @@
 
 use super::Controller;
 use super::saved::SavedState;
-use crate::device::{BoardList, KeyPart, Level};
+use crate::device::{KeyPart, Level};
 
 impl Controller {
     /// Returns whether state with this stamp was saved from this board's current data directory.
@@ -32,11 +32,12 @@ impl Controller {
             Some(saved) => saved.incarnation.clone(),
             // A renamed output has only its command, and so has an output of an older version.
             None if keys.rows.contains_key(&KeyPart::Set) => {
-                self.keys.list.as_deref().and_then(BoardList::parse).unwrap_or_default().incarnation
+                self.keys.board_list().unwrap_or_default().incarnation
             }
             None => return None,
         };
-        (!self.is_own_stamp(&stamp)).then(|| rules.safe_level())
+
+        if self.is_own_stamp(&stamp) { None } else { Some(rules.safe_level()) }
     }
 
     /// Starts an output at its `safe` level instead of the `inherited` state. Its wires and
@@ -44,11 +45,12 @@ impl Controller {
     pub(super) fn restore_safe_level(&mut self, name: &str, safe: Level, inherited: &SavedState) {
         if self.link.has_synced && inherited.level() != safe {
             log::warn!(
-                "device {name} starts {safe} instead of {}, because it has safety settings and its saved \
-                 level comes from a backup or an earlier installation",
+                "device {name} starts {safe} instead of {}, because it has safety settings and its \
+                 saved level comes from a backup or an earlier installation",
                 inherited.level()
             );
         }
+
         let saved = SavedState {
             millionths: safe.as_millionths(),
             timed: inherited.timed,
@@ -60,10 +62,7 @@ impl Controller {
 
         // `run-at-startup = false` assumes a level that is not known here. A momentary output is
         // the exception, because it rests at "off" and an extra run could trigger it.
-        let Some(output) = self.devices.get_mut(name).and_then(|device| device.output.as_mut())
-        else {
-            return;
-        };
+        let Some(output) = self.output_mut(name) else { return };
         if output.rules.pulse.is_some() {
             if !self.link.has_synced {
                 self.skip_startup_run(name);

@@ -10,8 +10,8 @@
 //!   unchanged, and records the command's revision in the key `saved`. The command starts when the
 //!   watch delivers that write. So it cannot run twice, or after its client has withdrawn it.
 //!
-//! `is_late` means that the keys were read after a restart or an outage, so a command in them has
-//! an unknown age.
+//! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
+//! has an unknown age.
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
@@ -22,7 +22,8 @@ use solder_base::types::{Bug, Revision};
 use super::attempt::Waiter;
 use super::cause::Cause;
 use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
-use super::{Config, Controller, Effect, MAX_EVENT_AGE};
+use super::wire::Timing;
+use super::{Controller, Effect, MAX_EVENT_AGE};
 use crate::device::{
     Action, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome,
     OutputRules, StoredCommand, parse_level,
@@ -42,26 +43,29 @@ const PRESS_SETTLE_TIME: Duration = Duration::from_millis(50);
 
 impl Controller {
     /// Starts a command whose claim has succeeded, or processes a new command in `set`.
-    pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, is_late: bool) {
-        let (revision, duplicates) =
-            (self.keys.device(name).revision(KeyPart::Set), self.resolve_claim(now, name, is_late));
+    pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, timing: Timing) {
+        let revision = self.keys.device(name).revision(KeyPart::Set);
+        let duplicates = self.resolve_claim(now, name, timing).unwrap_or_default();
+
         let is_received =
             self.devices.get(name).is_some_and(|device| device.mailbox.received == revision);
         if is_received || !self.keys.device(name).has_new_command() {
             return;
         }
-        let duplicates = duplicates.unwrap_or_default();
-        let result = self.accept_command(now, name, is_late, &duplicates);
+
+        let outcome = self.accept_command(now, name, timing, &duplicates);
         let Some(device) = self.device_or_missing(now, name) else { return };
         device.mailbox.received = revision;
         device.outbox.quiet_until = Duration::ZERO;
-        let Some(outcome) = result else { return };
+
+        let Some(outcome) = outcome else { return };
         if let Outcome::Failed(error) = &outcome {
             log::warn!("device {name}: command rejected: {error}");
         }
-        for revision in duplicates.into_iter().chain([revision]) {
-            device.record_outcome(revision, outcome.clone());
+        for duplicate in duplicates {
+            device.record_outcome(duplicate, outcome.clone());
         }
+        device.record_outcome(revision, outcome);
     }
 
     /// Ends a pending claim if `set` has changed. There are three cases:
@@ -71,28 +75,39 @@ impl Controller {
     /// - A client has overwritten it with the same plain level. This returns the revisions of the
     ///   overwritten commands, which then share the result of the new command.
     /// - Anything else has overwritten it, so the command fails.
-    fn resolve_claim(&mut self, now: Duration, name: &str, is_late: bool) -> Option<Vec<Revision>> {
-        let (keys, claim) =
-            (self.keys.device(name), &mut self.devices.get_mut(name)?.mailbox.claim);
-        let claim = claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
-        let PendingClaim { revision, action, cause, received_at, mut duplicates } = claim;
-        duplicates.push(revision);
+    fn resolve_claim(
+        &mut self,
+        now: Duration,
+        name: &str,
+        timing: Timing,
+    ) -> Option<Vec<Revision>> {
+        let keys = self.keys.device(name);
+        let mailbox = &mut self.devices.get_mut(name)?.mailbox;
+        let claim = mailbox.claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
+
+        let PendingClaim { revision, action, cause, received_at, duplicates } = claim;
+        let mut revisions = duplicates;
+        revisions.push(revision);
+
         let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
         let is_repeated = keys.has_new_command() && keys.action() == Some(action);
         let is_level = matches!(action, Action::Level(_));
-        if !is_claimed && is_repeated && is_level && duplicates.len() <= DUPLICATES_MAX {
-            return Some(duplicates);
+        if !is_claimed && is_repeated && is_level && revisions.len() <= DUPLICATES_MAX {
+            return Some(revisions);
         }
-        for revision in duplicates {
-            let waiter = Some(Waiter::Remote(revision));
-            let is_too_old = is_late || now > received_at + MAX_EVENT_AGE;
-            let started = match is_claimed {
-                false => Err(Outcome::Failed(Failure::Replaced)),
-                true if is_too_old && action.level().is_on() => Err(Outcome::Late),
-                true => self
-                    .start_command(now, name, action, cause.clone(), waiter)
-                    .map_err(Outcome::Failed),
+
+        let is_too_old = timing == Timing::Late || now > received_at + MAX_EVENT_AGE;
+        for revision in revisions {
+            let started = if !is_claimed {
+                Err(Outcome::Failed(Failure::Replaced))
+            } else if is_too_old && action.level().is_on() {
+                Err(Outcome::Late)
+            } else {
+                let waiter = Some(Waiter::Remote(revision));
+                self.start_command(now, name, action, cause.clone(), waiter)
+                    .map_err(Outcome::Failed)
             };
+
             if let Err(outcome) = started {
                 self.devices.get_mut(name)?.record_outcome(revision, outcome);
             }
@@ -105,15 +120,10 @@ impl Controller {
         &mut self,
         now: Duration,
         name: &str,
-        is_late: bool,
+        timing: Timing,
         duplicates: &[Revision],
     ) -> Option<Outcome> {
-        let keys = self.keys.device(name);
-        let revision = keys.revision(KeyPart::Set);
-        let is_leased = keys.is_leased();
-        let cause = Cause::Command(keys.client(), Some(revision));
-
-        let parsed = match keys.command.clone()? {
+        let parsed = match self.keys.device(name).command.clone()? {
             Ok(StoredCommand::Action(action)) => Ok(action),
             Ok(StoredCommand::Input(bias)) => {
                 return Some(self.use_free_line(now, name, LineMode::Input(bias)).into());
@@ -121,14 +131,8 @@ impl Controller {
             Err(error) => Err(InvalidCommand::MalformedSet(error)),
         };
 
-        // Leases do not expire while the cluster is down, so the client of such a command may have
-        // given up long ago.
-        if is_late && is_leased {
-            return Some(Outcome::Late);
-        }
-        // A command that was pending when a backup was made must not run after the restore.
-        let is_unsafe = |safe| keys.action() != Some(Action::Level(safe));
-        if is_late && self.safe_level_if_inherited(name).is_some_and(is_unsafe) {
+        let is_late = timing == Timing::Late;
+        if is_late && !self.may_run_late(name) {
             return Some(Outcome::Late);
         }
 
@@ -137,26 +141,60 @@ impl Controller {
             Ok(action) => action,
             Err(error) => return Some(Outcome::Failed(error.into())),
         };
-        // Only a level that would be restored anyway can safely be executed twice.
-        let is_repeatable =
-            matches!(action, Action::Level(level) if !level.is_on() || self.resumes_level(name));
-        if is_repeatable && !is_leased || self.config.bugs.has(Bug::ActsWithoutClaim) {
-            let waiters =
-                duplicates.iter().chain([&revision]).copied().map(Waiter::Remote).map(Some);
-            let mut started =
-                waiters.map(|waiter| self.start_command(now, name, action, cause.clone(), waiter));
-            return started.find_map(Result::err).map(Outcome::Failed);
+
+        match self.start_or_claim(now, name, action, duplicates) {
+            Ok(()) => None,
+            Err(failure) => Some(Outcome::Failed(failure)),
         }
-        let device = self.devices.get_mut(name)?;
-        device.mailbox.claim = Some(PendingClaim {
-            revision,
-            action,
-            cause,
-            received_at: now,
-            duplicates: duplicates.into(),
-        });
-        device.mark_changed(Urgency::Immediate);
-        None
+    }
+
+    /// Tells whether the command in `set` may run although its age is unknown.
+    fn may_run_late(&self, name: &str) -> bool {
+        // Leases do not expire while the cluster is down, so the client of such a command may have
+        // given up long ago.
+        let keys = self.keys.device(name);
+        if keys.is_leased() {
+            return false;
+        }
+
+        // A command that was pending when a backup was made must not run after the restore.
+        match self.safe_level_if_inherited(name) {
+            Some(safe_level) => keys.action() == Some(Action::Level(safe_level)),
+            None => true,
+        }
+    }
+
+    /// Starts the valid command in `set` if it needs no claim. Otherwise the next report claims it.
+    fn start_or_claim(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+        duplicates: &[Revision],
+    ) -> Result<(), Failure> {
+        let keys = self.keys.device(name);
+        let revision = keys.revision(KeyPart::Set);
+        let cause = Cause::Command(keys.client(), Some(revision));
+
+        // Only a level that would be restored anyway can safely be executed twice.
+        let is_repeatable = match action {
+            Action::Level(level) => !level.is_on() || self.resumes_level(name),
+            Action::Timed(..) | Action::Pulse => false,
+        };
+        let needs_claim = !is_repeatable || keys.is_leased();
+
+        if !needs_claim || self.config.bugs.has(Bug::ActsWithoutClaim) {
+            for &revision in duplicates.iter().chain([&revision]) {
+                let waiter = Some(Waiter::Remote(revision));
+                self.start_command(now, name, action, cause.clone(), waiter)?;
+            }
+        } else if let Some(device) = self.devices.get_mut(name) {
+            let duplicates = duplicates.to_vec();
+            device.mailbox.claim =
+                Some(PendingClaim { revision, action, cause, received_at: now, duplicates });
+            device.mark_changed(Urgency::Immediate);
+        }
+        Ok(())
     }
 
     /// Returns what a command means for a device. A free line becomes an output first.
@@ -176,10 +214,8 @@ impl Controller {
     /// error, within limits.
     fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
-        if !self.devices.contains_key(name)
-            && missing < MISSING_MAX
-            && name.len() <= MISSING_NAME_BYTES_MAX
-        {
+        let is_within_limits = missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX;
+        if !self.devices.contains_key(name) && is_within_limits {
             self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
         }
         self.devices.get_mut(name)
@@ -189,51 +225,56 @@ impl Controller {
     /// the client.
     pub(super) fn handle_press_key(&mut self, now: Duration, name: &str) {
         let keys = self.keys.device(name);
-        let (revision, level) = (
-            keys.revision(KeyPart::Press),
-            parse_level(&keys.text(KeyPart::Press).unwrap_or_default()),
-        );
-        let level = self.check_press(name).and(level.map_err(InvalidCommand::MalformedPress));
+        let revision = keys.revision(KeyPart::Press);
+        let text = keys.text(KeyPart::Press).unwrap_or_default();
+        let level = self
+            .check_press(name)
+            .and_then(|()| parse_level(&text).map_err(InvalidCommand::MalformedPress));
+
         let Some(device) = self.device_or_missing(now, name) else { return };
-        device.record_outcome(revision, level.clone().map(drop).into());
-        if let Ok(level) = level {
-            (device.input.is_simulated, device.outbox.quiet_until) =
-                (level.is_on(), now + PRESS_SETTLE_TIME);
-            self.effects.push(Effect::SimulatePress(name.to_owned(), level));
+        match level {
+            Ok(level) => {
+                device.record_outcome(revision, Outcome::Done);
+                device.input.is_simulated = level.is_on();
+                device.outbox.quiet_until = now + PRESS_SETTLE_TIME;
+                self.effects.push(Effect::SimulatePress(name.to_owned(), level));
+            }
+            Err(error) => device.record_outcome(revision, Outcome::Failed(error.into())),
         }
     }
 
     /// Ends a simulated press whose key was deleted.
     pub(super) fn release_press(&mut self, name: &str) {
-        if self
-            .devices
-            .get_mut(name)
-            .is_some_and(|device| std::mem::take(&mut device.input.is_simulated))
-        {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        if device.input.is_simulated {
+            device.input.is_simulated = false;
             self.effects.push(Effect::SimulatePress(name.to_owned(), Level::OFF));
         }
     }
 
     /// The result of [`Effect::SimulatePress`].
     pub fn press_simulated(&mut self, name: &str, result: Result<(), EffectError>) {
-        if let (Err(error), Some(device)) = (result, self.devices.get_mut(name)) {
-            device
-                .record_outcome(device.mailbox.completed, Outcome::Failed(Failure::Driver(error)));
+        let Some(device) = self.devices.get_mut(name) else { return };
+        if let Err(error) = result {
+            let revision = device.mailbox.completed;
+            device.record_outcome(revision, Outcome::Failed(Failure::Driver(error)));
         }
     }
 
     /// Checks that this device is an input, so that a press can be simulated.
     pub fn check_press(&self, name: &str) -> Result<(), InvalidCommand> {
-        let (board, lines) = (&self.config.board, &self.config.list.lines);
-        Err(match self.devices.get(name).map(|device| &device.spec.role) {
-            Some(Role::Input(_) | Role::Counter(_)) => return Ok(()),
-            Some(Role::Sensor(_)) => InvalidCommand::PressOnSensor,
-            Some(Role::Missing) | None if lines.iter().any(|line| line.name == name) => {
-                InvalidCommand::PressOnFreeLine(DeviceName::new(board, name))
+        match self.devices.get(name).map(|device| &device.spec.role) {
+            Some(Role::Input(_) | Role::Counter(_)) => Ok(()),
+            Some(Role::Sensor(_)) => Err(InvalidCommand::PressOnSensor),
+            Some(Role::Output(_) | Role::Program(_)) => Err(InvalidCommand::PressOnOutput),
+            Some(Role::Missing) | None => {
+                if self.config.list.lines.iter().any(|line| line.name == name) {
+                    Err(InvalidCommand::PressOnFreeLine(DeviceName::new(&self.config.board, name)))
+                } else {
+                    Err(InvalidCommand::NoSuchDevice)
+                }
             }
-            Some(Role::Missing) | None => InvalidCommand::NoSuchDevice,
-            Some(_) => InvalidCommand::PressOnOutput,
-        })
+        }
     }
 
     /// Makes a free line an input or an output. A configured device cannot be changed: asking a
@@ -244,23 +285,15 @@ impl Controller {
         name: &str,
         mode: LineMode,
     ) -> Result<(), InvalidCommand> {
-        let Config { board, devices, list, .. } = &self.config;
-        if devices.contains_key(name) {
+        if self.config.devices.contains_key(name) {
             return match (self.output(name), mode) {
                 (None, LineMode::Input(_)) => Ok(()),
                 (None, LineMode::Output) => Err(InvalidCommand::IsInput),
                 (Some(_), _) => Err(InvalidCommand::IsOutput),
             };
         }
-        if !self.config.allows_free_lines {
-            return Err(InvalidCommand::FreeLinesDisabled);
-        }
-        let line = list.lines.iter().find(|line| line.name == name);
-        let line = line.ok_or(InvalidCommand::NoSuchDevice)?;
-        let owner = devices.iter().find(|(_, spec)| spec.line == name || spec.line == line.address);
-        if let Some((owner, _)) = owner {
-            return Err(InvalidCommand::LineInUse { owner: DeviceName::new(board, owner) });
-        }
+        self.check_free_line(name)?;
+
         let role = match mode {
             LineMode::Input(bias) => Role::Input(bias),
             LineMode::Output => Role::Output(OutputRules::default()),
@@ -268,6 +301,24 @@ impl Controller {
         if self.devices.get(name).is_none_or(|device| device.spec.role != role) {
             self.effects.push(Effect::Configure(name.to_owned(), mode));
             self.add(now, name, DeviceSpec::new(name, role, Dimming::Unsupported));
+        }
+        Ok(())
+    }
+
+    /// Checks that commands may use this line, and that no configured device uses it.
+    fn check_free_line(&self, name: &str) -> Result<(), InvalidCommand> {
+        if !self.config.allows_free_lines {
+            return Err(InvalidCommand::FreeLinesDisabled);
+        }
+        let Some(line) = self.config.list.lines.iter().find(|line| line.name == name) else {
+            return Err(InvalidCommand::NoSuchDevice);
+        };
+
+        for (device, spec) in &self.config.devices {
+            if spec.line == name || spec.line == line.address {
+                let owner = DeviceName::new(&self.config.board, device);
+                return Err(InvalidCommand::LineInUse { owner });
+            }
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   commands ---.
-//!   wires ------+--> latest change wins --> safety limits --> target --> driver --> confirmed level --> report
-//!   thresholds -+                                 ^----------------------------------------'
+//!   wires ------+--> latest change --> safety limits --> driver --> confirmed level --> report
+//!   thresholds -+    wins                    ^----------------------------'
 //!   schedules --'
 //! ```
 //!
@@ -16,14 +16,19 @@
 //! | module | decides |
 //! |---|---|
 //! | `wire` | what a wire wants |
-//! | `automation` | what a threshold or a schedule wants, and when an override ends |
+//! | `runner` | what a threshold or a schedule wants |
+//! | `automation` | when an output follows those, and when an override ends |
+//! | `loading` | which wires, thresholds and schedules run |
+//! | `observe` | what they see of their inputs |
 //! | `input` | long and double presses, and counters |
 //! | `output`, `driver` | the level of one output, and when to retry |
 //! | `attempt` | whether a command succeeds |
 //! | `cause`, `status` | how reports explain a level or a problem |
-//! | `switching` | interlocks, and the results of commands |
-//! | `keys`, `mailbox` | what changed keys mean, and when a remote command starts |
-//! | `publish`, `outbox`, `budget` | what is written to the cluster, and when |
+//! | `switching`, `interlock` | which outputs are driven |
+//! | `replies` | when a command is answered |
+//! | `link` | when the keys are read from the cluster |
+//! | `keys`, `sync`, `mailbox` | what changed keys mean, and when a remote command starts |
+//! | `publish`, `outbox`, `report_txn`, `budget` | what is written to the cluster, and when |
 //! | `freshness` | when the reports of other boards cannot be trusted |
 //! | `saved`, `startup` | what survives a restart |
 //! | `inherited` | what does not survive a restore |
@@ -35,9 +40,6 @@
 //! - A *free line* is a GPIO line that the config does not name. A command can turn it into a
 //!   device.
 //! - A *report* is the state of a device, as its board publishes it in the key `info`.
-//! - A change of an input is *live* if it has just happened. It is *late* if it is only discovered
-//!   afterwards, such as after an outage. Wires follow the level of a late change, but do not count
-//!   it as a press.
 
 mod attempt;
 mod automation;
@@ -48,26 +50,33 @@ mod driver;
 mod freshness;
 mod inherited;
 mod input;
+mod interlock;
 mod keys;
+mod link;
+mod loading;
 mod mailbox;
+mod observe;
 mod outbox;
 mod output;
 mod publish;
+mod replies;
+mod report_txn;
+mod runner;
 mod saved;
 mod sensor;
 mod startup;
 mod status;
 mod switching;
+mod sync;
 mod timer;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest};
 
-pub use self::automation::WallClock;
-use self::automation::{AutomationInputs, Reading};
 pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
@@ -75,19 +84,17 @@ use self::freshness::Freshness;
 pub use self::input::CounterSpec;
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
+use self::link::ClusterLink;
 use self::output::Output;
 use self::publish::ReportPublisher;
+use self::replies::PendingReply;
+use self::runner::AutomationInputs;
+pub use self::runner::WallClock;
 use self::saved::Persistence;
 pub use self::saved::{SavedOutputs, SavedState};
 pub use self::sensor::SensorSpec;
-use self::status::Fault;
-use self::switching::PendingReply;
 use self::timer::Deadlines;
-use self::wire::Observation;
-use super::{
-    BoardList, DeviceName, EffectError, KeyPart, KeyRow, Level, LineMode, ListedLine, Outcome,
-    Report,
-};
+use super::{BoardList, DeviceName, KeyPart, KeyRow, Level, LineMode, ListedLine, Outcome, Report};
 
 /// A press or a command that is older than this is dropped, because acting on it would surprise
 /// people.
@@ -159,31 +166,6 @@ pub struct Controller {
     effects: Vec<Effect>,
 }
 
-/// The state of the connection to the cluster.
-#[derive(Default)]
-struct ClusterLink {
-    has_quorum: bool,
-    /// When `has_quorum` last changed.
-    since: Duration,
-    /// The cluster rejects ordinary writes, because of a NOSPACE or CORRUPT alarm.
-    has_alarm: bool,
-    sync: SyncState,
-    /// The next snapshot may contain changes that are older than [`MAX_EVENT_AGE`].
-    is_late: bool,
-    has_synced: bool,
-    /// Since when the keys have been out of date.
-    unsynced_since: Option<Duration>,
-}
-
-/// The progress of reading the keys from the cluster. See [`Effect::Sync`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum SyncState {
-    #[default]
-    Needed,
-    Running,
-    Done,
-}
-
 impl Controller {
     /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be
     /// out of date. `local` is the newest state in its state files, and `durable` is the content of
@@ -209,6 +191,7 @@ impl Controller {
             effects: Vec::new(),
             config,
         };
+
         for (name, spec) in controller.config.devices.clone() {
             controller.add(Duration::ZERO, &name, spec);
         }
@@ -220,15 +203,14 @@ impl Controller {
     pub fn poll(&mut self, now: Duration) -> Vec<Effect> {
         self.detect_stall(now);
         let mut timer = Deadlines::new(now);
+
         self.poll_freshness(&mut timer);
         self.poll_link(&mut timer);
-        for (name, device) in &mut self.devices {
-            let is_due = device.input.open_at.take_if(|at| timer.is_due(*at)).is_some();
-            self.effects.extend(is_due.then(|| Effect::OpenInput(name.clone())));
-        }
+        self.open_due_inputs(&mut timer);
         self.poll_gestures(&mut timer);
         self.poll_counters(&mut timer);
         self.expire_sensors(&mut timer);
+
         // Most drivers respond immediately. Their results belong in the same report as the change
         // that caused them.
         if self.effects.is_empty() {
@@ -240,55 +222,13 @@ impl Controller {
             self.poll_persistence(&mut timer);
             self.poll_publisher(&mut timer);
         }
+
         self.wakeup = timer.next;
-        std::mem::take(&mut self.effects)
+        mem::take(&mut self.effects)
     }
 
     pub fn next_wakeup(&self) -> Option<Duration> {
         self.wakeup
-    }
-
-    pub fn set_quorum(&mut self, now: Duration, has_quorum: bool) {
-        if self.link.has_quorum != has_quorum {
-            (self.link.has_quorum, self.link.since) = (has_quorum, now);
-            self.retry_writes();
-        }
-    }
-
-    /// The watch has ended, so an unknown number of changes is missing.
-    pub fn watch_lost(&mut self) {
-        (self.link.sync, self.link.is_late) = (SyncState::Needed, true);
-    }
-
-    /// If the process was suspended, the watch delivers old changes as if they were new.
-    fn detect_stall(&mut self, now: Duration) {
-        if self.wakeup.take().is_some_and(|wakeup| now > wakeup + MAX_EVENT_AGE) {
-            self.watch_lost();
-        }
-    }
-
-    /// Requests the keys when they are needed and there is a quorum. If this board has been without
-    /// a quorum or without current keys for too long, the inputs of other boards become unknown.
-    fn poll_link(&mut self, timer: &mut Deadlines) {
-        let link = &mut self.link;
-        link.unsynced_since =
-            (link.sync != SyncState::Done).then(|| link.unsynced_since.unwrap_or(timer.now));
-        // A board that cannot read the keys does not see other boards fail either.
-        let is_stale =
-            link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
-        let is_cut_off = !link.has_quorum && timer.is_due(link.since + MAX_EVENT_AGE);
-        if is_cut_off {
-            self.watch_lost();
-        }
-        if is_cut_off || is_stale {
-            self.remote_inputs()
-                .iter()
-                .for_each(|input| self.observe_remote(timer.now, input, None, false));
-        }
-        if self.link.has_quorum && self.link.sync == SyncState::Needed {
-            self.link.sync = SyncState::Running;
-            self.effects.push(Effect::Sync);
-        }
     }
 
     /// Adds a device, or replaces the device of this name.
@@ -298,9 +238,11 @@ impl Controller {
         if let Some(previous) = self.devices.remove(name) {
             device.inherit(previous);
         }
+
         // A device that is added later continues the versions that the cluster has for its name.
         device.saved.version = device.saved.version.max(self.keys.device(name).saved_version());
         self.devices.insert(name.to_owned(), device);
+
         self.is_changed = true;
         self.publisher.list_changed();
         self.load_automations(now, name);
@@ -323,122 +265,11 @@ impl Controller {
     }
 
     pub fn set_dimming(&mut self, name: &str, dimming: Dimming) {
-        if let Some(device) =
-            self.devices.get_mut(name).filter(|device| device.spec.dimming != dimming)
-        {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        if device.spec.dimming != dimming {
             device.spec.dimming = dimming;
             device.mark_changed(Urgency::Control);
             self.publisher.list_changed();
-        }
-    }
-
-    /// The line of an input was opened and has this level, or it could not be opened.
-    pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, EffectError>) {
-        let is_on = match result {
-            Ok(is_on) => is_on,
-            Err(error) => return self.line_lost(now, name, error),
-        };
-        let Some(device) = self.devices.get_mut(name) else { return };
-        device.backoff.reset();
-        // An input that starts as "on" has come on once. Wires derive the number of releases from
-        // this count.
-        device.status.presses += u64::from(is_on && device.status.presses == 0);
-        device.set_level(now, is_on.into(), "");
-        device.mark_changed(Urgency::Control);
-        self.observe_local(now, name, false);
-    }
-
-    /// An input has changed `edges` times, and now has this level.
-    pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
-        let (urgency, needs_gestures) =
-            (self.keys.urgency_of(name), self.keys.needs_gestures(name));
-        let Some(device) = self.devices.get_mut(name) else { return };
-        // Edges alternate, so every second edge is a press. With an odd number, the last edge
-        // decides.
-        let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
-        if let Some(counter) = &mut device.counter {
-            counter.pulses += presses;
-            self.persistence.is_dirty |= presses > 0;
-            return;
-        }
-        // Of edges that arrive together, only the last ones can still make a gesture.
-        for age in (0..edges.min(4)).rev().filter(|_| needs_gestures) {
-            device.input.gestures.record_edge(now, is_on == (age % 2 == 0));
-        }
-        let status = &mut device.status;
-        (status.level, status.since) = (Some(is_on.into()), now);
-        status.presses += presses;
-        status.changes += u64::from(edges);
-        device.input.unpublished_since.get_or_insert(now);
-        device.outbox.quiet_until = now;
-        device.mark_changed(urgency);
-        self.observe_local(now, name, true);
-    }
-
-    /// Records that a device has lost its line, for example because a USB adapter was unplugged.
-    /// The controller tries to reopen it.
-    pub fn line_lost(&mut self, now: Duration, name: &str, error: EffectError) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        device.fail(Fault::Driver(error));
-        device.input.gestures = Default::default();
-        match &mut device.output {
-            Some(output) => output.driver.line_lost(now),
-            None => device.input.open_at = Some(now + device.backoff.next_pause()),
-        }
-        self.observe_local(now, name, false);
-    }
-
-    /// Passes the state of an input of this board to its wires. Its counts never pass through a
-    /// report, so the epoch is constant.
-    fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
-        let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else {
-            return;
-        };
-        let (name, status) = (device.name.clone(), &device.status);
-        let (presses, gestures, epoch) = (status.presses, status.gestures, (0, 0));
-        let state = status.level.map(|level| Observation {
-            is_on: level.is_on(),
-            presses,
-            gestures,
-            epoch,
-        });
-        self.observe(now, &name, state, is_live);
-    }
-
-    /// Passes the report of another board's device to the automations that read it. Without `row`,
-    /// the state is unknown.
-    fn observe_remote(
-        &mut self,
-        now: Duration,
-        input: &DeviceName,
-        row: Option<&KeyRow>,
-        is_live: bool,
-    ) {
-        let row = row.filter(|row| self.admit_report(input, row.lease) && !row.tombstone);
-        let report = row.and_then(|row| Some((Report::parse(&row.value)?, row.lease)));
-        let reading =
-            report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
-        self.inputs.is_late |=
-            self.inputs.readings.insert(input.clone(), reading) != Some(reading) && !is_live;
-        let observation = report.and_then(|(Report { presses, gestures, late, .. }, lease)| {
-            let Reading::Level(is_on) = reading else { return None };
-            Some(Observation { is_on, presses, gestures, epoch: (lease.0, late) })
-        });
-        self.observe(now, input, observation, is_live);
-    }
-
-    /// Passes the state of an input to its wires. `None`: the state is unknown.
-    fn observe(
-        &mut self,
-        now: Duration,
-        input: &DeviceName,
-        state: Option<Observation>,
-        is_live: bool,
-    ) {
-        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
-            let change =
-                output.wires.get_mut(input).and_then(|runner| runner.observe(now, state, is_live));
-            change.into_iter().for_each(|change| output.apply_wire_change(now, input, change));
         }
     }
 
@@ -446,10 +277,28 @@ impl Controller {
         self.devices.keys().cloned().collect()
     }
 
+    fn output(&self, name: &str) -> Option<&Output> {
+        self.devices.get(name)?.output.as_ref()
+    }
+
+    fn output_mut(&mut self, name: &str) -> Option<&mut Output> {
+        self.devices.get_mut(name)?.output.as_mut()
+    }
+
     fn outputs(&self) -> impl Iterator<Item = &Output> {
         self.devices.values().filter_map(|device| device.output.as_ref())
     }
 
+    fn outputs_mut(&mut self) -> impl Iterator<Item = &mut Output> {
+        self.devices.values_mut().filter_map(|device| device.output.as_mut())
+    }
+
+    /// Tells whether this is an output that resumes its level after a restart.
+    fn resumes_level(&self, name: &str) -> bool {
+        self.output(name).is_some_and(|output| output.rules.resumes_level())
+    }
+
+    /// The devices of other boards that this board's automations read.
     fn remote_inputs(&self) -> BTreeSet<DeviceName> {
         let inputs = self.outputs().flat_map(Output::inputs);
         inputs.filter(|input| input.board != self.config.board).cloned().collect()
@@ -462,14 +311,21 @@ impl Controller {
 
     /// The current state of all devices, whether the cluster has it or not.
     pub fn reports(&self, now: Duration) -> BTreeMap<String, Report> {
-        let report = |device: &Device| device.report(now, self.publisher.clock);
-        self.devices.iter().map(|(name, device)| (name.clone(), report(device))).collect()
+        let clock = self.publisher.clock;
+        self.devices
+            .iter()
+            .map(|(name, device)| (name.clone(), device.report(now, clock)))
+            .collect()
     }
 
     /// Tells whether `reports` has changed since the last call.
     pub fn take_changed(&mut self) -> bool {
-        let devices =
-            self.devices.values_mut().map(|device| std::mem::take(&mut device.is_changed));
-        devices.fold(std::mem::take(&mut self.is_changed), |any, changed| any | changed)
+        let is_changed = self.is_changed || self.devices.values().any(|device| device.is_changed);
+
+        self.is_changed = false;
+        for device in self.devices.values_mut() {
+            device.is_changed = false;
+        }
+        is_changed
     }
 }

@@ -1,11 +1,16 @@
-//! Decides what one device publishes next: its report, and the keys `set` and `reason`. `publish`
-//! explains those keys, and decides when they are written.
+//! Decides what one device publishes next. `publish` decides when it is written.
+//!
+//! A device's *report* is its state in the key `info`. The key `set` holds its latest command, and
+//! `reason` acknowledges that command. The board rewrites `set` to *claim* a command, which its
+//! client can then no longer withdraw, or to show the *intent*: the level that the output should
+//! keep.
 //!
 //! During an alarm, a device whose changes cannot be published gets one *masked* report, which
 //! calls its state unknown. Other boards then do not act on a stale state.
 
 use std::time::Duration;
 
+use solder_base::logging::format_utc;
 use solder_base::types::{Bytes, LeaseId};
 
 use super::MAX_EVENT_AGE;
@@ -23,15 +28,18 @@ pub(super) struct UtcClock {
 }
 
 impl UtcClock {
+    /// Formats a time of the controller. The text is empty if the clock has not been set.
     pub(super) fn utc(self, at: Duration) -> String {
-        let seconds = self.zero_s.and_then(|zero| u64::try_from(zero + at.as_secs() as i64).ok());
-        seconds.map_or(String::new(), solder_base::logging::format_utc)
+        let Some(zero_s) = self.zero_s else { return String::new() };
+        let unix_s = zero_s + at.as_secs() as i64;
+        u64::try_from(unix_s).map(format_utc).unwrap_or_default()
     }
 }
 
 /// Tracks the publishing of a device's report.
 #[derive(Default)]
 pub(super) struct Outbox {
+    /// The urgency of the changes that have not been sent. `None`: there are none.
     pub(super) due: Option<Urgency>,
     /// The urgency of a report that was sent, but has not come back through the watch.
     pub(super) in_flight: Option<Urgency>,
@@ -49,10 +57,27 @@ pub(super) struct Outbox {
     pub(super) quiet_until: Duration,
 }
 
+impl Outbox {
+    /// Makes the report in flight due again.
+    pub(super) fn requeue(&mut self) {
+        self.due = self.due.max(self.in_flight);
+        self.in_flight = None;
+    }
+
+    /// Returns the last report that was sent, if the cluster has it.
+    pub(super) fn delivered_report(&self, keys: &DeviceKeys) -> Option<&Report> {
+        match &self.last_sent {
+            Some((report, bytes)) if keys.has_value(KeyPart::Info, bytes) => Some(report),
+            _ => None,
+        }
+    }
+}
+
 impl Device {
     /// Returns whether the device was not throttled before.
     pub(super) fn mark_throttled(&mut self, now: Duration) -> bool {
-        let is_new = self.status.throttled_at.replace(now).is_none();
+        let is_new = self.status.throttled_at.is_none();
+        self.status.throttled_at = Some(now);
         if is_new {
             self.mark_changed(Urgency::Control);
         }
@@ -65,12 +90,16 @@ impl Device {
         if let Some(claim) = &self.mailbox.claim {
             return Some(claim.action);
         }
+
         let action = output.intent.action;
-        let is_outdated = match keys.rows.get(&KeyPart::Set) {
-            Some(_) => keys.is_leased() || keys.action() != Some(action),
-            None => output.is_decided || action != Action::Level(output.rules.initial),
+        let is_outdated = if keys.rows.contains_key(&KeyPart::Set) {
+            keys.is_leased() || keys.action() != Some(action)
+        } else {
+            output.is_decided || action != Action::Level(output.rules.initial)
         };
-        (is_outdated && !output.has_attempt()).then_some(action)
+
+        // A command that is still running stays in `set`.
+        if is_outdated && !output.has_attempt() { Some(action) } else { None }
     }
 
     /// Tells whether `reason` must be written to show that the command in `set` has a result.
@@ -82,6 +111,11 @@ impl Device {
     /// Tells whether `set` or `reason` must be written.
     pub(super) fn must_write_command(&self, keys: &DeviceKeys) -> bool {
         self.next_set(keys).is_some() || self.must_acknowledge(keys)
+    }
+
+    /// Tells whether the key `saved` must be written.
+    pub(super) fn must_write_saved(&self, keys: &DeviceKeys) -> bool {
+        self.is_persistent() && keys.saved_version() != self.saved.version
     }
 
     /// Tells whether a client waits for the next report.
@@ -96,20 +130,16 @@ impl Device {
 
     /// Tells whether the cluster has a masked report that needs no update.
     pub(super) fn is_mask_published(&self, keys: &DeviceKeys) -> bool {
-        let stored = keys.rows.get(&KeyPart::Info).map(|row| &row.value);
-        let is_stored =
-            self.outbox.last_sent.as_ref().is_some_and(|(_, sent)| stored == Some(sent));
+        let is_stored = self.outbox.delivered_report(keys).is_some();
         self.outbox.is_masked && is_stored && !self.is_answering()
     }
 
     pub(super) fn masked_report(&self, now: Duration, clock: UtcClock) -> Report {
         let Report { device, presses, gestures, changes, set, answers, time, .. } =
             self.report(now, clock);
-        let state = UNKNOWN.to_owned();
-        let error = ERROR_STORE_FULL.to_owned();
         Report {
-            state,
-            error,
+            state: UNKNOWN.to_owned(),
+            error: ERROR_STORE_FULL.to_owned(),
             device,
             presses,
             gestures,
@@ -122,7 +152,7 @@ impl Device {
     }
 
     /// Like `report`, but adjusted for publishing: it counts late reports and preserves short
-    /// presses.
+    /// presses. `published` is the state that the cluster has.
     pub(super) fn outgoing_report(
         &mut self,
         now: Duration,
@@ -130,8 +160,11 @@ impl Device {
         published: Option<&[u8]>,
     ) -> Report {
         let is_late = self.input.unpublished_since.is_some_and(|since| now > since + MAX_EVENT_AGE);
-        self.input.late_reports += u64::from(is_late);
+        if is_late {
+            self.input.late_reports += 1;
+        }
         let mut report = self.report(now, clock);
+
         // Watchers must see a short press, even if it ended while the previous report was in
         // transit.
         let is_missed =
@@ -139,6 +172,7 @@ impl Device {
         let is_timely = !is_late && !report.throttled;
         if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
             report.state = "on".to_owned();
+            // Another report follows with the real state.
             self.outbox.due = self.outbox.in_flight;
         }
         report

@@ -24,9 +24,10 @@ use std::time::Duration;
 use solder_base::types::{Bug, Bugs};
 
 use super::attempt::{Attempt, Replies};
-use super::automation::{AutomationRunner, Takeover};
+use super::automation::Takeover;
 use super::cause::Cause;
 use super::driver::DriverState;
+use super::runner::AutomationRunner;
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use super::wire::{Origin, WireRequest, WireRunner};
@@ -37,6 +38,9 @@ use crate::device::{Action, DeviceName, Failure, KeyPart, Level, OutputRules, Tr
 /// contact.
 const WIRE_BURST: u32 = 20;
 const WIRE_INTERVAL: Duration = Duration::from_millis(750);
+
+/// The end of a rate limit that `Bug::ThrottleLatches` has latched.
+const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// The level that the output should keep. See the module comment for how an attempt becomes the
 /// intent.
@@ -109,6 +113,7 @@ impl Output {
     ) -> Self {
         let starts_safe =
             rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
+
         Output {
             driver: DriverState::new(is_program),
             wires: BTreeMap::new(),
@@ -134,45 +139,59 @@ impl Output {
     pub(super) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
         let restores = self.rules.resumes_level();
         if restores {
-            self.intent = Intent::level(saved.level(), Cause::Start(by.filter(|_| !saved.timed)));
+            let by = if saved.timed { None } else { by };
+            self.intent = Intent::level(saved.level(), Cause::Start(by));
         }
-        self.runners.iter_mut().for_each(|(part, runner)| runner.restore(part, saved, restores));
-        for (input, source) in &mut self.wires {
+
+        for (part, runner) in &mut self.runners {
+            runner.restore(part, saved, restores);
+        }
+
+        for (input, runner) in &mut self.wires {
             // A wire acts when its level differs from `last_level`, so this value decides what it
             // does when it first sees its input after the restart ("catching up").
-            let value = match source.wire.trigger {
+            runner.last_level = match runner.wire.trigger {
                 Trigger::Toggle => None,
                 // Only "off" is then a change, so catching up cannot switch this output on.
                 Trigger::Follow if !restores => Some(true),
                 // The hold time did not survive the restart.
                 Trigger::Hold(_) if !restores || saved.timed => Some(false),
-                _ => saved.wires.get(&input.to_string()).copied(),
+                _ => saved.wire_level(input),
             };
-            source.is_overridden |= self.bugs.has(Bug::WireForgets);
-            source.last_level = value.filter(|_| !self.bugs.has(Bug::WireForgets));
+
+            if self.bugs.has(Bug::WireForgets) {
+                runner.is_overridden = true;
+                runner.last_level = None;
+            }
         }
     }
 
     /// The intent and the values of the wires. `seen` and `version` are left for the caller.
     pub(super) fn to_saved(&self) -> SavedState {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
-        let wires = self
-            .wires
-            .iter()
-            .filter_map(|(input, wire)| Some((input.to_string(), wire.last_level?)));
         let level = if timed { Level::OFF } else { self.intent.action.level() };
-        let millionths = level.as_millionths();
         let mut saved =
-            SavedState { millionths, timed, wires: wires.collect(), ..SavedState::default() };
-        self.runners.iter().for_each(|(part, runner)| runner.save(part, &mut saved));
+            SavedState { millionths: level.as_millionths(), timed, ..SavedState::default() };
+
+        for (input, runner) in &self.wires {
+            if let Some(is_on) = runner.last_level {
+                saved.wires.insert(input.to_string(), is_on);
+            }
+        }
+        for (part, runner) in &self.runners {
+            runner.save(part, &mut saved);
+        }
         saved
     }
 
     /// The devices that its automations read.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        let runner_inputs =
-            self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part));
-        self.wires.keys().chain(runner_inputs)
+        self.wires.keys().chain(self.runner_inputs())
+    }
+
+    /// The devices that its thresholds and its schedule read.
+    pub(super) fn runner_inputs(&self) -> impl Iterator<Item = &DeviceName> {
+        self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part))
     }
 
     /// Tells whether the output relies on this process to switch it off: by a timer, a hold wire or
@@ -187,11 +206,13 @@ impl Output {
     /// Tells whether the intent is only the "off" at the end of a timer, a hold time or an
     /// automation.
     pub(super) fn has_timer_ended(&self) -> bool {
-        let trigger = |input| self.wires.get(input).map(|runner| runner.wire.trigger);
-        let is_hold = |input| matches!(trigger(input), Some(Trigger::Hold(_)));
         match &self.intent.cause {
-            Cause::Wire(input) => is_hold(input) && !self.intent.action.level().is_on(),
-            cause => matches!(cause, Cause::Deadline | Cause::AutomationEnded),
+            Cause::Deadline | Cause::AutomationEnded => true,
+            Cause::Wire(input) => {
+                let is_hold = self.wires.get(input).is_some_and(WireRunner::is_hold_wire);
+                is_hold && !self.intent.action.level().is_on()
+            }
+            _ => false,
         }
     }
 
@@ -209,7 +230,10 @@ impl Output {
 
     /// The level that the sources request, before the failsafe applies.
     pub(super) fn requested(&self) -> Level {
-        self.attempt.as_ref().map_or(self.intent.action, |attempt| attempt.action).level()
+        match &self.attempt {
+            Some(attempt) => attempt.action.level(),
+            None => self.intent.action.level(),
+        }
     }
 
     /// The level that the hardware should have, before interlocks and rate limits apply.
@@ -228,10 +252,18 @@ impl Output {
     /// Replaces the intent, and ends an attempt.
     pub(super) fn decide(&mut self, action: Action, cause: Cause) {
         self.abort_attempt(Failure::Overridden { by: cause.name() });
+
         self.intent = Intent { action, deadline: None, cause };
         self.is_decided = true;
-        self.is_idle &= self.driver.confirmed == Some(action.level());
         self.decisions += 1;
+        self.end_idle_unless_at(action.level());
+    }
+
+    /// An idle output must be driven as soon as it should have another level.
+    fn end_idle_unless_at(&mut self, level: Level) {
+        if self.driver.confirmed != Some(level) {
+            self.is_idle = false;
+        }
     }
 
     pub(super) fn apply_wire_change(
@@ -244,6 +276,7 @@ impl Output {
             WireRequest::Toggle => (!self.wanted().is_on(), Origin::Live),
             WireRequest::Level(is_on, origin) => (is_on, origin),
         };
+
         let action = match self.wires[input].wire.trigger {
             Trigger::Hold(time) if is_on => Action::Timed(Level::ON, time),
             // The output stays on until the last hold wire lets go.
@@ -271,75 +304,104 @@ impl Output {
         origin: Origin,
     ) {
         let is_on = action.level().is_on();
-        let is_fresh =
-            origin == Origin::Live || origin != Origin::CatchUp && !self.is_in_failsafe();
+        let is_fresh = match origin {
+            Origin::Live => true,
+            Origin::CatchUp => false,
+            Origin::Timely | Origin::Fallback => !self.is_in_failsafe(),
+        };
+
         if self.rules.pulse.is_some() {
-            if is_on && is_fresh && origin != Origin::Fallback && self.wire_ready_at() <= now {
+            let is_triggered = is_on && is_fresh && origin != Origin::Fallback;
+            if is_triggered && self.wire_ready_at() <= now {
                 self.start_command(now, Action::Pulse, cause, None);
             }
             return;
         }
+
         if is_on && !is_fresh && !self.rules.resumes_level() {
             return;
         }
+
         if origin == Origin::Live || matches!(cause, Cause::Automation(_)) {
             self.activity.switched_at = now;
         }
         self.decide(action, cause);
         if origin == Origin::Live {
-            (self.activity.commanded_at, self.failsafe) = (now, FailsafeState::Inactive);
+            self.activity.commanded_at = now;
+            self.failsafe = FailsafeState::Inactive;
         }
     }
 
     /// Applies the rules that depend on time. The quorum was gained or lost at `since`.
     pub(super) fn poll(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
-        let now = timer.now;
-        let mut poll_wire = |(input, wire): (&DeviceName, &mut WireRunner)| {
-            Some((wire.poll(timer)?, input.clone()))
-        };
-        while let Some((change, input)) = self.wires.iter_mut().find_map(&mut poll_wire) {
-            self.apply_wire_change(now, &input, change);
+        while let Some((input, request)) = self.next_wire_request(timer) {
+            self.apply_wire_change(timer.now, &input, request);
         }
-        self.confirm_attempt(timer);
+
+        self.poll_attempt(timer);
+        self.poll_deadline(timer);
+        self.poll_longest_on(timer);
+        self.poll_failsafe(timer, has_quorum, since);
+    }
+
+    /// Polls the wires until one has a request, and returns that with the wire's input.
+    fn next_wire_request(&mut self, timer: &mut Deadlines) -> Option<(DeviceName, WireRequest)> {
+        for (input, runner) in &mut self.wires {
+            if let Some(request) = runner.poll(timer) {
+                return Some((input.clone(), request));
+            }
+        }
+        None
+    }
+
+    /// Switches the output off when a timed level has ended.
+    fn poll_deadline(&mut self, timer: &mut Deadlines) {
         let has_expired = match (self.intent.action, self.intent.deadline) {
             (Action::Level(_), _) => false,
             (_, Some(deadline)) => timer.is_due(deadline),
             (_, None) => !self.wires.values().any(WireRunner::is_holding),
         };
+
         if has_expired {
             // An attempt is newer than the timed level, so it continues.
             let attempt = self.attempt.take();
             self.decide(Action::Level(Level::OFF), Cause::Deadline);
             self.attempt = attempt;
         }
-        let limit =
-            self.driver.on_since.zip(self.rules.longest_on).map(|(since, longest)| since + longest);
-        let is_overdue = limit.is_some_and(|limit| timer.is_due(limit));
+    }
+
+    /// Switches the output off when the hardware has been on for `longest-on`.
+    fn poll_longest_on(&mut self, timer: &mut Deadlines) {
+        let is_overdue = match (self.driver.on_since, self.rules.longest_on) {
+            (Some(since), Some(longest)) => timer.is_due(since + longest),
+            _ => false,
+        };
+
         if is_overdue && !self.is_overdue && self.requested().is_on() {
             self.decide(Action::Level(Level::OFF), Cause::LongestOn);
         }
         self.is_overdue = is_overdue;
-        self.poll_failsafe(timer, has_quorum, since);
     }
 
     /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`.
     /// It ends when the quorum has been back for the same time.
     fn poll_failsafe(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
         let Some(failsafe) = self.rules.failsafe else { return };
-        if self.failsafe == FailsafeState::Active
-            && has_quorum
-            && timer.is_due(since + failsafe.after)
-        {
+
+        let is_recovering = has_quorum && self.failsafe == FailsafeState::Active;
+        if is_recovering && timer.is_due(since + failsafe.after) {
             self.failsafe = FailsafeState::Inactive;
         }
+
         let is_pending = !has_quorum && !self.is_in_failsafe();
-        if is_pending && timer.is_due(since.max(self.activity.commanded_at) + failsafe.after) {
+        let unattended_since = since.max(self.activity.commanded_at);
+        if is_pending && timer.is_due(unattended_since + failsafe.after) {
             self.abort_attempt(Failure::Failsafe);
             if !self.rules.resumes_level() && self.requested().is_on() {
                 self.decide(Action::Level(Level::OFF), Cause::Failsafe);
             }
             self.failsafe = FailsafeState::Active;
-            self.is_idle &= self.driver.confirmed == Some(failsafe.level);
+            self.end_idle_unless_at(failsafe.level);
         }
     }
 
@@ -348,7 +410,7 @@ impl Output {
         if self.failsafe == FailsafeState::Starting {
             self.failsafe = FailsafeState::Inactive;
         }
-        self.is_idle &= self.driver.confirmed == Some(self.wanted());
+        self.end_idle_unless_at(self.wanted());
     }
 
     /// When the rate limit allows the next change. Each change moves `burst_refilled_at` one
@@ -359,11 +421,14 @@ impl Output {
 
     /// Tells whether the rate limit delays what a wire wants. It never delays the safe level.
     pub(super) fn is_throttled(&self, now: Duration) -> bool {
-        let is_limited =
-            ![Some(self.rules.safe_level()), self.driver.confirmed].contains(&Some(self.wanted()));
-        is_limited
-            && matches!(self.cause(), Cause::Wire(_) | Cause::Automation(_))
-            && self.wire_ready_at() > now
+        let wanted = self.wanted();
+        let is_change = self.driver.confirmed != Some(wanted);
+        is_change && self.counts_towards_rate_limit(wanted) && self.wire_ready_at() > now
+    }
+
+    fn counts_towards_rate_limit(&self, level: Level) -> bool {
+        let is_automatic = matches!(self.cause(), Cause::Wire(_) | Cause::Automation(_));
+        is_automatic && level != self.rules.safe_level()
     }
 
     /// Returns the level to drive now, if any, and records it as running. `may_switch_on` is the
@@ -373,59 +438,82 @@ impl Output {
         timer: &mut Deadlines,
         may_switch_on: bool,
     ) -> Option<Level> {
-        let has_latched = self.bugs.has(Bug::ThrottleLatches) && self.wire_ready_at() > timer.now;
-        if has_latched {
-            self.burst_refilled_at = Duration::from_secs(u32::MAX.into());
-        }
-        if self.is_idle
-            || has_latched
-            || self.is_throttled(timer.now) && !timer.is_due(self.wire_ready_at())
-        {
+        if self.bugs.has(Bug::ThrottleLatches) && self.wire_ready_at() > timer.now {
+            self.burst_refilled_at = NEVER;
             return None;
         }
+        if self.is_idle {
+            return None;
+        }
+        if self.is_throttled(timer.now) {
+            timer.wake_at(self.wire_ready_at());
+            return None;
+        }
+
         let target = if may_switch_on && !self.is_overdue { self.wanted() } else { Level::OFF };
-        // After a program has failed, its previous level is repeated only where safety, a wire or a
-        // command depends on it.
-        let is_safe = target == self.rules.safe_level();
-        let is_automated = !self.wires.is_empty() || !self.runners.is_empty();
-        let needs_certainty = is_safe || !target.is_on() || is_automated || self.has_attempt();
-        let is_settled =
-            self.driver.confirmed == Some(target) && (self.driver.is_certain || !needs_certainty);
-        if is_settled || !self.driver.may_start(target, timer) {
+        if !self.must_drive(target) || !self.driver.may_start(target, timer) {
             return None;
         }
-        if !is_safe && matches!(self.cause(), Cause::Wire(_) | Cause::Automation(_)) {
+
+        if self.counts_towards_rate_limit(target) {
             self.burst_refilled_at = self.burst_refilled_at.max(timer.now) + WIRE_INTERVAL;
         }
         self.driver.running = Some(target);
         Some(target)
     }
 
+    fn must_drive(&self, target: Level) -> bool {
+        if self.driver.confirmed != Some(target) {
+            return true;
+        }
+
+        // After a program has failed, its previous level is repeated only where safety, a wire or a
+        // command depends on it.
+        let is_safe = target == self.rules.safe_level();
+        let is_automated = !self.wires.is_empty() || !self.runners.is_empty();
+        let needs_certainty = is_safe || !target.is_on() || is_automated || self.has_attempt();
+        needs_certainty && !self.driver.is_certain
+    }
+
     /// Ends all activity before the process exits. Outputs whose safety depends on this process go
     /// to their safe level.
     pub(super) fn shut_down(&mut self) {
         self.abort_attempt(Failure::ShuttingDown);
-        let is_timed = self.has_deadline();
         if self.bugs.has(Bug::StopLeavesOn) {
             return;
         }
-        if is_timed || !self.rules.resumes_level() && self.rules.needs_supervision() {
+
+        let is_timed = self.has_deadline();
+        let must_go_off = !self.rules.resumes_level() && self.rules.needs_supervision();
+        if is_timed || must_go_off {
             self.decide(Action::Level(Level::OFF), Cause::Shutdown);
         }
         if self.rules.failsafe.is_some() {
             self.failsafe = FailsafeState::Active;
         }
-        self.runners.values_mut().filter(|_| is_timed).for_each(AutomationRunner::interrupt);
-        // The wires keep their values, so after the restart they act on inputs that changed during
-        // the downtime.
-        for source in self.wires.values_mut() {
-            source.is_frozen = true;
-            if is_timed && source.is_holding() {
-                source.last_level = Some(false);
-            }
-        }
+
+        self.stop_automations(is_timed);
+
         if self.wanted() == self.rules.safe_level() {
             self.driver.retry_now();
+        }
+    }
+
+    /// `is_timed`: the output relied on this process to switch it off, so it goes off now.
+    fn stop_automations(&mut self, is_timed: bool) {
+        if is_timed {
+            for runner in self.runners.values_mut() {
+                runner.interrupt();
+            }
+        }
+
+        // The wires keep their values, so after the restart they act on inputs that changed during
+        // the downtime.
+        for runner in self.wires.values_mut() {
+            runner.is_frozen = true;
+            if is_timed && runner.is_holding() {
+                runner.last_level = Some(false);
+            }
         }
     }
 

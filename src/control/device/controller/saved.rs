@@ -20,20 +20,25 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::device::{Device, Urgency};
-use super::input::Counter;
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
 use crate::device::report::is_zero;
-use crate::device::{EffectError, Level};
+use crate::device::{DeviceName, EffectError, KeyPart, Level};
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
 const EPOCH_BITS: u32 = 32;
+
+/// Keeps versions within the signed integers of TOML.
+const EPOCH_MAX: u64 = 1 << 30;
 
 /// Changes that no client waits for are written to the durable file once the cluster has lacked
 /// them for this long.
 const UNREPLICATED_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Changes within this time share one write of the file that is never synced.
 const SAVE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The pause after a failed write of the durable file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state of one output or counter that survives a restart.
@@ -74,9 +79,27 @@ impl SavedState {
     pub fn level(&self) -> Level {
         Level::from_millionths(self.millionths)
     }
+
+    /// What the wire from this input wanted last.
+    pub(super) fn wire_level(&self, input: &DeviceName) -> Option<bool> {
+        self.wires.get(&input.to_string()).copied()
+    }
+
+    /// What the automation in this key wanted last.
+    pub(super) fn automation_level(&self, part: &KeyPart) -> Option<bool> {
+        self.wires.get(&part.automation_id()).copied()
+    }
 }
 
 type Versions = BTreeMap<String, u64>;
+
+/// An [`Effect::Save`] that has not finished.
+enum RunningSave {
+    /// It writes only the file that is never synced.
+    Volatile,
+    /// It also writes these versions to the durable file.
+    Durable(Versions),
+}
 
 /// Decides when the state files are written.
 #[derive(Default)]
@@ -85,8 +108,8 @@ pub(super) struct Persistence {
     incarnation: String,
     /// What the durable file holds.
     durable: Versions,
-    /// A save is running. It writes these versions to the durable file, if any.
-    running: Option<Option<Versions>>,
+    running: Option<RunningSave>,
+    /// The file that is never synced is out of date.
     pub(super) is_dirty: bool,
     /// A client waits for the durable file.
     is_required: bool,
@@ -112,10 +135,11 @@ impl Persistence {
     /// number of times that the board has started.
     ///
     /// A decision made before the board has reached the cluster must outrank all versions of
-    /// earlier starts, even those that this board's store lacks. The epoch is capped, because TOML
-    /// has only signed integers.
+    /// earlier starts, even those that this board's store lacks.
     pub(super) fn next_epoch(&self, version: u64) -> u64 {
-        ((version >> EPOCH_BITS) + 1).max(self.start_number).min(1 << 30) << EPOCH_BITS
+        let epoch = version >> EPOCH_BITS;
+        let next = (epoch + 1).max(self.start_number).min(EPOCH_MAX);
+        next << EPOCH_BITS
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -129,28 +153,40 @@ impl Persistence {
         let is_first_decision = device.saved_decisions == 0 && output.decisions > 0;
         let is_decision = device.saved_decisions != output.decisions;
         device.saved_decisions = output.decisions;
-        let (seen, version) = (device.mailbox.completed.0, device.saved.version);
-        let incarnation = self.incarnation.clone();
-        let mut saved = SavedState { seen, version, incarnation, ..output.to_saved() };
+
+        let mut saved = SavedState {
+            seen: device.mailbox.completed.0,
+            version: device.saved.version,
+            incarnation: self.incarnation.clone(),
+            ..output.to_saved()
+        };
         if !has_synced {
             // This board's own store may lack a wire.
-            saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();
-        }
-        if is_decision || saved != device.saved {
-            // Without a decision, the state only follows from what was restored. A newer version in
-            // the cluster should then win.
-            saved.version = saved.version.saturating_add(u64::from(has_synced || is_decision));
-            if is_first_decision && !has_synced {
-                saved.version = self.next_epoch(saved.version);
+            for (id, &is_on) in &device.saved.wires {
+                saved.wires.entry(id.clone()).or_insert(is_on);
             }
-            // `solder fail-safe` must know of a new deadline, even if the process dies right now.
-            if saved.timed && !device.saved.timed {
-                self.not_before = now;
-            }
-            device.saved = saved;
-            device.mark_changed(Urgency::Control);
-            self.mark_dirty(now);
         }
+        if !is_decision && saved == device.saved {
+            return;
+        }
+
+        // Without a decision, the state only follows from what was restored. A newer version in the
+        // cluster should then win.
+        if has_synced || is_decision {
+            saved.version = saved.version.saturating_add(1);
+        }
+        if is_first_decision && !has_synced {
+            saved.version = self.next_epoch(saved.version);
+        }
+
+        // `solder fail-safe` must know of a new deadline, even if the process dies right now.
+        if saved.timed && !device.saved.timed {
+            self.not_before = now;
+        }
+
+        device.saved = saved;
+        device.mark_changed(Urgency::Control);
+        self.mark_dirty(now);
     }
 
     pub(super) fn mark_dirty(&mut self, now: Duration) {
@@ -160,10 +196,20 @@ impl Persistence {
 
     /// Tells whether the durable file has this version, and requests it otherwise.
     pub(super) fn require_durable(&mut self, name: &str, version: u64) -> bool {
-        let has_version = |versions: &Versions| versions.get(name) >= Some(&version);
-        self.is_required |=
-            !has_version(&self.durable) && !self.running.iter().flatten().any(has_version);
-        has_version(&self.durable)
+        let has_version =
+            |versions: &Versions| versions.get(name).is_some_and(|&saved| saved >= version);
+        if has_version(&self.durable) {
+            return true;
+        }
+
+        let is_being_written = match &self.running {
+            Some(RunningSave::Durable(versions)) => has_version(versions),
+            Some(RunningSave::Volatile) | None => false,
+        };
+        if !is_being_written {
+            self.is_required = true;
+        }
+        false
     }
 }
 
@@ -172,10 +218,12 @@ fn versions(outputs: &SavedOutputs) -> Versions {
 }
 
 impl Controller {
+    /// Starts to write the state files, if either is due.
     pub(super) fn poll_persistence(&mut self, timer: &mut Deadlines) {
         if self.persistence.is_busy() {
             return;
         }
+
         let durable = self.next_durable(timer);
         let persistence = &mut self.persistence;
         let is_due =
@@ -183,19 +231,49 @@ impl Controller {
         if durable.is_none() && !is_due {
             return;
         }
-        let current = |device: &Device| {
-            device.counter.as_ref().map_or_else(|| device.saved.clone(), Counter::to_saved)
+
+        persistence.running = match &durable {
+            Some(outputs) => Some(RunningSave::Durable(versions(outputs))),
+            None => Some(RunningSave::Volatile),
         };
-        let devices = self.devices.iter().filter(|(_, device)| device.is_persistent());
-        let all = devices.map(|(name, device)| (name.clone(), current(device))).collect();
-        persistence.running = Some(durable.as_ref().map(versions));
-        (persistence.is_dirty, persistence.not_before) = (false, timer.now + SAVE_INTERVAL);
+        persistence.is_dirty = false;
+        persistence.not_before = timer.now + SAVE_INTERVAL;
+
+        let all = self.current_states();
         self.effects.push(Effect::Save { all, durable });
     }
 
+    /// The state of all outputs and counters, including pulses that have not been published.
+    fn current_states(&self) -> SavedOutputs {
+        let mut states = SavedOutputs::new();
+        for (name, device) in self.devices.iter().filter(|(_, device)| device.is_persistent()) {
+            let state = match &device.counter {
+                Some(counter) => counter.to_saved(),
+                None => device.saved.clone(),
+            };
+            states.insert(name.clone(), state);
+        }
+        states
+    }
+
+    /// The unreplicated state of counters and of outputs that resume their level.
+    fn unreplicated_states(&self) -> SavedOutputs {
+        let mut states = SavedOutputs::new();
+        for (name, device) in &self.devices {
+            let is_restored = self.resumes_level(name) || device.counter.is_some();
+            let is_unreplicated = device.saved.version > self.keys.device(name).saved_version();
+            // Until the cluster has been read, an entry of the file must stay in it.
+            let must_stay = !self.link.has_synced && self.persistence.durable.contains_key(name);
+
+            if is_restored && (is_unreplicated || must_stay) {
+                states.insert(name.clone(), device.saved.clone());
+            }
+        }
+        states
+    }
+
     /// Returns the new content of the durable file, if it must be written now. The file holds only
-    /// the unreplicated state of counters and of outputs that resume their level. If that content
-    /// has changed, it is written:
+    /// unreplicated state. If that has changed, it is written:
     ///
     /// - immediately, if a client waits, the process is stopping, or the file can be emptied;
     /// - otherwise only without a quorum or during an alarm, after `UNREPLICATED_TIMEOUT` and
@@ -206,21 +284,13 @@ impl Controller {
         if self.persistence.changed_at.is_none() && self.persistence.durable.is_empty() {
             return None;
         }
-        let is_unreplicated = |(name, device): &(&String, &Device)| {
-            // Until the cluster has been read, an entry of the file must stay in it.
-            let was_unreplicated =
-                !self.link.has_synced && self.persistence.durable.contains_key(*name);
-            (self.resumes_level(name) || device.counter.is_some())
-                && (device.saved.version > self.keys.device(name).saved_version()
-                    || was_unreplicated)
-        };
-        let unreplicated = self.devices.iter().filter(is_unreplicated);
+
+        let unreplicated = self.unreplicated_states();
         // All of these devices are holding back their reports, as an output does while a pigpio
         // client blinks it.
         let is_blinking =
-            unreplicated.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
-        let unreplicated: SavedOutputs =
-            unreplicated.map(|(name, entry)| (name.clone(), entry.saved.clone())).collect();
+            unreplicated.keys().all(|name| !timer.is_due(self.devices[name].outbox.quiet_until));
+
         let persistence = &mut self.persistence;
         let is_required = std::mem::take(&mut persistence.is_required);
         if versions(&unreplicated) == persistence.durable {
@@ -232,15 +302,18 @@ impl Controller {
         {
             return None;
         }
+
         // With a quorum, only the write budget holds changes back. Writing them to the file instead
         // would defeat the budget.
-        let is_awaited = is_required || self.is_stopping || unreplicated.is_empty();
         let since = *persistence.changed_at.get_or_insert(timer.now);
         let can_publish = self.link.has_quorum && !self.link.has_alarm;
         let is_overdue = !can_publish && !is_blinking && timer.is_due(since + UNREPLICATED_TIMEOUT);
-        if !(is_awaited || is_overdue && self.publisher.may_write_file(timer)) {
+        let is_urgent = is_required || self.is_stopping || unreplicated.is_empty();
+        let may_write = is_urgent || (is_overdue && self.publisher.may_write_file(timer));
+        if !may_write {
             return None;
         }
+
         persistence.changed_at = None;
         Some(unreplicated)
     }
@@ -248,13 +321,18 @@ impl Controller {
     /// [`Effect::Save`] has finished. An error refers to the durable file.
     pub fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
         let persistence = &mut self.persistence;
-        let Some(written) = persistence.running.take().flatten() else { return };
+        let Some(RunningSave::Durable(written)) = persistence.running.take() else { return };
+
         match result {
-            Ok(()) => (persistence.durable, persistence.failed_at) = (written, None),
+            Ok(()) => {
+                persistence.durable = written;
+                persistence.failed_at = None;
+            }
             Err(error) => {
-                if persistence.failed_at.replace(now).is_none() {
+                if persistence.failed_at.is_none() {
                     log::error!("{error}. Local changes of outputs may be lost in a power cut");
                 }
+                persistence.failed_at = Some(now);
                 persistence.changed_at.get_or_insert(now);
             }
         }

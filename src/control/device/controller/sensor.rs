@@ -1,4 +1,7 @@
-//! When sensors are read, and when their values expire.
+//! Decides when sensors are read, which values are published, and when those expire.
+//!
+//! A sensor is read from a file or by running a program. `timer.is_due` also schedules a wakeup if
+//! its time is still ahead.
 
 use std::time::Duration;
 
@@ -24,6 +27,9 @@ const SLOW_READ_TIME: Duration = Duration::from_secs(1);
 
 /// The pause before a failed read is repeated. A DHT22 needs two seconds between reads.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Values are rounded to six decimal places.
+const ROUNDING_SCALE: f64 = 1e6;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct SensorSpec {
@@ -59,22 +65,63 @@ impl SensorState {
             failures: 0,
         }
     }
+
+    fn expires_at(&self) -> Duration {
+        let SensorSpec { interval, time_limit, .. } = self.spec;
+        let lifetime = (STALE_INTERVALS * interval).max(interval + time_limit);
+        self.last_success + lifetime
+    }
+
+    /// Records a successful read, and returns whether to publish the value: if it is the first, or
+    /// if it differs from the published value by at least `min_change`.
+    fn record_value(&mut self, now: Duration, value: f64) -> bool {
+        self.last_success = now;
+        self.failures = 0;
+
+        let is_significant = self.published.is_none_or(|published| {
+            let change = rounded((value - published).abs());
+            change > 0.0 && change >= self.spec.min_change
+        });
+        if is_significant {
+            self.published = Some(value);
+        }
+        is_significant
+    }
+
+    /// Records a failed read, and returns whether the sensor now counts as failed.
+    fn record_failure(&mut self, now: Duration) -> bool {
+        self.failures = self.failures.saturating_add(1);
+        let may_retry = self.failures <= self.spec.retries;
+        if may_retry {
+            self.next_read_at = self.next_read_at.min(now + RETRY_PAUSE);
+        } else {
+            self.published = None;
+        }
+
+        // A value that is still fresh hides the failed read. Before the first value, the error is
+        // shown.
+        self.published.is_none()
+    }
 }
 
-/// Drops digits that no sensor has, so that numbers that look the same are equal. Zero loses its
-/// sign.
+/// Drops digits that no sensor has, so that numbers that look the same are equal.
 pub(super) fn rounded(value: f64) -> f64 {
-    (value * 1e6).round() / 1e6 + 0.0
+    // Adding zero turns -0 into 0.
+    (value * ROUNDING_SCALE).round() / ROUNDING_SCALE + 0.0
+}
+
+/// Rounds the result of a read, and rejects a value that is then not finite.
+fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
+    let raw = result.map_err(Fault::Driver)?;
+    let value = rounded(raw);
+    if value.is_finite() { Ok(value) } else { Err(Fault::ValueTooLarge(raw)) }
 }
 
 impl Controller {
     pub(super) fn expire_sensors(&mut self, timer: &mut Deadlines) {
         for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
             let Some(sensor) = &mut device.sensor else { continue };
-            let SensorSpec { interval, time_limit, .. } = sensor.spec;
-            let expiry =
-                sensor.last_success + (STALE_INTERVALS * interval).max(interval + time_limit);
-            if timer.is_due(expiry) && !self.config.bugs.has(Bug::SensorNeverExpires) {
+            if timer.is_due(sensor.expires_at()) && !self.config.bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;
                 device.fail(Fault::SensorTimeout);
             }
@@ -90,60 +137,57 @@ impl Controller {
 
     /// Starts the reads that are due, the longest overdue first.
     fn start_reads(&mut self, timer: &mut Deadlines, is_program: bool, reads_max: usize) {
-        let sensors = self
-            .devices
-            .iter_mut()
-            .filter_map(|(name, device)| Some((name, device.sensor.as_mut()?)));
-        let (mut running, mut due) = (0, Vec::new());
-        for (name, sensor) in sensors.filter(|(_, sensor)| sensor.spec.is_program == is_program) {
-            match sensor.reading_since {
-                Some(since) => running += usize::from(!timer.is_due(since + SLOW_READ_TIME)),
-                None if timer.is_due(sensor.next_read_at) => due.push((name, sensor)),
-                None => {}
+        let mut running = 0;
+        let mut due = Vec::new();
+        for (name, device) in &mut self.devices {
+            let Some(sensor) = &mut device.sensor else { continue };
+            if sensor.spec.is_program != is_program {
+                continue;
+            }
+
+            if let Some(since) = sensor.reading_since {
+                let is_slow = timer.is_due(since + SLOW_READ_TIME);
+                if !is_slow {
+                    running += 1;
+                }
+            } else if timer.is_due(sensor.next_read_at) {
+                due.push((name, sensor));
             }
         }
+
         due.sort_by_key(|(_, sensor)| sensor.next_read_at);
-        for (name, sensor) in due.into_iter().take(reads_max.saturating_sub(running)) {
-            (sensor.reading_since, sensor.next_read_at) =
-                (Some(timer.now), timer.now + sensor.spec.interval);
+        due.truncate(reads_max.saturating_sub(running));
+        for (name, sensor) in due {
+            sensor.reading_since = Some(timer.now);
+            sensor.next_read_at = timer.now + sensor.spec.interval;
             self.effects.push(Effect::Measure(name.clone()));
         }
     }
 
-    /// Takes the result of a read. A value is published if it is the first, or if it differs from
-    /// the published value by at least `min_change`.
+    /// The result of [`Effect::Measure`].
     pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, EffectError>) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(sensor) = &mut device.sensor else { return };
-        (sensor.reading_since, device.outbox.quiet_until) = (None, now);
-        let value = match result {
-            Ok(value) if rounded(value).is_finite() => rounded(value),
-            failed => {
-                sensor.failures = sensor.failures.saturating_add(1);
-                if sensor.failures <= sensor.spec.retries {
-                    sensor.next_read_at = sensor.next_read_at.min(now + RETRY_PAUSE);
-                    // A value that is still fresh hides the failed read. Before the first value,
-                    // the error is shown.
-                    if sensor.published.is_some() {
-                        return;
-                    }
+        sensor.reading_since = None;
+        device.outbox.quiet_until = now;
+
+        match checked_value(result) {
+            Ok(value) => {
+                let must_publish = sensor.record_value(now, value);
+                if must_publish {
+                    device.status.measurement = Some(value.to_string());
+                    device.status.since = now;
+                    device.status.fault = None;
+                    device.status.changes += 1;
+                    device.mark_changed(self.keys.urgency_of(name));
                 }
-                sensor.published = None;
-                let fault = match failed {
-                    Ok(value) => Fault::ValueTooLarge(value),
-                    Err(error) => Fault::Driver(error),
-                };
-                return device.fail(fault);
             }
-        };
-        (sensor.last_success, sensor.failures) = (now, 0);
-        let change = sensor.published.map(|published| rounded((value - published).abs()));
-        if change.is_none_or(|change| change > 0.0 && change >= sensor.spec.min_change) {
-            sensor.published = Some(value);
-            let status = &mut device.status;
-            (status.measurement, status.since, status.fault) = (Some(value.to_string()), now, None);
-            status.changes += 1;
-            device.mark_changed(self.keys.urgency_of(name));
+            Err(fault) => {
+                let has_failed = sensor.record_failure(now);
+                if has_failed {
+                    device.fail(fault);
+                }
+            }
         }
     }
 }

@@ -17,9 +17,9 @@
 //!   (`seen`), and a `version`.
 //! - `info` holds the board's last report.
 //!
-//! "Version" always means `SavedState::version`, a counter that grows with each change. Early 0.2.0
-//! and older are called "releases". The files and keys that they leave behind have no version,
-//! which reads as 0.
+//! A state's *version* is a counter that grows with each change. The files and keys of early 0.2.0
+//! (the first of the two 0.2.0 releases) and older have no version, which reads as 0. State is
+//! *inherited* if it comes from a backup or an earlier installation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,18 +28,21 @@ use solder_base::types::Revision;
 
 use super::Controller;
 use super::cause::StoredCause;
-use super::output::Output;
+use super::keys::DeviceKeys;
 use super::saved::{SavedOutputs, SavedState};
-use crate::device::{Action, BoardList, KeyPart, KeyRow, Level, LineMode, Report, StoredCommand};
+use crate::device::{Action, KeyPart, KeyRow, Level, LineMode, Report, StoredCommand};
+
+/// A state that an output could be restored from.
+struct Candidate {
+    state: SavedState,
+    /// The state was not saved, but derived from other keys. It does not record which commands
+    /// have been executed.
+    is_inferred: bool,
+}
 
 impl Controller {
     /// Gives each output the level that it had before the restart. `rows` are the keys in this
-    /// board's own store, and `files` is the content of its state files. For each output:
-    ///
-    /// 1. The state with the higher version wins: the file's or the keys'. The keys win a tie.
-    /// 2. A pending command for a plain level replaces that level, if the output's rules let it
-    ///    resume a level after a restart. Other commands wait for the cluster, because most must be
-    ///    *claimed* first: the board rewrites `set`, so that the command cannot run twice.
+    /// board's own store, and `files` is the content of its state files.
     pub(super) fn restore_at_startup(&mut self, rows: &[KeyRow], mut files: SavedOutputs) {
         self.load_keys(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
@@ -49,51 +52,72 @@ impl Controller {
         // The file in /run outlives the data directory.
         files.retain(|_, file| self.is_own_stamp(&file.incarnation));
         for name in self.device_names() {
-            let (mut stored, is_from_saved_key) = self.stored_state(&name);
-            if let Some(safe) = self.safe_level_if_inherited(&name) {
-                stored.version =
-                    stored.version.max(files.get(&name).map_or(0, |file| file.version));
-                self.restore_safe_level(&name, safe, &stored);
-                continue;
-            }
-
-            let keys = self.keys.device(&name);
-            let (set_revision, has_new_command) =
-                (keys.revision(KeyPart::Set).0, keys.has_new_command());
-
-            // Rule 1. A file of early 0.2.0 has no version to compare. It gets a version above that
-            // of the keys, unless `set` holds a new command that the file has not seen.
-            let mut file = files.remove(&name);
-            let is_current_0_2_0 = |file: &SavedState| {
-                file.version == 0 && (file.seen >= set_revision || !has_new_command)
-            };
-            if let Some(file) = file.as_mut().filter(|file| is_current_0_2_0(file)) {
-                file.version = self.persistence.next_epoch(stored.version);
-            }
-            let newer_file = file.filter(|file| file.version > stored.version);
-            let is_seen_recorded = is_from_saved_key || newer_file.is_some();
-            let mut saved = newer_file.unwrap_or(stored);
-
-            // Rule 2. A command on a lease does not count, because its client may have given up
-            // long ago.
-            let is_pending = has_new_command && !keys.is_leased() && set_revision > saved.seen;
-            let valid_action =
-                keys.action().filter(|action| self.devices[&name].interpret(*action).is_ok());
-            match valid_action {
-                _ if !is_pending => {}
-                Some(Action::Level(level)) if self.resumes_level(&name) => {
-                    (saved.millionths, saved.timed, saved.seen) =
-                        (level.as_millionths(), false, set_revision);
-                }
-                // Nothing records whether early 0.2.0 or older has executed the command, so mark it
-                // as done.
-                _ if !is_seen_recorded => saved.seen = set_revision,
-                // The command stays pending until the keys have been read from the cluster.
-                _ => {}
-            }
-            self.restore(&name, saved);
-            self.skip_startup_run(&name);
+            let file = files.remove(&name);
+            self.restore_output(&name, file);
         }
+    }
+
+    /// Restores one output from its keys and its entry in the state files.
+    fn restore_output(&mut self, name: &str, file: Option<SavedState>) {
+        let mut stored = self.stored_state(name);
+        if let Some(safe) = self.safe_level_if_inherited(name) {
+            if let Some(file) = file {
+                stored.state.version = stored.state.version.max(file.version);
+            }
+            self.restore_safe_level(name, safe, &stored.state);
+            return;
+        }
+
+        let newest = self.newest_state(name, stored, file);
+        let saved = self.with_pending_command(name, newest);
+        self.restore(name, saved);
+        self.skip_startup_run(name);
+    }
+
+    /// Returns the state with the higher version: the file's or the keys'. The keys win a tie.
+    fn newest_state(&self, name: &str, stored: Candidate, file: Option<SavedState>) -> Candidate {
+        let Some(mut file) = file else { return stored };
+
+        // A file of early 0.2.0 has no version to compare. It gets a version above that of the
+        // keys, unless `set` holds a new command that the file has not seen.
+        if file.version == 0 && !has_unseen_command(self.keys.device(name), &file) {
+            file.version = self.persistence.next_epoch(stored.state.version);
+        }
+
+        if file.version > stored.state.version {
+            Candidate { state: file, is_inferred: false }
+        } else {
+            stored
+        }
+    }
+
+    /// Lets a pending command for a plain level replace the restored level, if the output's rules
+    /// let it resume a level after a restart. Other commands wait for the cluster, because most
+    /// must be *claimed* first: the board rewrites `set`, so that the command cannot run twice.
+    fn with_pending_command(&self, name: &str, candidate: Candidate) -> SavedState {
+        let Candidate { mut state, is_inferred } = candidate;
+
+        // A command on a lease does not count, because its client may have given up long ago.
+        let keys = self.keys.device(name);
+        if !has_unseen_command(keys, &state) || keys.is_leased() {
+            return state;
+        }
+
+        let set_revision = keys.revision(KeyPart::Set).0;
+        let valid_action =
+            keys.action().filter(|action| self.devices[name].interpret(*action).is_ok());
+        if let Some(Action::Level(level)) = valid_action
+            && self.resumes_level(name)
+        {
+            state.millionths = level.as_millionths();
+            state.timed = false;
+            state.seen = set_revision;
+        } else if is_inferred {
+            // Nothing records whether early 0.2.0 or older has executed the command, so mark it as
+            // done.
+            state.seen = set_revision;
+        }
+        state
     }
 
     /// Offers each counter the count in the files and the count in `saved`. A counter keeps the
@@ -106,32 +130,21 @@ impl Controller {
         }
     }
 
-    /// The state of an output according to its keys, and whether that comes from the key `saved`.
-    ///
-    /// Without a usable `saved`, the level is inferred:
-    ///
-    /// - from the command in `set`, where a timed command or a pulse counts as "off";
-    /// - from the last report, if that command is on a lease or invalid;
-    /// - otherwise from the config's `initial`.
-    fn stored_state(&self, name: &str) -> (SavedState, bool) {
-        let (keys, list) =
-            (self.keys.device(name), self.keys.list.as_deref().and_then(BoardList::parse));
-        // `list` is the device list that this board published last. If it shows early 0.2.0 or
-        // older, which neither claims commands nor updates `saved`, then `saved` may be stale.
-        if let Some(saved) =
-            keys.saved.clone().filter(|_| list.is_none_or(|list| list.claims_commands()))
-        {
-            return (SavedState { claimed: None, ..saved }, true);
+    /// The state of an output according to its keys. Without a usable `saved`, it is inferred.
+    fn stored_state(&self, name: &str) -> Candidate {
+        let keys = self.keys.device(name);
+
+        // If the board's last device list shows early 0.2.0 or older, which neither claims commands
+        // nor updates `saved`, then `saved` may be stale.
+        let is_saved_current = self.keys.board_list().is_none_or(|list| list.claims_commands());
+        if is_saved_current && let Some(saved) = &keys.saved {
+            let state = SavedState { claimed: None, ..saved.clone() };
+            return Candidate { state, is_inferred: false };
         }
-        let reported =
-            || Level::parse(&Report::parse(&keys.rows.get(&KeyPart::Info)?.value)?.state);
-        let level = match keys.action().filter(|_| !keys.is_leased()) {
-            Some(Action::Level(level)) => Some(level),
-            Some(_) => Some(Level::OFF),
-            None => keys.rows.get(&KeyPart::Set).and_then(|_| reported()),
-        };
-        let level =
-            level.or(self.output(name).map(|output| output.rules.initial)).unwrap_or_default();
+
+        let initial = self.output(name).map_or(Level::OFF, |output| output.rules.initial);
+        let level = infer_level(keys).unwrap_or(initial);
+
         // If a wire switched the output last, this level is also what that wire wanted last.
         let mut wires = BTreeMap::new();
         if let Some(StoredCause::Wire(id)) = &keys.cause
@@ -140,22 +153,25 @@ impl Controller {
             wires.insert(id.clone(), level.is_on());
         }
 
-        let (millionths, version) = (level.as_millionths(), keys.saved_version());
-        (SavedState { millionths, version, wires, ..SavedState::default() }, false)
+        let state = SavedState {
+            millionths: level.as_millionths(),
+            version: keys.saved_version(),
+            wires,
+            ..SavedState::default()
+        };
+        Candidate { state, is_inferred: true }
     }
 
     /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
     pub(super) fn restore(&mut self, name: &str, saved: SavedState) {
-        let keys = self.keys.device(name);
-        // The keys show what switched the output only if `set` shows the restored level.
-        let set_shows_level = keys.text(KeyPart::Set) == Some(saved.level().to_string());
-        let by =
-            if keys.has_new_command() { Some(keys.client()) } else { keys.text(KeyPart::Reason) };
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
-        output.restore(&saved, by.filter(|_| set_shows_level));
-        (device.mailbox.received, device.mailbox.completed) =
-            (Revision(saved.seen), Revision(saved.seen));
+
+        let by = switched_by(self.keys.device(name), saved.level());
+        output.restore(&saved, by);
+
+        device.mailbox.received = Revision(saved.seen);
+        device.mailbox.completed = Revision(saved.seen);
         device.saved = SavedState { incarnation: self.config.list.incarnation.clone(), ..saved };
     }
 
@@ -166,18 +182,29 @@ impl Controller {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let level = output.wanted();
-        if !output.rules.runs_at_startup && !device.saved.timed && device.saved.level() == level {
-            (output.is_idle, output.driver.confirmed) = (true, Some(level));
-            output.driver.on_since = level.is_on().then_some(Duration::ZERO);
-            let by = output.cause().name();
-            device.set_level(Duration::ZERO, level, &by);
+        if output.rules.runs_at_startup || device.saved.timed || device.saved.level() != level {
+            return;
         }
+
+        output.is_idle = true;
+        output.driver.confirmed = Some(level);
+        output.driver.on_since = if level.is_on() { Some(Duration::ZERO) } else { None };
+
+        let by = output.cause().name();
+        device.set_level(Duration::ZERO, level, &by);
     }
 
     /// Recreates the devices that commands have created from free lines.
     fn restore_free_lines(&mut self, now: Duration) {
-        let names = self.keys.devices.keys().filter(|name| !self.devices.contains_key(*name));
-        for name in names.cloned().collect::<Vec<_>>() {
+        let names: Vec<String> = self
+            .keys
+            .devices
+            .keys()
+            .filter(|name| !self.devices.contains_key(*name))
+            .cloned()
+            .collect();
+
+        for name in names {
             let keys = self.keys.device(&name);
             // A command on a lease may never have run, so then only `saved` proves that the line
             // was an output.
@@ -194,43 +221,97 @@ impl Controller {
         }
     }
 
-    /// Runs once the keys have been read from the cluster. An output takes the cluster's state if
-    /// that is newer, unless something has switched the output since the restart or a command is
-    /// running. A free line that only the cluster knew about always takes it.
+    /// Runs once the keys have been read from the cluster.
     pub(super) fn finish_startup(&mut self, now: Duration) {
         let existing = self.device_names();
         self.restore_free_lines(now);
         self.restore_counters(&SavedOutputs::new());
         self.link.has_synced = true;
+
         for name in self.device_names() {
-            let (device, (stored, is_from_saved_key)) =
-                (&self.devices[&name], self.stored_state(&name));
-            let Some(output) = &device.output else { continue };
-            // An inferred state has no stored version. It counts as newer if the board has nothing
-            // beyond the version in the keys, and if it was not inferred from a command that has
-            // yet to run.
-            let is_newer = match is_from_saved_key {
-                true => stored.version > device.saved.version,
-                false => {
-                    stored.version == device.saved.version
-                        && !self.keys.device(&name).has_new_command()
-                }
-            };
-            let local_inputs = output.wires.keys().filter(|input| input.board == self.config.board);
-            let local_inputs: Vec<_> = local_inputs.cloned().collect();
-            let version = device.saved.version.max(stored.version);
-            let is_untouched = !output.is_decided && !output.has_attempt();
-            if let Some(safe) = self.safe_level_if_inherited(&name).filter(|_| is_untouched) {
-                self.restore_safe_level(&name, safe, &stored);
-            } else if !existing.contains(&name) || (is_newer && is_untouched) {
-                self.restore(&name, stored);
-            }
-            // Let the wires act on the current state of this board's inputs.
-            local_inputs.iter().for_each(|input| self.observe_local_input(now, input));
-            let Some(device) = self.devices.get_mut(&name) else { continue };
-            // The result outranks both the files and the cluster's state.
-            device.saved.version = version.saturating_add(1);
-            device.output.iter_mut().for_each(Output::end_startup);
+            let is_new = !existing.contains(&name);
+            self.finish_output_startup(now, &name, is_new);
         }
+    }
+
+    /// An output takes the cluster's state if that is newer, unless something has switched the
+    /// output since the restart or a command is running. A free line that only the cluster knew
+    /// about (`is_new`) always takes it.
+    fn finish_output_startup(&mut self, now: Duration, name: &str, is_new: bool) {
+        let device = &self.devices[name];
+        let Some(output) = &device.output else { return };
+        let is_untouched = !output.is_decided && !output.has_attempt();
+        let local_inputs: Vec<_> =
+            output.wires.keys().filter(|input| input.board == self.config.board).cloned().collect();
+
+        let stored = self.stored_state(name);
+        let is_newer = stored.is_newer_than(&device.saved, self.keys.device(name));
+        let highest_version = device.saved.version.max(stored.state.version);
+
+        if is_untouched && let Some(safe) = self.safe_level_if_inherited(name) {
+            self.restore_safe_level(name, safe, &stored.state);
+        } else if is_new || (is_newer && is_untouched) {
+            self.restore(name, stored.state);
+        }
+
+        for input in &local_inputs {
+            self.catch_up_with_local_input(now, input);
+        }
+
+        // The result outranks both the files and the cluster's state.
+        let Some(device) = self.devices.get_mut(name) else { return };
+        device.saved.version = highest_version.saturating_add(1);
+        if let Some(output) = &mut device.output {
+            output.end_startup();
+        }
+    }
+}
+
+impl Candidate {
+    /// An inferred state has no stored version. It counts as newer if the board has nothing beyond
+    /// the version in the keys, and if it was not inferred from a command that has yet to run.
+    fn is_newer_than(&self, current: &SavedState, keys: &DeviceKeys) -> bool {
+        if self.is_inferred {
+            self.state.version == current.version && !keys.has_new_command()
+        } else {
+            self.state.version > current.version
+        }
+    }
+}
+
+/// Tells whether `set` holds a new command that `state` does not reflect.
+fn has_unseen_command(keys: &DeviceKeys, state: &SavedState) -> bool {
+    keys.has_new_command() && keys.revision(KeyPart::Set).0 > state.seen
+}
+
+/// Infers an output's level from the command in `set`, where a timed command or a pulse counts as
+/// "off". If that command is on a lease or invalid, the last report decides.
+fn infer_level(keys: &DeviceKeys) -> Option<Level> {
+    if !keys.rows.contains_key(&KeyPart::Set) {
+        return None;
+    }
+
+    if !keys.is_leased()
+        && let Some(action) = keys.action()
+    {
+        return match action {
+            Action::Level(level) => Some(level),
+            Action::Timed(..) | Action::Pulse => Some(Level::OFF),
+        };
+    }
+
+    let info = keys.rows.get(&KeyPart::Info)?;
+    let report = Report::parse(&info.value)?;
+    Level::parse(&report.state)
+}
+
+/// Names what switched the output to `level`. The keys show that only if `set` holds this level.
+fn switched_by(keys: &DeviceKeys, level: Level) -> Option<String> {
+    if keys.text(KeyPart::Set) != Some(level.to_string()) {
+        None
+    } else if keys.has_new_command() {
+        Some(keys.client())
+    } else {
+        keys.text(KeyPart::Reason)
     }
 }

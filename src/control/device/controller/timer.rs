@@ -16,9 +16,19 @@ impl Deadlines {
     /// Tells whether `at` has been reached. If not, the controller wakes up at that time or
     /// earlier.
     pub(super) fn is_due(&mut self, at: Duration) -> bool {
-        if at > self.now {
-            self.next = Some(self.next.map_or(at, |next| next.min(at)));
-        }
+        self.wake_at(at);
         at <= self.now
+    }
+
+    /// Like `is_due`, for a deadline that fires only once: it is cleared when it is reached.
+    pub(super) fn take_due(&mut self, deadline: &mut Option<Duration>) -> bool {
+        deadline.take_if(|at| self.is_due(*at)).is_some()
+    }
+
+    /// Schedules a wakeup, unless `at` has been reached.
+    pub(super) fn wake_at(&mut self, at: Duration) {
+        if at > self.now && self.next.is_none_or(|next| at < next) {
+            self.next = Some(at);
+        }
     }
 }

@@ -1,0 +1,167 @@
+//! Records the state of inputs, and passes it to the automations that read them.
+//!
+//! A *local* input is on this board, and its line reports each edge. A *remote* input is on another
+//! board, and is known only from the reports that its board publishes. A *wire* is a rule that lets
+//! either kind switch an output of this board.
+
+use std::time::Duration;
+
+use super::device::{Device, Urgency};
+use super::input::GestureDetector;
+use super::runner::Reading;
+use super::status::Fault;
+use super::timer::Deadlines;
+use super::wire::{CounterEpoch, Observation, Timing};
+use super::{Controller, Effect};
+use crate::device::{DeviceName, EffectError, KeyRow, Report};
+
+impl Controller {
+    pub(super) fn open_due_inputs(&mut self, timer: &mut Deadlines) {
+        for (name, device) in &mut self.devices {
+            if timer.take_due(&mut device.input.open_at) {
+                self.effects.push(Effect::OpenInput(name.clone()));
+            }
+        }
+    }
+
+    /// The line of an input was opened and has this level, or it could not be opened.
+    pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, EffectError>) {
+        let is_on = match result {
+            Ok(is_on) => is_on,
+            Err(error) => {
+                self.line_lost(now, name, error);
+                return;
+            }
+        };
+        let Some(device) = self.devices.get_mut(name) else { return };
+        device.backoff.reset();
+
+        // An input that starts as "on" has come on once. Wires derive the number of releases from
+        // this count.
+        if is_on && device.status.presses == 0 {
+            device.status.presses = 1;
+        }
+
+        device.set_level(now, is_on.into(), "");
+        device.mark_changed(Urgency::Control);
+        self.observe_local(now, name, Timing::Late);
+    }
+
+    /// An input has changed `edges` times, and now has this level.
+    pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+
+        // Edges alternate, so every second edge is a press. With an odd number, the last edge
+        // decides.
+        let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
+        if let Some(counter) = &mut device.counter {
+            counter.pulses += presses;
+            self.persistence.is_dirty |= presses > 0;
+            return;
+        }
+
+        if self.keys.needs_gestures(name) {
+            device.input.gestures.record_edges(now, is_on, edges);
+        }
+        device.status.level = Some(is_on.into());
+        device.status.since = now;
+        device.status.presses += presses;
+        device.status.changes += u64::from(edges);
+
+        device.input.unpublished_since.get_or_insert(now);
+        device.outbox.quiet_until = now;
+        device.mark_changed(self.keys.urgency_of(name));
+        self.observe_local(now, name, Timing::Live);
+    }
+
+    /// Records that a device has lost its line, for example because a USB adapter was unplugged.
+    /// The controller tries to reopen it.
+    pub fn line_lost(&mut self, now: Duration, name: &str, error: EffectError) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        device.fail(Fault::Driver(error));
+        device.input.gestures = GestureDetector::default();
+
+        match &mut device.output {
+            Some(output) => output.driver.line_lost(now),
+            None => device.input.open_at = Some(now + device.backoff.next_pause()),
+        }
+        self.observe_local(now, name, Timing::Late);
+    }
+
+    /// Lets wires act on the current state of a local input. If the input does not exist, its state
+    /// is unknown. Before the keys have been read from the cluster, it may still be restored.
+    pub(super) fn catch_up_with_local_input(&mut self, now: Duration, input: &DeviceName) {
+        if self.devices.get(&input.name).is_some_and(Device::is_input) {
+            self.observe_local(now, &input.name, Timing::Late);
+        } else if self.link.has_synced {
+            self.notify_wires(now, input, None, Timing::Late);
+        }
+    }
+
+    /// Passes the state of a local input to its wires.
+    pub(super) fn observe_local(&mut self, now: Duration, name: &str, timing: Timing) {
+        let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else {
+            return;
+        };
+
+        let observation = device.status.level.map(|level| Observation {
+            is_on: level.is_on(),
+            presses: device.status.presses,
+            gestures: device.status.gestures,
+            epoch: CounterEpoch::LOCAL,
+        });
+        let input = device.name.clone();
+        self.notify_wires(now, &input, observation, timing);
+    }
+
+    /// Passes the report in `row` to the automations that read a remote input.
+    pub(super) fn observe_remote(
+        &mut self,
+        now: Duration,
+        input: &DeviceName,
+        row: &KeyRow,
+        timing: Timing,
+    ) {
+        let is_trusted = self.admit_report(input, row.lease);
+        let report = if is_trusted { row.live_value().and_then(Report::parse) } else { None };
+
+        let reading = match &report {
+            Some(report) => Reading::parse(&report.state),
+            None => Reading::Unknown,
+        };
+        self.inputs.record(input, reading, timing);
+
+        let observation = match (report, reading) {
+            (Some(report), Reading::Level(is_on)) => Some(Observation {
+                is_on,
+                presses: report.presses,
+                gestures: report.gestures,
+                epoch: CounterEpoch { lease: row.lease, late_reports: report.late },
+            }),
+            _ => None,
+        };
+        self.notify_wires(now, input, observation, timing);
+    }
+
+    /// Tells the automations that read a remote input that its state is unknown.
+    pub(super) fn observe_remote_unknown(&mut self, now: Duration, input: &DeviceName) {
+        self.inputs.record(input, Reading::Unknown, Timing::Late);
+        self.notify_wires(now, input, None, Timing::Late);
+    }
+
+    /// Passes the state of an input to its wires. `None`: the state is unknown.
+    fn notify_wires(
+        &mut self,
+        now: Duration,
+        input: &DeviceName,
+        observation: Option<Observation>,
+        timing: Timing,
+    ) {
+        for output in self.outputs_mut() {
+            let Some(runner) = output.wires.get_mut(input) else { continue };
+            if let Some(request) = runner.observe(now, observation, timing) {
+                output.apply_wire_change(now, input, request);
+            }
+        }
+    }
+}
