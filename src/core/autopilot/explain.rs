@@ -1,9 +1,9 @@
 //! Explains each member's role, and each change, in a sentence for users.
 //!
-//! A role's sentence is `voter: STATE` or `learner: STATE`. In each `match`, the first arm that
-//! applies wins, so problems come before the ordinary reasons. A *dead* voter has been unreachable
-//! for `replace_after`. An *eligible* learner has been reachable and caught up for long enough to
-//! be promoted.
+//! A role's sentence is `voter: STATE` or `learner: STATE`. The first reason that applies is shown,
+//! so problems are checked before the ordinary reasons. A *dead* voter has been unreachable for
+//! `replace_after`. An *eligible* learner has been reachable and caught up for long enough to be
+//! promoted.
 
 use std::time::Duration;
 
@@ -16,42 +16,52 @@ use super::{MemberState, MembershipStep};
 
 /// Why the change is made.
 pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
-    let find = |id| plan.members.iter().find(|member| member.id == id);
-    let voters = plan.voters().count();
     match step {
-        MembershipStep::Promote(_) if voters.is_multiple_of(2) => {
-            format!("it has caught up, and makes the number of voters odd ({})", voters + 1)
-        }
-        MembershipStep::Promote(_) => {
-            format!(
-                "it is the first of two caught-up learners to be promoted, for {} voters",
-                voters + 2
-            )
-        }
-        MembershipStep::Demote(_) if voters > plan.voters_max() => {
-            format!("the cluster has {} voters, but the limit is {}", voters, plan.voters_max())
-        }
-        MembershipStep::Demote(id) => {
-            match find(id)
-                .filter(|member| plan.is_dead(member))
-                .and_then(|member| member.unreachable_for)
-            {
-                Some(time) => {
-                    format!("it was unreachable for {}, and a learner can replace it", span(time))
-                }
-                None if voters % 2 == 1 => {
-                    "it cannot reach every voter, and a learner can replace it".into()
-                }
-                None => format!(
-                    "with {voters} voters the cluster tolerates no more failures than with {}",
-                    voters - 1
-                ),
-            }
-        }
-        MembershipStep::Remove(id) => match find(id).and_then(|member| member.rejoined_as) {
-            Some(id) => format!("its board has lost its data and joined again as member {id}"),
-            None => "its board has lost its data and joined again".to_owned(),
-        },
+        MembershipStep::Promote(_) => promotion_reason(plan),
+        MembershipStep::Demote(id) => demotion_reason(plan, id),
+        MembershipStep::Remove(id) => removal_reason(plan, id),
+    }
+}
+
+fn promotion_reason(plan: &Planner<'_>) -> String {
+    let voters = plan.voters().count();
+    if voters.is_multiple_of(2) {
+        format!("it has caught up, and makes the number of voters odd ({})", voters + 1)
+    } else {
+        format!(
+            "it is the first of two caught-up learners to be promoted, for {} voters",
+            voters + 2
+        )
+    }
+}
+
+fn demotion_reason(plan: &Planner<'_>, id: NodeId) -> String {
+    let voters = plan.voters().count();
+    if voters > plan.voters_max() {
+        return format!("the cluster has {voters} voters, but the limit is {}", plan.voters_max());
+    }
+
+    if let Some(member) = plan.member(id)
+        && let Some(time) = member.unreachable_for
+        && plan.is_dead(member)
+    {
+        return format!("it was unreachable for {}, and a learner can replace it", span(time));
+    }
+
+    if voters.is_multiple_of(2) {
+        format!(
+            "with {voters} voters the cluster tolerates no more failures than with {}",
+            voters - 1
+        )
+    } else {
+        "it cannot reach every voter, and a learner can replace it".to_owned()
+    }
+}
+
+fn removal_reason(plan: &Planner<'_>, id: NodeId) -> String {
+    match plan.member(id).and_then(|member| member.rejoined_as) {
+        Some(new_id) => format!("its board has lost its data and joined again as member {new_id}"),
+        None => "its board has lost its data and joined again".to_owned(),
     }
 }
 
@@ -99,78 +109,99 @@ impl RoleReason {
 
 pub(super) fn role_reason(plan: &Planner<'_>, member: &MemberState) -> RoleReason {
     // A board that has joined again is online, although its former member never responds.
-    let is_offline = member.unreachable_for.is_some() && member.rejoined_as.is_none();
+    let is_offline = !member.is_reachable() && member.rejoined_as.is_none();
     let contact = if is_offline { Contact::Unreachable } else { Contact::Reachable };
 
-    let state =
-        if member.is_voter { voter_reason(plan, member) } else { learner_reason(plan, member) };
+    let state = if let Some(new_id) = member.rejoined_as {
+        format!("its board has joined again as member {new_id}, so this member will be removed")
+    } else if let Some(time) = member.unreachable_for {
+        unreachable_reason(plan, member, time)
+    } else if member.is_voter {
+        voter_reason(plan, member)
+    } else {
+        learner_reason(plan, member)
+    };
     RoleReason::new(member.id, member.is_voter, contact, &state)
 }
 
-fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
-    let voters = plan.voters().count();
-    let replace_after = span(plan.settings.replace_after);
-    match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(id)) => {
-            format!("its board has joined again as member {id}, so this member will be removed")
-        }
-        (Some(time), _) if !plan.has_quorum() => {
-            format!("{UNREACHABLE} for {}, and the cluster has no quorum", span(time))
-        }
-        (Some(time), _) if plan.is_dead(member) => {
-            format!(
-                "{UNREACHABLE} for {}, will be replaced as soon as a learner can vote",
-                span(time)
-            )
-        }
-        (Some(time), _) => {
-            format!("{UNREACHABLE} for {}, will be replaced after {replace_after}", span(time))
-        }
-        _ if voters > plan.voters_max() => {
-            format!("one of {voters}, but the limit is {}", plan.voters_max())
-        }
-        _ if voters.is_multiple_of(2) => {
-            format!("one of {voters}, an even number until another member can vote")
-        }
-        _ if voters == 1 => "the only one".to_owned(),
-        _ if member.id == plan.leader && !plan.survives_leader_loss() => {
-            format!(
-                "one of {voters}. If it fails, too few of the others can reach each other to elect a leader"
-            )
-        }
-        _ if member.disconnected_for > Some(plan.settings.stabilization) => {
-            format!("one of {voters}, until a learner that reaches every voter can replace it")
-        }
-        _ => format!("one of {voters}"),
+/// Describes a member that has been unreachable for `time`.
+fn unreachable_reason(plan: &Planner<'_>, member: &MemberState, time: Duration) -> String {
+    let time = span(time);
+    if !member.is_voter {
+        format!("{UNREACHABLE} for {time}")
+    } else if !plan.has_quorum() {
+        format!("{UNREACHABLE} for {time}, and the cluster has no quorum")
+    } else if plan.is_dead(member) {
+        format!("{UNREACHABLE} for {time}, will be replaced as soon as a learner can vote")
+    } else {
+        let replace_after = span(plan.settings.replace_after);
+        format!("{UNREACHABLE} for {time}, will be replaced after {replace_after}")
     }
 }
 
-fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
+/// Describes a reachable voter.
+fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let voters = plan.voters().count();
-    let max = plan.voters_max();
-    let all_reachable = plan.voters().all(|voter| voter.unreachable_for.is_none());
+    // A connection that was only just lost may be back in a moment, so it is not mentioned.
+    let lacks_link = member.disconnected_for.is_some_and(|time| time > plan.settings.stabilization);
+
+    if voters > plan.voters_max() {
+        format!("one of {voters}, but the limit is {}", plan.voters_max())
+    } else if voters.is_multiple_of(2) {
+        format!("one of {voters}, an even number until another member can vote")
+    } else if voters == 1 {
+        "the only one".to_owned()
+    } else if member.id == plan.leader && !plan.survives_leader_loss() {
+        format!(
+            "one of {voters}. If it fails, too few of the others can reach each other to elect a \
+             leader"
+        )
+    } else if lacks_link {
+        format!("one of {voters}, until a learner that reaches every voter can replace it")
+    } else {
+        format!("one of {voters}")
+    }
+}
+
+/// Explains why a reachable learner is not a voter.
+fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
+    if member.is_replica {
+        return "a replica, which holds the data and never votes".to_owned();
+    }
+    if !member.is_caught_up {
+        return "catching up".to_owned();
+    }
+    if plan.is_isolated(member) {
+        return isolation_reason(plan, member).to_owned();
+    }
+
+    let voters = plan.voters().count();
+    let voters_max = plan.voters_max();
+    let all_reachable = plan.voters().all(MemberState::is_reachable);
     let is_wanted = plan.target_voters() > voters && plan.is_eligible(member) && all_reachable;
-    match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(id)) => {
-            format!("its board has joined again as member {id}, so this member will be removed")
-        }
-        (Some(time), _) => format!("{UNREACHABLE} for {}", span(time)),
-        _ if member.is_replica => "a replica, which holds the data and never votes".to_owned(),
-        _ if !member.is_caught_up => "catching up".to_owned(),
-        _ if plan.is_isolated(member) => match plan.missing_links(member, None) {
-            0 => "learners are promoted in pairs, and the two must reach each other".to_owned(),
-            _ => "it must reach every voter before it can vote".to_owned(),
-        },
-        _ if is_wanted && (!member.is_tested || plan.may_promote()) => {
-            "about to become a voter".to_owned()
-        }
-        _ if voters >= max => format!("the cluster has its maximum of {max} voters"),
-        _ if !plan.is_eligible(member) => "caught up, but not for long enough yet".to_owned(),
-        _ if !all_reachable => "no voter is added while another voter is unreachable".to_owned(),
-        _ => format!(
+
+    if is_wanted && (!member.is_tested || plan.may_promote()) {
+        "about to become a voter".to_owned()
+    } else if voters >= voters_max {
+        format!("the cluster has its maximum of {voters_max} voters")
+    } else if !plan.is_eligible(member) {
+        "caught up, but not for long enough yet".to_owned()
+    } else if !all_reachable {
+        "no voter is added while another voter is unreachable".to_owned()
+    } else {
+        format!(
             "with {} voters the cluster would tolerate no more failures than with {voters}",
             voters + 1
-        ),
+        )
+    }
+}
+
+/// Explains which missing connection keeps a learner from being promoted.
+fn isolation_reason(plan: &Planner<'_>, member: &MemberState) -> &'static str {
+    if plan.missing_links(member, None) > 0 {
+        "it must reach every voter before it can vote"
+    } else {
+        "learners are promoted in pairs, and the two must reach each other"
     }
 }
 

@@ -2,8 +2,8 @@
 //! that it advises.
 //!
 //! ```text
-//!   Observation of each member --> Autopilot --MemberState--> Planner --> one membership change, or none
-//!                                  adds durations                '------> the reason for each role, for users
+//!   Observation    --> Autopilot --MemberState--> Planner --> one membership change, or none
+//!   of each member     adds durations                '------> the reason for each role, for users
 //! ```
 //!
 //! - The number of voters should be odd. One extra voter tolerates no more failures: a quorum of 2
@@ -137,7 +137,19 @@ struct MemberState {
     rejoined_as: Option<NodeId>,
 }
 
-/// The largest odd number that is not above `count`.
+impl MemberState {
+    /// Returns whether the leader reaches this member.
+    fn is_reachable(&self) -> bool {
+        self.unreachable_for.is_none()
+    }
+
+    /// Returns whether this member is known to have no connection to `other`.
+    fn lacks_link_to(&self, other: &MemberState) -> bool {
+        self.unreachable_peers.contains(&other.id)
+    }
+}
+
+/// The largest odd number that is not above `count`, or 0 if `count` is 0.
 fn round_down_to_odd(count: usize) -> usize {
-    count.saturating_sub((count + 1) % 2)
+    if count.is_multiple_of(2) { count.saturating_sub(1) } else { count }
 }

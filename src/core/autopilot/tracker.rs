@@ -41,22 +41,50 @@ struct Presence {
 #[derive(Clone, Debug, Default)]
 struct LeaderView {
     timers: BTreeMap<NodeId, MemberTimers>,
-    even_since: Option<Duration>,
+    /// Runs while the number of voters is even.
+    even_voters: Stopwatch,
 }
 
+/// How long one member has been in each state, as the leader has observed it.
 #[derive(Clone, Copy, Debug)]
 struct MemberTimers {
     is_voter: bool,
     role_since: Duration,
-    unreachable_since: Option<Duration>,
-    disconnected_since: Option<Duration>,
-    stable_since: Option<Duration>,
-    /// Since when another member with the same hardware ID has also been reachable. A brief overlap
-    /// proves nothing: a dead member appears reachable for a moment, and its board may rejoin in
-    /// that time.
-    overlap_since: Option<Duration>,
+    unreachable: Stopwatch,
+    /// Runs while this voter lacks a connection to another voter, and the leader reaches both.
+    disconnected: Stopwatch,
+    stable: Stopwatch,
+    /// Runs while this member and another with the same hardware ID are both reachable. A brief
+    /// overlap proves nothing: a dead member appears reachable for a moment, and its board may
+    /// rejoin in that time.
+    overlap: Stopwatch,
     /// The overlap lasted longer than `overlap_max`, so the two members are different boards.
     is_distinct: bool,
+}
+
+/// Measures how long a condition has held without a break.
+#[derive(Clone, Copy, Debug, Default)]
+struct Stopwatch {
+    since: Option<Duration>,
+}
+
+impl Stopwatch {
+    fn update(&mut self, now: Duration, condition: bool) {
+        if !condition {
+            self.since = None;
+        } else if self.since.is_none() {
+            self.since = Some(now);
+        }
+    }
+
+    /// Returns `None` if the condition does not hold.
+    fn elapsed(&self, now: Duration) -> Option<Duration> {
+        self.since.map(|since| now.saturating_sub(since))
+    }
+
+    fn has_run_for(&self, now: Duration, duration: Duration) -> bool {
+        self.elapsed(now).is_some_and(|elapsed| elapsed >= duration)
+    }
 }
 
 impl Autopilot {
@@ -67,16 +95,18 @@ impl Autopilot {
         now: Duration,
         members: impl IntoIterator<Item = (NodeId, bool)>,
     ) {
-        let before = mem::take(&mut self.presence);
-        let presence = members.into_iter().map(|(id, is_reachable)| {
-            let old = before
-                .get(&id)
-                .copied()
-                .unwrap_or(Presence { first_seen: now, last_reachable: None });
-            let last_reachable = is_reachable.then_some(now).or(old.last_reachable);
-            (id, Presence { last_reachable, ..old })
-        });
-        self.presence = presence.collect();
+        // Rebuild the map, so that removed members are forgotten.
+        let previous = mem::take(&mut self.presence);
+        for (id, is_reachable) in members {
+            let mut presence = match previous.get(&id) {
+                Some(&presence) => presence,
+                None => Presence { first_seen: now, last_reachable: None },
+            };
+            if is_reachable {
+                presence.last_reachable = Some(now);
+            }
+            self.presence.insert(id, presence);
+        }
     }
 
     /// Resets the leader's observations. Call it when this board gains or loses leadership, and at
@@ -96,33 +126,34 @@ impl Autopilot {
     ) -> Advice {
         self.record_members(now, members.iter().map(|member| (member.id, member.is_reachable)));
         self.leader_view.observe_all(now, settings, members);
+
         let states: Vec<MemberState> = members
             .iter()
             .map(|observed| self.member_state(now, settings, observed, members))
             .collect();
-        let even_for =
-            self.leader_view.even_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
+        let even_for = self.leader_view.even_voters.elapsed(now).unwrap_or_default();
         let plan = Planner { settings, leader, members: &states, even_for };
-        let reasons = states.iter().map(|member| explain::role_reason(&plan, member));
-        let is_distinct = |member: &&Observation| {
-            !member.hardware_id.is_empty() && self.leader_view.timers[&member.id].is_distinct
-        };
-        let distinct = members.iter().filter(is_distinct).map(|member| member.id);
+
         Advice {
             step: plan.step(),
-            reasons: reasons.collect(),
+            reasons: states.iter().map(|member| explain::role_reason(&plan, member)).collect(),
             need_ca_key: plan.need_ca_key(),
             to_test: plan.to_test(),
-            distinct: distinct.collect(),
+            distinct: self.distinct_members(members),
         }
     }
 
-    /// Computes a member's durations, and whether its board has rejoined as another member. It has
-    /// if:
-    ///
-    /// - this member is not marked as distinct,
-    /// - another member with the same hardware ID has been stable for `stabilization`, and
-    /// - this member has been unreachable for long enough (see `is_replaced_by`).
+    /// The members that are marked as distinct and still have a hardware ID.
+    fn distinct_members(&self, members: &[Observation]) -> Vec<NodeId> {
+        let timers = &self.leader_view.timers;
+        members
+            .iter()
+            .filter(|member| !member.hardware_id.is_empty() && timers[&member.id].is_distinct)
+            .map(|member| member.id)
+            .collect()
+    }
+
+    /// Adds the measured durations to an observation.
     fn member_state(
         &self,
         now: Duration,
@@ -131,22 +162,6 @@ impl Autopilot {
         members: &[Observation],
     ) -> MemberState {
         let timers = &self.leader_view.timers[&observed.id];
-        let time = |since: Option<Duration>| since.map(|since| now.saturating_sub(since));
-        let stable_for = |id: NodeId| {
-            self.leader_view.timers.get(&id).and_then(|timers| time(timers.stable_since))
-        };
-        let is_stable = |other: &&Observation| {
-            stable_for(other.id).is_some_and(|time| time >= settings.stabilization)
-        };
-        let replaceable_for = time(timers.unreachable_since).filter(|_| !timers.is_distinct);
-        let is_replaced_by = |other: &&Observation| {
-            // Two boards may have the same hardware ID. A member that joined after this one went
-            // offline is the same board. A member that was already there may be a different board.
-            let joined_after = self.joined_after(other.id, observed.id, overlap_max(settings));
-            let timeout = if joined_after { STABILIZATION_TIME } else { settings.replace_after };
-            replaceable_for.is_some_and(|time| time >= timeout.max(settings.stabilization))
-        };
-        let successor = same_hardware(observed, members).filter(is_replaced_by).find(is_stable);
         MemberState {
             id: observed.id,
             is_voter: observed.is_voter,
@@ -155,12 +170,45 @@ impl Autopilot {
             has_ca_key: observed.has_ca_key,
             is_tested: observed.is_tested,
             unreachable_peers: observed.unreachable_peers.clone(),
-            unreachable_for: time(timers.unreachable_since),
-            disconnected_for: time(timers.disconnected_since),
-            stable_for: time(timers.stable_since),
+            unreachable_for: timers.unreachable.elapsed(now),
+            disconnected_for: timers.disconnected.elapsed(now),
+            stable_for: timers.stable.elapsed(now),
             role_for: now.saturating_sub(timers.role_since),
-            rejoined_as: successor.map(|other| other.id),
+            rejoined_as: self.rejoined_as(now, settings, observed, members),
         }
+    }
+
+    /// Returns the new member as which this member's board has rejoined. That requires that:
+    ///
+    /// - this member is not marked as distinct,
+    /// - this member has been unreachable for long enough, and
+    /// - another member with the same hardware ID has been stable for `stabilization`.
+    fn rejoined_as(
+        &self,
+        now: Duration,
+        settings: &AutopilotSettings,
+        observed: &Observation,
+        members: &[Observation],
+    ) -> Option<NodeId> {
+        let timers = &self.leader_view.timers[&observed.id];
+        if timers.is_distinct {
+            return None;
+        }
+        let unreachable_for = timers.unreachable.elapsed(now)?;
+
+        for other in same_hardware(observed, members) {
+            // Two boards may have the same hardware ID. A member that joined after this one went
+            // offline is the same board. A member that was already there may be a different board.
+            let joined_after = self.joined_after(other.id, observed.id, overlap_max(settings));
+            let timeout = if joined_after { STABILIZATION_TIME } else { settings.replace_after };
+            let has_timed_out = unreachable_for >= timeout.max(settings.stabilization);
+
+            let other_timers = &self.leader_view.timers[&other.id];
+            if has_timed_out && other_timers.stable.has_run_for(now, settings.stabilization) {
+                return Some(other.id);
+            }
+        }
+        None
     }
 
     /// Returns whether member `id` joined later than `older`, and only after `older` became
@@ -168,9 +216,9 @@ impl Autopilot {
     ///
     /// `older` may still have appeared reachable for up to `overlap_max` after `id` joined.
     fn joined_after(&self, id: NodeId, older: NodeId, overlap_max: Duration) -> bool {
-        let (Some(newer), Some(older)) = (self.presence.get(&id), self.presence.get(&older)) else {
-            return false;
-        };
+        let Some(newer) = self.presence.get(&id) else { return false };
+        let Some(older) = self.presence.get(&older) else { return false };
+
         let after_outage =
             older.last_reachable.is_none_or(|last| newer.first_seen + overlap_max >= last);
         newer.first_seen > older.first_seen && after_outage
@@ -185,9 +233,30 @@ impl LeaderView {
         members: &[Observation],
     ) {
         self.timers.retain(|id, _| members.iter().any(|member| member.id == *id));
-        members.iter().for_each(|observed| self.observe(now, settings, observed, members));
-        let is_even = members.iter().filter(|member| member.is_voter).count().is_multiple_of(2);
-        self.even_since = is_even.then(|| self.even_since.unwrap_or(now));
+        for observed in members {
+            let timers = self
+                .timers
+                .entry(observed.id)
+                .or_insert_with(|| MemberTimers::new(now, observed.is_voter));
+            timers.observe(now, settings, observed, members);
+        }
+
+        let voters = members.iter().filter(|member| member.is_voter).count();
+        self.even_voters.update(now, voters.is_multiple_of(2));
+    }
+}
+
+impl MemberTimers {
+    fn new(now: Duration, is_voter: bool) -> MemberTimers {
+        MemberTimers {
+            is_voter,
+            role_since: now,
+            unreachable: Stopwatch::default(),
+            disconnected: Stopwatch::default(),
+            stable: Stopwatch::default(),
+            overlap: Stopwatch::default(),
+            is_distinct: false,
+        }
     }
 
     fn observe(
@@ -198,32 +267,26 @@ impl LeaderView {
         members: &[Observation],
     ) {
         let Observation { is_voter, is_reachable, .. } = *observed;
-        let timers = self.timers.entry(observed.id).or_insert(MemberTimers {
-            is_voter,
-            role_since: now,
-            unreachable_since: None,
-            disconnected_since: None,
-            stable_since: None,
-            overlap_since: None,
-            is_distinct: false,
-        });
-        if timers.is_voter != is_voter {
-            (timers.is_voter, timers.role_since) = (is_voter, now);
+        if self.is_voter != is_voter {
+            self.is_voter = is_voter;
+            self.role_since = now;
         }
-        timers.unreachable_since = (!is_reachable).then(|| timers.unreachable_since.unwrap_or(now));
+
+        self.unreachable.update(now, !is_reachable);
+        self.stable.update(now, is_reachable && observed.is_caught_up);
+
         let lacks_link = |other: &Observation| {
             other.is_voter && other.is_reachable && observed.unreachable_peers.contains(&other.id)
         };
         let is_disconnected = is_voter && is_reachable && members.iter().any(lacks_link);
-        timers.disconnected_since =
-            is_disconnected.then(|| timers.disconnected_since.unwrap_or(now));
-        let is_healthy = is_reachable && observed.is_caught_up;
-        timers.stable_since = is_healthy.then(|| timers.stable_since.unwrap_or(now));
+        self.disconnected.update(now, is_disconnected);
+
         let overlaps =
             is_reachable && same_hardware(observed, members).any(|other| other.is_reachable);
-        timers.overlap_since = overlaps.then(|| timers.overlap_since.unwrap_or(now));
-        let is_long = |since| now.saturating_sub(since) >= overlap_max(settings);
-        timers.is_distinct |= timers.overlap_since.is_some_and(is_long);
+        self.overlap.update(now, overlaps);
+        if self.overlap.has_run_for(now, overlap_max(settings)) {
+            self.is_distinct = true;
+        }
     }
 }
 
@@ -235,11 +298,11 @@ fn overlap_max(settings: &AutopilotSettings) -> Duration {
 
 /// The other members on the same hardware.
 fn same_hardware<'a>(
-    of: &'a Observation,
+    member: &'a Observation,
     members: &'a [Observation],
 ) -> impl Iterator<Item = &'a Observation> {
-    let is_known = !of.hardware_id.is_empty();
-    members
-        .iter()
-        .filter(move |other| is_known && other.id != of.id && other.hardware_id == of.hardware_id)
+    let is_known = !member.hardware_id.is_empty();
+    members.iter().filter(move |other| {
+        is_known && other.id != member.id && other.hardware_id == member.hardware_id
+    })
 }

@@ -23,6 +23,7 @@ use super::{LeaseChange, Options, REVOKE_INTERVAL};
 /// week.
 const CHECKPOINTS_PER_TTL_MAX: u32 = 100;
 
+/// All leases of the cluster, and on the leader their timers.
 #[derive(Default)]
 pub struct Lessor {
     options: Options,
@@ -92,6 +93,7 @@ impl Lessor {
     pub fn restore(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64, Option<i64>)>) {
         self.demote();
         self.leases.clear();
+
         for (id, ttl_s, checkpointed_s) in leases {
             let checkpointed_s = checkpointed_s.filter(|&remaining_s| remaining_s < ttl_s);
             self.leases.insert(id, LeaseState { checkpointed_s, ..LeaseState::new(ttl_s) });
@@ -103,7 +105,9 @@ impl Lessor {
     pub fn promote(&mut self, term: Term, now: Duration) {
         self.demote();
         self.leader_term = Some(term);
-        for id in self.leases.keys().copied().collect::<Vec<_>>() {
+
+        let ids: Vec<LeaseId> = self.leases.keys().copied().collect();
+        for id in ids {
             let lease = &self.leases[&id];
             let remaining_s = lease.checkpointed_s.unwrap_or(lease.ttl_s);
             self.start_timer(id, remaining_s, now);
@@ -115,8 +119,11 @@ impl Lessor {
         self.leader_term = None;
         self.expiry_queue.clear();
         self.checkpoint_queue.clear();
+
         for lease in self.leases.values_mut() {
-            (lease.revoke_at, lease.checkpoint_at, lease.pending_checkpoints) = (None, None, 0);
+            lease.revoke_at = None;
+            lease.checkpoint_at = None;
+            lease.pending_checkpoints = 0;
         }
     }
 
@@ -136,25 +143,27 @@ impl Lessor {
     fn on_grant(&mut self, id: LeaseId, ttl_s: i64, now: Duration) {
         let previous = self.leases.insert(id, LeaseState::new(ttl_s));
         assert!(previous.is_none(), "lease {id} was granted twice");
+
         if self.leader_term.is_some() {
             self.start_timer(id, ttl_s, now);
         }
     }
 
     fn on_revoke(&mut self, id: LeaseId) {
-        let lease = self
-            .leases
-            .remove(&id)
-            .unwrap_or_else(|| panic!("lease {id} was revoked but does not exist"));
-        self.expiry_queue.reschedule(id, lease.revoke_at, None);
-        self.checkpoint_queue.reschedule(id, lease.checkpoint_at, None);
+        let Some(mut lease) = self.leases.remove(&id) else {
+            panic!("lease {id} was revoked but does not exist");
+        };
+
+        self.expiry_queue.cancel(id, &mut lease.revoke_at);
+        self.checkpoint_queue.cancel(id, &mut lease.checkpoint_at);
     }
 
     /// Applies a checkpoint. Does nothing if the lease no longer exists.
     fn on_checkpoint(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        lease.checkpointed_s = Some(remaining_s).filter(|&left_s| left_s < lease.ttl_s);
+        lease.checkpointed_s = if remaining_s < lease.ttl_s { Some(remaining_s) } else { None };
         lease.pending_checkpoints = lease.pending_checkpoints.saturating_sub(1);
+
         if self.leader_term.is_some() {
             self.schedule_checkpoint(id, now);
         }
@@ -166,7 +175,8 @@ impl Lessor {
         let expires_at = now + seconds(remaining_s);
         let lease = self.leases.get_mut(&id).expect("the lease exists");
         lease.expires_at = expires_at;
-        self.expiry_queue.reschedule(id, lease.revoke_at.replace(expires_at), Some(expires_at));
+        self.expiry_queue.schedule(id, &mut lease.revoke_at, expires_at);
+
         self.schedule_checkpoint(id, now);
     }
 
@@ -174,10 +184,14 @@ impl Lessor {
     /// longer interval.
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Duration) {
         let lease = self.leases.get_mut(&id).expect("the lease exists");
-        let interval =
-            self.options.checkpoint_interval.max(seconds(lease.ttl_s) / CHECKPOINTS_PER_TTL_MAX);
-        let due = (lease.expires_at > now + interval).then_some(now + interval);
-        self.checkpoint_queue.reschedule(id, std::mem::replace(&mut lease.checkpoint_at, due), due);
+        let interval_min = seconds(lease.ttl_s) / CHECKPOINTS_PER_TTL_MAX;
+        let due = now + self.options.checkpoint_interval.max(interval_min);
+
+        if due < lease.expires_at {
+            self.checkpoint_queue.schedule(id, &mut lease.checkpoint_at, due);
+        } else {
+            self.checkpoint_queue.cancel(id, &mut lease.checkpoint_at);
+        }
     }
 
     /// Renews a lease for its full TTL. Only the leader can.
@@ -188,27 +202,31 @@ impl Lessor {
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
         let Some(term) = self.leader_term else { return Renewal::NotLeader };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::NotFound };
-        let ttl_s = lease.ttl_s;
-        let needs_checkpoint = lease.checkpointed_s.is_some() || lease.pending_checkpoints > 0;
         if lease.is_expired(now) {
             return Renewal::Expiring;
         }
-        lease.pending_checkpoints += u32::from(needs_checkpoint);
+
+        let ttl_s = lease.ttl_s;
+        let needs_checkpoint = lease.checkpointed_s.is_some() || lease.pending_checkpoints > 0;
+        if needs_checkpoint {
+            lease.pending_checkpoints += 1;
+        }
+
         self.start_timer(id, ttl_s, now);
         if !needs_checkpoint {
             return Renewal::Renewed(ttl_s);
         }
-        let full = LeaseRemaining { id, remaining_s: ttl_s };
-        Renewal::NeedsCheckpoint(
-            ttl_s,
-            Command::LeaseCheckpoint { leases: vec![full], only_in: Some(term) },
-        )
+
+        let full_ttl = LeaseRemaining { id, remaining_s: ttl_s };
+        let checkpoint = Command::LeaseCheckpoint { leases: vec![full_ttl], only_in: Some(term) };
+        Renewal::NeedsCheckpoint(ttl_s, checkpoint)
     }
 
     /// The commands to propose now. Each is proposed only once, unless `on_rejected` reports that
     /// it failed. A proposal with an unknown outcome is either in the log, or its term is over.
     pub fn take_due(&mut self, now: Duration) -> Vec<Command> {
         let Some(term) = self.leader_term else { return Vec::new() };
+
         let mut commands = self.take_due_revokes(term, now);
         commands.extend(self.take_due_checkpoints(term, now));
         commands
@@ -217,62 +235,72 @@ impl Lessor {
     /// Revokes the expired leases, as far as the rate limit allows.
     fn take_due_revokes(&mut self, term: Term, now: Duration) -> Vec<Command> {
         if now >= self.interval_start + REVOKE_INTERVAL {
-            (self.interval_start, self.interval_revokes) = (now, 0);
+            self.interval_start = now;
+            self.interval_revokes = 0;
         }
+
         let budget = self.options.revoke_rate_max - self.interval_revokes;
         let expired: Vec<LeaseId> = self.expiry_queue.due_by(now).take(budget).collect();
         self.interval_revokes += expired.len();
-        for &id in &expired {
+
+        let mut commands = Vec::with_capacity(expired.len());
+        for id in expired {
             let lease = self.leases.get_mut(&id).expect("the lease exists");
-            self.expiry_queue.reschedule(id, lease.revoke_at.take(), None);
-            self.checkpoint_queue.reschedule(id, lease.checkpoint_at.take(), None);
+            self.expiry_queue.cancel(id, &mut lease.revoke_at);
+            self.checkpoint_queue.cancel(id, &mut lease.checkpoint_at);
+            commands.push(Command::LeaseRevoke { id, only_in: Some(term) });
         }
-        expired.into_iter().map(|id| Command::LeaseRevoke { id, only_in: Some(term) }).collect()
+        commands
     }
 
     /// Once one checkpoint is due, checkpoints all leases that are due within the checkpoint
     /// window.
     fn take_due_checkpoints(&mut self, term: Term, now: Duration) -> Vec<Command> {
-        if self.checkpoint_queue.first().is_none_or(|(due, _)| due > now) {
+        let is_any_due = self.checkpoint_queue.next_deadline().is_some_and(|due| due <= now);
+        if !is_any_due {
             return Vec::new();
         }
-        let due_ids: Vec<_> =
-            self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
+
+        let window_end = now + self.options.checkpoint_window;
+        let due_ids: Vec<LeaseId> = self.checkpoint_queue.due_by(window_end).collect();
         let mut remaining = Vec::with_capacity(due_ids.len());
         for id in due_ids {
             let lease = self.leases.get_mut(&id).expect("the lease exists");
-            self.checkpoint_queue.reschedule(id, lease.checkpoint_at.take(), None);
+            self.checkpoint_queue.cancel(id, &mut lease.checkpoint_at);
             lease.pending_checkpoints += 1;
             remaining.push(LeaseRemaining { id, remaining_s: lease.remaining_s_ceil(now) });
         }
-        let batches =
-            remaining.chunks(self.options.checkpoint_leases_max).map(|batch| batch.to_vec());
-        batches.map(|leases| Command::LeaseCheckpoint { leases, only_in: Some(term) }).collect()
+
+        remaining
+            .chunks(self.options.checkpoint_leases_max)
+            .map(|leases| Command::LeaseCheckpoint { leases: leases.to_vec(), only_in: Some(term) })
+            .collect()
     }
 
     /// Reports that a command from `take_due` or `keep_alive` was certainly rejected. If it is
     /// still needed, it is retried at the time `retry_at`.
     pub fn on_rejected(&mut self, command: &Command, retry_at: Duration) {
         let Some(term) = self.leader_term else { return };
+
         match command {
             Command::LeaseRevoke { id, only_in } if *only_in == Some(term) => {
-                self.retry_revoke(*id, retry_at)
+                self.retry_revoke(*id, retry_at);
             }
             Command::LeaseCheckpoint { leases, only_in } if *only_in == Some(term) => {
                 for lease in leases {
                     self.retry_checkpoint(lease, retry_at);
                 }
             }
+            // A command from an earlier term needs no retry: `promote` has restarted all timers.
             _ => {}
         }
     }
 
     fn retry_revoke(&mut self, id: LeaseId, retry_at: Duration) {
-        let Some(lease) = self.leases.get_mut(&id).filter(|lease| lease.revoke_at.is_none()) else {
-            return;
-        };
-        lease.revoke_at = Some(retry_at);
-        self.expiry_queue.reschedule(id, None, lease.revoke_at);
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        if lease.revoke_at.is_none() {
+            self.expiry_queue.schedule(id, &mut lease.revoke_at, retry_at);
+        }
     }
 
     /// Schedules a rejected checkpoint again, unless the lease was renewed since or is being
@@ -280,21 +308,25 @@ impl Lessor {
     fn retry_checkpoint(&mut self, checkpoint: &LeaseRemaining, retry_at: Duration) {
         let Some(lease) = self.leases.get_mut(&checkpoint.id) else { return };
         lease.pending_checkpoints = lease.pending_checkpoints.saturating_sub(1);
+
         let renewed_since = lease.checkpoint_at.is_some() || checkpoint.remaining_s >= lease.ttl_s;
-        if lease.revoke_at.is_some() && !renewed_since {
-            lease.checkpoint_at = Some(retry_at);
-            self.checkpoint_queue.reschedule(checkpoint.id, None, lease.checkpoint_at);
+        let is_being_revoked = lease.revoke_at.is_none();
+        if !renewed_since && !is_being_revoked {
+            self.checkpoint_queue.schedule(checkpoint.id, &mut lease.checkpoint_at, retry_at);
         }
     }
 
     /// When `take_due` must be called next.
     pub fn deadline(&self) -> Option<Duration> {
+        let deadlines = [self.revoke_deadline(), self.checkpoint_queue.next_deadline()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// When the next revocation is due and the rate limit allows it.
+    fn revoke_deadline(&self) -> Option<Duration> {
+        let due = self.expiry_queue.next_deadline()?;
         let is_throttled = self.interval_revokes >= self.options.revoke_rate_max;
-        let not_before =
-            if is_throttled { self.interval_start + REVOKE_INTERVAL } else { Duration::ZERO };
-        let revoke = self.expiry_queue.first().map(|(at, _)| at.max(not_before));
-        let checkpoint = self.checkpoint_queue.first().map(|(at, _)| at);
-        revoke.into_iter().chain(checkpoint).min()
+        if is_throttled { Some(due.max(self.interval_start + REVOKE_INTERVAL)) } else { Some(due) }
     }
 
     /// The term in which the member leads.
@@ -302,7 +334,7 @@ impl Lessor {
         self.leader_term
     }
 
-    /// Tells whether the lease has expired but still exists.
+    /// Returns whether the lease has expired but still exists.
     pub fn is_expiring(&self, id: LeaseId, now: Duration) -> bool {
         self.leader_term.is_some()
             && self.leases.get(&id).is_some_and(|lease| lease.is_expired(now))
@@ -325,10 +357,10 @@ impl Lessor {
 
     /// All leases, in order of expiry.
     pub fn ids(&self) -> Vec<LeaseId> {
-        let mut all: Vec<_> =
-            self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
-        all.sort();
-        all.into_iter().map(|(_, id)| id).collect()
+        let mut by_expiry: Vec<(Duration, LeaseId)> =
+            self.leases.iter().map(|(&id, lease)| (lease.expires_at, id)).collect();
+        by_expiry.sort();
+        by_expiry.into_iter().map(|(_, id)| id).collect()
     }
 }
 
@@ -344,10 +376,12 @@ impl LeaseState {
     /// The remaining time in whole seconds, rounded up.
     fn remaining_s_ceil(&self, now: Duration) -> i64 {
         let remaining = self.expires_at.saturating_sub(now);
-        remaining.as_secs() as i64 + i64::from(remaining.subsec_nanos() > 0)
+        let whole_seconds = remaining.as_secs() as i64;
+        if remaining.subsec_nanos() > 0 { whole_seconds + 1 } else { whole_seconds }
     }
 }
 
+/// Converts seconds to a duration. A negative number counts as zero.
 fn seconds(number: i64) -> Duration {
     Duration::from_secs(u64::try_from(number).unwrap_or(0))
 }

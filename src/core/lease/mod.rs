@@ -32,6 +32,7 @@ use std::time::Duration;
 pub use lessor::{Lessor, Renewal};
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome};
 
+/// The settings of a `Lessor`.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Shorter TTLs are raised to this.
@@ -52,7 +53,9 @@ pub struct Options {
 /// The minimum TTL. As in etcd, it is 1.5 election timeouts, rounded up, because a client may be
 /// unable to renew during a leader change.
 pub fn ttl_min_s(election: Duration) -> i64 {
-    i64::try_from((election * 3 / 2).as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
+    let ttl_min = election * 3 / 2;
+    let seconds = ttl_min.as_millis().div_ceil(1000);
+    i64::try_from(seconds).unwrap_or(i64::MAX)
 }
 
 /// The interval of the rate limit for revocations.
@@ -86,6 +89,7 @@ impl LeaseChange {
                 Some(LeaseChange::Granted { id: *id, ttl_s: *ttl_s })
             }
             Outcome::LeaseRevoked { .. } | Outcome::LeasesCheckpointed { .. } => {
+                // These outcomes do not name their leases, so read them from the command.
                 match Command::decode(data) {
                     Ok(Command::LeaseRevoke { id, .. }) => Some(LeaseChange::Revoked { id }),
                     Ok(Command::LeaseCheckpoint { leases, .. }) => {

@@ -1,18 +1,24 @@
 //! The on-disk format of a batch: the group of records that one sync makes durable.
 //!
-//! ```text
-//! All numbers are little-endian. A batch starts at a block boundary and is padded with zeros to the next one.
+//! All numbers are little-endian. A batch starts at a block boundary and is padded with zeros to
+//! the next boundary.
 //!
-//!   0  8  magic "SolderBt"            \
-//!   8  8  sequence of its segment     |  independent of the seed: even if the seed is lost, they distinguish
-//!  16  8  number: 1, 2, 3, ...        /  a current batch from a stale one, and a damaged batch from none
-//!  24  4  bytes of the payload
-//!  28  4  records in the payload
-//!  32  4  crc of the payload          \  both start with the segment's seed
-//!  36  4  crc of bytes 0..36          /
-//!  40  .. payload: records
-//!     ..  zeros, covered by no crc
+//! ```text
+//! offset  bytes
+//!      0      8  magic "SolderBt"
+//!      8      8  sequence number of its segment
+//!     16      8  batch number: 1, 2, 3, ...
+//!     24      4  size of the payload
+//!     28      4  number of records in the payload
+//!     32      4  CRC of the payload
+//!     36      4  CRC of bytes 0..36
+//!     40     ..  payload: the records
+//!            ..  zeros, covered by no CRC
 //! ```
+//!
+//! Both CRCs start from the *seed*, a random number in the header of the batch's segment. The first
+//! three fields do not depend on the seed. Even if the seed is lost, they distinguish a current
+//! batch from a stale batch, and a damaged batch from none.
 //!
 //! The header has its own CRC, so that a batch with a lost payload still proves that the previous
 //! batch was synced.
@@ -21,6 +27,13 @@ use super::format::{crc, u32_at, u64_at};
 
 const MAGIC: &[u8; 8] = b"SolderBt";
 pub(super) const BATCH_HEADER_BYTES: usize = 40;
+
+const SEQUENCE_OFFSET: usize = 8;
+const NUMBER_OFFSET: usize = 16;
+const PAYLOAD_BYTES_OFFSET: usize = 24;
+const RECORDS_OFFSET: usize = 28;
+const PAYLOAD_CRC_OFFSET: usize = 32;
+const HEADER_CRC_OFFSET: usize = 36;
 
 /// The first bytes of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,23 +62,30 @@ impl BatchHeader {
         out.extend(MAGIC);
         out.extend(self.sequence.to_le_bytes());
         out.extend(self.number.to_le_bytes());
-        for number in [self.payload_bytes, self.records, self.payload_crc] {
-            out.extend(number.to_le_bytes());
-        }
-        let sum = crc(seed, &[&out[start..]]);
-        out.extend(sum.to_le_bytes());
+        out.extend(self.payload_bytes.to_le_bytes());
+        out.extend(self.records.to_le_bytes());
+        out.extend(self.payload_crc.to_le_bytes());
+
+        let header_crc = crc(seed, &[&out[start..]]);
+        out.extend(header_crc.to_le_bytes());
     }
 
     /// Returns `None` if the header is incomplete, corrupt, or was written with a different seed.
     pub(super) fn decode(bytes: &[u8], seed: u32) -> Option<BatchHeader> {
         let bytes = bytes.get(..BATCH_HEADER_BYTES)?;
-        let good = &bytes[..8] == MAGIC && crc(seed, &[&bytes[..36]]) == u32_at(bytes, 36);
-        good.then(|| BatchHeader {
-            sequence: u64_at(bytes, 8),
-            number: u64_at(bytes, 16),
-            payload_bytes: u32_at(bytes, 24),
-            records: u32_at(bytes, 28),
-            payload_crc: u32_at(bytes, 32),
+        if !bytes.starts_with(MAGIC) {
+            return None;
+        }
+        if crc(seed, &[&bytes[..HEADER_CRC_OFFSET]]) != u32_at(bytes, HEADER_CRC_OFFSET) {
+            return None;
+        }
+
+        Some(BatchHeader {
+            sequence: u64_at(bytes, SEQUENCE_OFFSET),
+            number: u64_at(bytes, NUMBER_OFFSET),
+            payload_bytes: u32_at(bytes, PAYLOAD_BYTES_OFFSET),
+            records: u32_at(bytes, RECORDS_OFFSET),
+            payload_crc: u32_at(bytes, PAYLOAD_CRC_OFFSET),
         })
     }
 
@@ -78,14 +98,22 @@ impl BatchHeader {
 /// three unseeded fields to match, since the third may be the damaged one. Stale data from an
 /// earlier use of the file has a different sequence and a different number.
 pub(super) fn is_torn_batch(block: &[u8], sequence: u64, number: u64) -> bool {
-    let fields = [&block[..8] == MAGIC, u64_at(block, 8) == sequence, u64_at(block, 16) == number];
-    fields.into_iter().filter(|&same| same).count() >= 2
+    let field_matches = [
+        block.starts_with(MAGIC),
+        u64_at(block, SEQUENCE_OFFSET) == sequence,
+        u64_at(block, NUMBER_OFFSET) == number,
+    ];
+    let matching_fields = field_matches.into_iter().filter(|&matches| matches).count();
+    matching_fields >= 2
 }
 
 /// Returns the segment sequence in a block that looks like the start of a batch. It does not check
 /// the CRC, because it is meant for segments whose seed is lost.
 pub(super) fn claimed_sequence(block: &[u8]) -> Option<u64> {
-    (&block[..8] == MAGIC).then(|| u64_at(block, 8))
+    if !block.starts_with(MAGIC) {
+        return None;
+    }
+    Some(u64_at(block, SEQUENCE_OFFSET))
 }
 
 #[cfg(test)]
@@ -97,12 +125,15 @@ mod tests {
         let header = BatchHeader::new(3, 17, 1, b"payload", 0xfeed);
         let mut good = Vec::new();
         header.encode(0xfeed, &mut good);
+
         assert_eq!(good.len(), BATCH_HEADER_BYTES);
         assert_eq!(BatchHeader::decode(&good, 0xfeed), Some(header));
-        assert_eq!(BatchHeader::decode(&good, 0xbeef), None, "another life");
+        assert_eq!(BatchHeader::decode(&good, 0xbeef), None, "another seed");
+
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
+
             assert_eq!(BatchHeader::decode(&bad, 0xfeed), None, "bit {bit}");
             assert!(is_torn_batch(&bad, 3, 17), "bit {bit}");
         }

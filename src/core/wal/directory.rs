@@ -1,4 +1,5 @@
-//! The production implementation of `Disk`: a directory with one file per slot.
+//! The production implementation of `Disk`: a directory with one file per slot. A *slot* is a
+//! numbered file that the WAL reuses for one segment after another.
 //!
 //! ```text
 //!   wal/00.seg  wal/01.seg  ...     segments, always at their full size
@@ -47,6 +48,7 @@ impl WalDirectory {
             DirBuilder::new().mode(0o700).create(&path)?;
             sync_directory(path.parent().unwrap_or(Path::new(".")))?;
         }
+
         restrict_to_owner(&path);
         disable_copy_on_write(&path);
         Ok(WalDirectory { path, writable: true, files: BTreeMap::new() })
@@ -55,13 +57,14 @@ impl WalDirectory {
     /// Opens the directory read-only. Another process may be writing the WAL at the same time.
     pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<WalDirectory> {
         let path = path.into();
+        // Fail now if the directory is missing or unreadable.
         fs::read_dir(&path)?;
         Ok(WalDirectory { path, writable: false, files: BTreeMap::new() })
     }
 
     /// The file of a slot.
     pub fn path(&self, slot: Slot) -> PathBuf {
-        path_in(&self.path, slot)
+        self.path.join(format!("{slot}.seg"))
     }
 
     fn open_file(&mut self, slot: Slot) -> io::Result<&File> {
@@ -72,7 +75,7 @@ impl WalDirectory {
         Ok(&self.files[&slot])
     }
 
-    fn new_slot(&self, slot: Slot, bytes: u64) -> PendingSegment {
+    fn pending_segment(&self, slot: Slot, bytes: u64) -> PendingSegment {
         PendingSegment {
             temp_path: self.path.join(format!("{slot}.new")),
             path: self.path(slot),
@@ -80,11 +83,16 @@ impl WalDirectory {
         }
     }
 
-    /// The slot of a file name.
-    fn slot_of(name: &Path) -> Option<Slot> {
-        let stem = name.file_name()?.to_str()?.strip_suffix(".seg")?;
+    /// Returns the slot that a file holds, or `None` if it is not a segment file.
+    fn slot_of(path: &Path) -> Option<Slot> {
+        let stem = path.file_name()?.to_str()?.strip_suffix(".seg")?;
         let slot = Slot(stem.parse().ok()?);
-        (slot.to_string() == stem).then_some(slot)
+
+        // Ignore other spellings of the number, such as `1.seg` for `01.seg`.
+        if slot.to_string() != stem {
+            return None;
+        }
+        Some(slot)
     }
 }
 
@@ -107,34 +115,39 @@ impl PendingSegment {
         chunk_bytes: u64,
         proceed: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
-        let created = self
-            .fill(chunk_bytes, proceed)
+        let result = self
+            .write_zeros(chunk_bytes, proceed)
             .and_then(|()| rename_durably(&self.temp_path, &self.path));
-        // Delete the temporary file to free its space. If that fails too, `list` tries again.
-        created.inspect_err(|_| drop(fs::remove_file(&self.temp_path)))
+
+        if result.is_err() {
+            // Delete the temporary file to free its space. If that fails too, `list` tries again.
+            let _ = fs::remove_file(&self.temp_path);
+        }
+        result
     }
 
-    fn fill(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
+    /// Fills the temporary file with zeros, and syncs it after each chunk and at the end.
+    fn write_zeros(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
         let mut file = create_private(&self.temp_path)?;
         let zeros = [0; ZEROS_BYTES];
+
         let mut written = 0;
         while written < self.bytes {
             let bytes = (self.bytes - written).min(ZEROS_BYTES as u64);
             file.write_all(&zeros[..bytes as usize])?;
             written += bytes;
-            if written < self.bytes && written.is_multiple_of(chunk_bytes) {
+
+            let is_between_chunks = written < self.bytes && written.is_multiple_of(chunk_bytes);
+            if is_between_chunks {
                 file.sync_data()?;
                 if !proceed() {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
             }
         }
+
         file.sync_all()
     }
-}
-
-fn path_in(directory: &Path, slot: Slot) -> PathBuf {
-    directory.join(format!("{slot}.seg"))
 }
 
 impl Disk for WalDirectory {
@@ -143,30 +156,33 @@ impl Disk for WalDirectory {
             // The writer may have deleted a file and created another with the same name.
             self.files.clear();
         }
+
         let mut slots = Vec::new();
         for file in fs::read_dir(&self.path)? {
             let file = file?;
             let path = file.path();
+            let is_unfinished = path.extension().is_some_and(|extension| extension == "new");
+
             if let Some(slot) = WalDirectory::slot_of(&path) {
                 if self.writable {
                     restrict_to_owner(&path);
                 }
                 slots.push((slot, file.metadata()?.len()));
-            } else if self.writable && path.extension().is_some_and(|extension| extension == "new")
-            {
+            } else if self.writable && is_unfinished {
                 fs::remove_file(&path)?;
             }
         }
+
         slots.sort();
         Ok(slots)
     }
 
     fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
-        self.new_slot(slot, bytes).create_in_chunks(bytes, &mut || true)
+        self.pending_segment(slot, bytes).create_in_chunks(bytes, &mut || true)
     }
 
     fn allocate_later(&mut self, slot: Slot, bytes: u64) -> Option<PendingSegment> {
-        Some(self.new_slot(slot, bytes))
+        Some(self.pending_segment(slot, bytes))
     }
 
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -186,6 +202,7 @@ impl Disk for WalDirectory {
     fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
         let file = self.open_file(slot)?;
         file.sync_data()?;
+
         match fadvise(file, 0, None, Advice::DontNeed) {
             // Some kernels are built without `fadvise`.
             Ok(()) | Err(Errno::NOSYS | Errno::OPNOTSUPP) => Ok(()),

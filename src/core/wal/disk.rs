@@ -3,10 +3,14 @@
 //! A `Disk` holds segments in numbered slots and does not interpret their bytes. All operations are
 //! blocking and are never retried. `WalDirectory` is the real implementation. `SimDisk` in
 //! `tests/support` can lose writes, tear them and fail on demand.
+//!
+//! The functions below the trait call a `Disk`, and turn its errors into a `WalError` that names
+//! the operation and the file.
 
 use std::io;
 
 use super::directory::PendingSegment;
+use super::error::{DiskOperation, WalError};
 
 /// The number of a segment file: `00.seg`, `01.seg`, ... A slot is reused for many segments over
 /// time.
@@ -63,4 +67,30 @@ pub trait Disk {
 
     /// The directory of all slots, for messages.
     fn directory(&self) -> String;
+}
+
+/// Returns the slots that exist and their sizes in bytes.
+pub(super) fn list_slots<D: Disk>(disk: &mut D) -> Result<Vec<(Slot, u64)>, WalError> {
+    disk.list().map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))
+}
+
+/// Reads `bytes` bytes at `offset` into a new buffer.
+pub(super) fn read_slot<D: Disk>(
+    disk: &mut D,
+    slot: Slot,
+    offset: u64,
+    bytes: u64,
+) -> Result<Vec<u8>, WalError> {
+    let mut buffer = vec![0; usize::try_from(bytes).expect("one read fits in memory")];
+    disk.read(slot, offset, &mut buffer)
+        .map_err(|error| WalError::io(DiskOperation::Read, disk.file(slot), &error))?;
+    Ok(buffer)
+}
+
+pub(super) fn sync_slot<D: Disk>(disk: &mut D, slot: Slot) -> Result<(), WalError> {
+    disk.sync(slot).map_err(|error| WalError::io(DiskOperation::Sync, disk.file(slot), &error))
+}
+
+pub(super) fn remove_slot<D: Disk>(disk: &mut D, slot: Slot) -> Result<(), WalError> {
+    disk.remove(slot).map_err(|error| WalError::io(DiskOperation::Remove, disk.file(slot), &error))
 }

@@ -14,42 +14,48 @@ pub enum WalError {
     /// There is no space to create a segment, or to overwrite one on a copy-on-write file system.
     /// Nothing was written. The WAL works again once there is space.
     #[error(
-        "no space for the WAL: {directory} needs {needed_bytes} more bytes ({reason}). Free some space on \
-         this board"
+        "no space for the WAL: {directory} needs {needed_bytes} more bytes ({reason}). Free some \
+         space on this board"
     )]
     Full { directory: String, needed_bytes: u64, reason: String },
+
     /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never
     /// retried.
     #[error("{operation} {file} failed: {reason}. {}", operation.advice())]
     Io { operation: DiskOperation, file: String, reason: String },
+
     /// Data that was already synced is corrupt.
     #[error(
-        "the WAL is damaged: {file} at offset {offset}: {what}. In a cluster, remove this member and join \
-         again. On a single board, run `solder wal salvage DIR`"
+        "the WAL is damaged: {file} at offset {offset}: {what}. In a cluster, remove this member \
+         and join again. On a single board, run `solder wal salvage DIR`"
     )]
     Damaged { file: String, offset: u64, what: String },
+
     /// The WAL starts after the store's last entry, so the entries in between are lost.
     #[error(
-        "the WAL in {directory} begins after entry {begins_after}, but the store ends at {applied}. The \
-         entries in between are lost. In a cluster, remove this member and join again. On a single board, \
-         restore a snapshot"
+        "the WAL in {directory} begins after entry {begins_after}, but the store ends at \
+         {applied}. The entries in between are lost. In a cluster, remove this member and join \
+         again. On a single board, restore a snapshot"
     )]
     Gap { directory: String, begins_after: Index, applied: Index },
+
     /// There is no WAL, but the store has applied entries. Votes may be lost.
     #[error(
-        "there is no WAL in {directory}, but the store has applied entry {applied}. Put the WAL back, or \
-         remove this member and join again"
+        "there is no WAL in {directory}, but the store has applied entry {applied}. Put the WAL \
+         back, or remove this member and join again"
     )]
     Missing { directory: String, applied: Index },
+
     /// The WAL was written by a newer version of Solder.
     #[error(
         "{file} has format {version}, but this version supports up to {VERSION}. Upgrade Solder"
     )]
     Version { file: String, version: u32 },
+
     /// The WAL belongs to another member or cluster.
     #[error(
-        "{file} is the WAL of member {member} of cluster {cluster}. This data directory has been mixed up \
-         with another"
+        "{file} is the WAL of member {member} of cluster {cluster}. This data directory has been \
+         mixed up with another"
     )]
     Foreign { file: String, cluster: ClusterId, member: NodeId },
 }
@@ -85,6 +91,10 @@ impl WalError {
         WalError::Io { operation, file, reason: error.to_string() }
     }
 
+    pub(super) fn full<D: Disk>(disk: &D, needed_bytes: u64, reason: String) -> WalError {
+        WalError::Full { directory: disk.directory(), needed_bytes, reason }
+    }
+
     /// Converts a write error. A full disk becomes the retryable `Full`, and anything else becomes
     /// the fatal `Io`.
     pub(super) fn from_write<D: Disk>(
@@ -93,11 +103,11 @@ impl WalError {
         bytes: usize,
         error: &io::Error,
     ) -> WalError {
-        if !is_full(error) {
-            return WalError::io(DiskOperation::Write, disk.file(slot), error);
+        if is_full(error) {
+            WalError::full(disk, bytes as u64, error.to_string())
+        } else {
+            WalError::io(DiskOperation::Write, disk.file(slot), error)
         }
-        let (directory, reason) = (disk.directory(), error.to_string());
-        WalError::Full { directory, needed_bytes: bytes as u64, reason }
     }
 
     /// Turns `Full` into a fatal error. This is for a multi-batch write that has already written

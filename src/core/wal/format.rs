@@ -1,4 +1,7 @@
 //! Constants and helpers for the WAL's on-disk format.
+//!
+//! Each file holds one *segment*: two copies of a header, then *batches* of records. Headers and
+//! batches occupy whole blocks, and store their numbers little-endian.
 
 /// The unit of writes. To write part of a block, a flash card has to rewrite all of it, and it may
 /// lose the whole block if the power fails.
@@ -21,21 +24,28 @@ pub const BATCHES_START: u64 = 2 * BLOCK;
 /// The minimum size of a segment: both header copies and one batch.
 pub(super) const SEGMENT_BLOCKS_MIN: u64 = 3;
 
-pub(super) fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
+/// Rounds `offset` down to the start of its block.
+pub(super) fn block_start(offset: u64) -> u64 {
+    offset / BLOCK * BLOCK
 }
 
-pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+pub(super) fn u16_at(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_le_bytes(bytes[offset..offset + 2].try_into().expect("two bytes"))
 }
 
-pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+pub(super) fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
+}
+
+pub(super) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }
 
 /// CRC-32 of `parts`, one after the other, starting with `seed`.
 pub(crate) fn crc(seed: u32, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(seed);
-    parts.iter().for_each(|part| hasher.update(part));
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize()
 }

@@ -1,26 +1,26 @@
-//! The on-disk format of a segment header. The header is stored twice, in blocks 0 and 1.
+//! The on-disk format of a segment header. A *segment* is the part of the WAL that one file holds.
+//! Its header is stored twice, in blocks 0 and 1. All numbers are little-endian.
 //!
 //! ```text
-//! all numbers little-endian
-//!
-//!   0  8  magic "SolderWl"
-//!   8  4  format version
-//!  12  4  crc of this block without this field            --- up to here the same in every version
-//!  16  8  sequence number: 1, 2, 3, ...; a reused file gets a new one
-//!  24  8  number of its first batch
-//!  32  8  cluster
-//!  40  8  member
-//!  48  8  preceding entry: index                          \
-//!  56  8  preceding entry: term                           |  needed once all earlier
-//!  64  8  hard state: term                                |  segments have been reused
-//!  72  8  hard state: vote, 0 is none                     /
-//!  80  4  seed of the crc of all its batches, random
-//!  84  4  size of the segment
-//!  88  2  voters                                          \  the members when the segment was started; ids beyond
-//!  90  2  learners                                        /  the 400th are not written
-//!  92  4  0
-//!  96  8n ids, voters first
-//!     ..  zeros
+//! offset  bytes
+//!      0      8  magic "SolderWl"                       \
+//!      8      4  format version                         |  the same in every version
+//!     12      4  CRC of this block without this field   /
+//!     16      8  sequence number: 1, 2, 3, ...; a reused file gets a new one
+//!     24      8  number of its first batch
+//!     32      8  cluster
+//!     40      8  member
+//!     48      8  preceding entry: index                 \
+//!     56      8  preceding entry: term                  |  needed once all earlier
+//!     64      8  hard state: term                       |  segments have been reused
+//!     72      8  hard state: vote, 0 is none            /
+//!     80      4  seed of the CRCs of all its batches, random
+//!     84      4  size of the segment
+//!     88      2  number of voters                       \  the members when the
+//!     90      2  number of learners                     /  segment was started
+//!     92      4  zeros
+//!     96     8n  member ids, voters first; ids beyond the 400th are not written
+//!            ..  zeros
 //! ```
 //!
 //! The random seed ensures that neither stale data from an earlier use of the file nor bytes that a
@@ -31,7 +31,12 @@ use solder_base::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term
 use super::format::{BLOCK, VERSION, VERSION_MIN, crc, u16_at, u32_at, u64_at};
 
 const MAGIC: &[u8; 8] = b"SolderWl";
+
+const VERSION_OFFSET: usize = 8;
+const CRC_OFFSET: usize = 12;
+const CRC_END: usize = CRC_OFFSET + size_of::<u32>();
 const IDS_OFFSET: usize = 96;
+
 /// The maximum number of member ids in a header, far more than any real cluster has. The stored
 /// counts are exact regardless, and show whether there is more than one voter.
 const IDS_MAX: usize = 400;
@@ -66,70 +71,97 @@ pub(super) enum HeaderCopy {
 
 impl SegmentHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
+        let mut block = Vec::with_capacity(BLOCK as usize);
+        block.extend(MAGIC);
+        block.extend(self.version.to_le_bytes());
+        block.extend([0; 4]); // The CRC is filled in last.
+
+        block.extend(self.sequence.to_le_bytes());
+        block.extend(self.first_batch.to_le_bytes());
+        block.extend(self.cluster.0.to_le_bytes());
+        block.extend(self.member.0.to_le_bytes());
+
         let vote = self.hard_state.vote.unwrap_or_default();
-        let mut out = Vec::with_capacity(BLOCK as usize);
-        out.extend(MAGIC);
-        out.extend(self.version.to_le_bytes());
-        out.extend([0; 4]);
-        for number in [self.sequence, self.first_batch, self.cluster.0, self.member.0] {
-            out.extend(number.to_le_bytes());
-        }
-        for number in
-            [self.preceding.index.0, self.preceding.term.0, self.hard_state.term.0, vote.0]
-        {
-            out.extend(number.to_le_bytes());
-        }
-        out.extend(self.crc_seed.to_le_bytes());
-        out.extend(self.segment_bytes.to_le_bytes());
-        for members in [&self.members.voters, &self.members.learners] {
-            out.extend(u16::try_from(members.len()).unwrap_or(u16::MAX).to_le_bytes());
-        }
-        out.extend([0; 4]);
-        assert_eq!(out.len(), IDS_OFFSET, "the header does not match the documented layout");
-        let ids = self.members.voters.iter().chain(&self.members.learners).take(IDS_MAX);
-        ids.for_each(|id| out.extend(id.0.to_le_bytes()));
-        out.resize(BLOCK as usize, 0);
-        let sum = crc(0, &[&out[..12], &out[16..]]);
-        out[12..16].copy_from_slice(&sum.to_le_bytes());
-        out
+        block.extend(self.preceding.index.0.to_le_bytes());
+        block.extend(self.preceding.term.0.to_le_bytes());
+        block.extend(self.hard_state.term.0.to_le_bytes());
+        block.extend(vote.0.to_le_bytes());
+
+        block.extend(self.crc_seed.to_le_bytes());
+        block.extend(self.segment_bytes.to_le_bytes());
+        encode_members(&self.members, &mut block);
+        block.resize(BLOCK as usize, 0);
+
+        let checksum = block_crc(&block);
+        block[CRC_OFFSET..CRC_END].copy_from_slice(&checksum.to_le_bytes());
+        block
     }
 
     pub(super) fn decode(block: &[u8]) -> HeaderCopy {
-        if block.len() != BLOCK as usize || &block[..8] != MAGIC {
+        if block.len() != BLOCK as usize || !block.starts_with(MAGIC) {
             return HeaderCopy::Invalid;
         }
-        if crc(0, &[&block[..12], &block[16..]]) != u32_at(block, 12) {
+        if block_crc(block) != u32_at(block, CRC_OFFSET) {
             return HeaderCopy::Invalid;
         }
-        match u32_at(block, 8) {
+
+        match u32_at(block, VERSION_OFFSET) {
             VERSION_MIN..=VERSION => HeaderCopy::Valid(SegmentHeader::decode_fields(block)),
             version => HeaderCopy::Unsupported(version),
         }
     }
 
+    /// Decodes a verified block. The offsets are those of the layout at the top of this file.
     fn decode_fields(block: &[u8]) -> SegmentHeader {
-        let vote = NodeId(u64_at(block, 72));
-        let (voters, learners) = (u16_at(block, 88).into(), u16_at(block, 90).into());
-        let mut ids =
-            block[IDS_OFFSET..].chunks_exact(8).take(IDS_MAX).map(|id| NodeId(u64_at(id, 0)));
-        let voters = ids.by_ref().take(voters).collect();
-        let learners = ids.take(learners).collect();
+        let preceding_index = u64_at(block, 48);
+        let preceding_term = u64_at(block, 56);
+        let vote = match u64_at(block, 72) {
+            0 => None,
+            id => Some(NodeId(id)),
+        };
+
         SegmentHeader {
-            version: u32_at(block, 8),
+            version: u32_at(block, VERSION_OFFSET),
             sequence: u64_at(block, 16),
             first_batch: u64_at(block, 24),
             cluster: ClusterId(u64_at(block, 32)),
             member: NodeId(u64_at(block, 40)),
-            preceding: EntryId::new(u64_at(block, 56), u64_at(block, 48)),
-            hard_state: HardState {
-                term: Term(u64_at(block, 64)),
-                vote: (vote != NodeId::default()).then_some(vote),
-            },
+            preceding: EntryId::new(preceding_term, preceding_index),
+            hard_state: HardState { term: Term(u64_at(block, 64)), vote },
             crc_seed: u32_at(block, 80),
             segment_bytes: u32_at(block, 84),
-            members: Membership { voters, learners, ..Membership::default() },
+            members: decode_members(block),
         }
     }
+}
+
+/// Returns the CRC of a header block, which covers everything except the CRC field.
+fn block_crc(block: &[u8]) -> u32 {
+    crc(0, &[&block[..CRC_OFFSET], &block[CRC_END..]])
+}
+
+fn encode_members(members: &Membership, block: &mut Vec<u8>) {
+    let voter_count = u16::try_from(members.voters.len()).unwrap_or(u16::MAX);
+    let learner_count = u16::try_from(members.learners.len()).unwrap_or(u16::MAX);
+    block.extend(voter_count.to_le_bytes());
+    block.extend(learner_count.to_le_bytes());
+    block.extend([0; 4]);
+    assert_eq!(block.len(), IDS_OFFSET, "the header does not match the documented layout");
+
+    for id in members.voters.iter().chain(&members.learners).take(IDS_MAX) {
+        block.extend(id.0.to_le_bytes());
+    }
+}
+
+fn decode_members(block: &[u8]) -> Membership {
+    let voter_count = usize::from(u16_at(block, 88));
+    let learner_count = usize::from(u16_at(block, 90));
+
+    let id_fields = block[IDS_OFFSET..].chunks_exact(size_of::<u64>()).take(IDS_MAX);
+    let mut ids = id_fields.map(|field| NodeId(u64_at(field, 0)));
+    let voters = ids.by_ref().take(voter_count).collect();
+    let learners = ids.take(learner_count).collect();
+    Membership { voters, learners, ..Membership::default() }
 }
 
 #[cfg(test)]
@@ -166,6 +198,7 @@ mod tests {
     #[test]
     fn every_bit_is_checked() {
         let good = header().encode();
+
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -181,12 +214,13 @@ mod tests {
 
     #[test]
     fn ids_beyond_the_limit_are_left_out() {
-        let crowd = Membership::from_voters((1..=1000).map(NodeId));
-        let HeaderCopy::Valid(read) =
-            SegmentHeader::decode(&SegmentHeader { members: crowd, ..header() }.encode())
-        else {
-            panic!("a good header");
+        let members = Membership::from_voters((1..=1000).map(NodeId));
+        let block = SegmentHeader { members, ..header() }.encode();
+
+        let HeaderCopy::Valid(decoded) = SegmentHeader::decode(&block) else {
+            panic!("expected a valid header");
         };
-        assert_eq!(read.members.voters.len(), IDS_MAX);
+
+        assert_eq!(decoded.members.voters.len(), IDS_MAX);
     }
 }

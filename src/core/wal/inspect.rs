@@ -17,12 +17,13 @@ use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 use super::batch::BatchHeader;
 use super::disk::Disk;
 use super::error::WalError;
+use super::format::BLOCK;
 use super::header::SegmentHeader;
 use super::layout::{Segment, SegmentLayout};
 use super::record::{Record, records};
 use super::recovery::{TornTail, check_header};
 use super::replay::Replay;
-use super::scan::{Batch, NextBatch, SegmentCursor};
+use super::scan::{Batch, NextBatch, SegmentCursor, TornBatch};
 
 /// An item that the inspector reports. Items are reported in WAL order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +73,7 @@ pub struct WalSummary {
 
 /// Reads a WAL and reports its contents through callbacks.
 pub struct Inspector<'a> {
+    /// Called with each item, in WAL order.
     pub on_item: &'a mut dyn FnMut(WalItem<'_>),
     /// Called before something is read again.
     pub pause: &'a mut dyn FnMut(),
@@ -90,17 +92,15 @@ impl Inspector<'_> {
         Ok(summary)
     }
 
+    /// Lists the segments. A failure is retried, because the writer may be replacing a segment.
     fn load_layout<D: Disk>(&mut self, disk: &mut D) -> Result<SegmentLayout, WalError> {
-        let mut tries = 1;
-        loop {
+        for _ in 1..LAYOUT_TRIES_MAX {
             match SegmentLayout::load(disk) {
-                Err(WalError::Damaged { .. } | WalError::Io { .. }) if tries < LAYOUT_TRIES_MAX => {
-                    tries += 1;
-                    (self.pause)();
-                }
-                layout => return layout,
+                Err(WalError::Damaged { .. } | WalError::Io { .. }) => (self.pause)(),
+                result => return result,
             }
         }
+        SegmentLayout::load(disk)
     }
 
     /// Reads the given segments. On an error, `summary` covers everything read up to that point.
@@ -110,26 +110,26 @@ impl Inspector<'_> {
         chain: &[Segment],
         summary: &mut WalSummary,
     ) -> Result<(), WalError> {
-        let mut replay = None;
-        for (at, segment) in chain.iter().enumerate() {
+        // The state at the end of the previous segment, unless that segment was reused.
+        let mut previous = None;
+        for (index, segment) in chain.iter().enumerate() {
             let header = &segment.header;
-            let (file, next) = (disk.file(segment.slot), chain.get(at + 1));
-            summary.add_segment(header, replay.is_none());
-            let mut state = replay.take().unwrap_or_else(|| {
+            summary.add_segment(header, previous.is_none());
+            self.report_header(disk, segment);
+
+            let mut replay = previous.take().unwrap_or_else(|| {
                 // Every entry counts as applied, so none is kept in memory.
                 Replay::new(header.preceding, header.hard_state, Index(u64::MAX), Bugs::default())
             });
-            (self.on_item)(WalItem::Segment { file: file.clone(), header });
-            if let Some(copy) = segment.stale_copy {
-                let offset = copy * super::format::BLOCK;
-                (self.on_item)(WalItem::HeaderCopy { file: file.clone(), offset });
-            }
-            let read = self.read_segment(disk, segment, next, &mut state, summary);
-            (summary.last, summary.hard_state) = (state.last, state.hard_state);
-            match read {
-                Ok(()) => replay = Some(state),
+            let next = chain.get(index + 1);
+            let result = self.read_segment(disk, segment, next, &mut replay, summary);
+            summary.last = replay.last;
+            summary.hard_state = replay.hard_state;
+
+            match result {
+                Ok(()) => previous = Some(replay),
                 Err(WalError::Damaged { .. }) if self.is_reused(disk, segment) => {
-                    (self.on_item)(WalItem::Reused { file });
+                    (self.on_item)(WalItem::Reused { file: disk.file(segment.slot) });
                 }
                 Err(error) => return Err(error),
             }
@@ -137,10 +137,24 @@ impl Inspector<'_> {
         Ok(())
     }
 
+    fn report_header<D: Disk>(&mut self, disk: &D, segment: &Segment) {
+        let file = disk.file(segment.slot);
+        (self.on_item)(WalItem::Segment { file: file.clone(), header: &segment.header });
+
+        if let Some(copy) = segment.stale_copy {
+            (self.on_item)(WalItem::HeaderCopy { file, offset: copy * BLOCK });
+        }
+    }
+
     /// Returns whether the slot has been reused since it was listed.
     fn is_reused<D: Disk>(&mut self, disk: &mut D, segment: &Segment) -> bool {
-        let same = |now: &Segment| now.slot == segment.slot && now.header == segment.header;
-        self.load_layout(disk).is_ok_and(|layout| !layout.chain.iter().any(same))
+        let Ok(layout) = self.load_layout(disk) else { return false };
+
+        let is_unchanged = layout
+            .chain
+            .iter()
+            .any(|current| current.slot == segment.slot && current.header == segment.header);
+        !is_unchanged
     }
 
     /// Reports one segment's batches, and how the WAL ends if there is no `next` segment. A batch
@@ -156,42 +170,53 @@ impl Inspector<'_> {
     ) -> Result<(), WalError> {
         let mut cursor = SegmentCursor::new(segment, Bugs::default());
         check_header(disk, &cursor, replay)?;
-        let mut mark: Option<Batch> = None;
-        loop {
+
+        let mut pending_mark: Option<Batch> = None;
+        let torn = loop {
             let found = self.next_batch(disk, &mut cursor, next);
+
             // Version 0.1 wrote an unsynced commit mark where the next batch would go. If the real
             // batch has since overwritten the mark, discard what was read after it and read again
             // from there.
-            if let Some(mark) = mark.take() {
-                let mut reread = cursor.clone();
-                reread.seek(mark.offset, mark.header.number);
-                if reread.clone().next(disk)? != NextBatch::Batch(mark.clone()) {
-                    cursor = reread;
+            if let Some(mark) = pending_mark.take() {
+                if is_overwritten(disk, segment, &mark)? {
+                    cursor.seek(mark.offset, mark.header.number);
                     continue;
                 }
-                self.read_batch(disk, &cursor, &mark, replay, summary)?;
+                self.report_batch(disk, &cursor, &mark, replay, summary)?;
             }
-            let torn = match found? {
-                NextBatch::Batch(batch) if batch.is_mark() => {
-                    mark = Some(batch);
-                    continue;
-                }
+
+            match found? {
+                NextBatch::Batch(batch) if batch.is_mark() => pending_mark = Some(batch),
                 NextBatch::Batch(batch) => {
-                    self.read_batch(disk, &cursor, &batch, replay, summary)?;
-                    continue;
+                    self.report_batch(disk, &cursor, &batch, replay, summary)?
                 }
-                NextBatch::Torn(torn) => Some(torn),
-                NextBatch::Absent => None,
-            };
-            if next.is_none() {
-                let (file, offset) = (disk.file(segment.slot), cursor.offset);
-                summary.torn = torn.map(|torn| TornTail::new(disk, &cursor, &torn));
-                (self.on_item)(
-                    summary.torn.clone().map_or(WalItem::End { file, offset }, WalItem::Torn),
-                );
+                NextBatch::Torn(torn) => break Some(torn),
+                NextBatch::Absent => break None,
             }
-            return Ok(());
+        };
+
+        if next.is_none() {
+            self.report_end(disk, &cursor, torn, summary);
         }
+        Ok(())
+    }
+
+    /// Reports that the WAL ends at the cursor, either cleanly or with a torn batch.
+    fn report_end<D: Disk>(
+        &mut self,
+        disk: &D,
+        cursor: &SegmentCursor<'_>,
+        torn: Option<TornBatch>,
+        summary: &mut WalSummary,
+    ) {
+        summary.torn = torn.map(|torn| TornTail::new(disk, cursor, &torn));
+
+        let item = match &summary.torn {
+            Some(tail) => WalItem::Torn(tail.clone()),
+            None => WalItem::End { file: disk.file(cursor.segment.slot), offset: cursor.offset },
+        };
+        (self.on_item)(item);
     }
 
     /// Reads the next batch. Anything that looks torn or corrupt is read a second time before it is
@@ -208,9 +233,11 @@ impl Inspector<'_> {
             NextBatch::Torn(_) => next.is_none() || cursor.check_end(disk, next).is_err(),
             NextBatch::Absent => cursor.check_end(disk, next).is_err(),
         };
+
         if !suspicious {
             return Ok(first);
         }
+
         (self.pause)();
         let second = cursor.next(disk)?;
         if !matches!(second, NextBatch::Batch(_)) {
@@ -219,7 +246,8 @@ impl Inspector<'_> {
         Ok(second)
     }
 
-    fn read_batch<D: Disk>(
+    /// Reports a batch and its records, and checks that its entries continue the log.
+    fn report_batch<D: Disk>(
         &mut self,
         disk: &D,
         cursor: &SegmentCursor<'_>,
@@ -229,13 +257,29 @@ impl Inspector<'_> {
     ) -> Result<(), WalError> {
         summary.batches += 1;
         (self.on_item)(WalItem::Batch { offset: batch.offset, header: &batch.header });
+
         for record in records(&batch.payload) {
-            let record = record.map_err(|at| batch.invalid_record(disk, cursor, at))?;
+            let record = record.map_err(|offset| batch.invalid_record(disk, cursor, offset))?;
             summary.add_record(&record);
             (self.on_item)(WalItem::Record(&record));
             replay.push(record).map_err(|gap| batch.corruption(disk, cursor, &gap.to_string()))?;
         }
         Ok(())
+    }
+}
+
+/// Reads `batch` again, and returns whether it has changed on disk.
+fn is_overwritten<D: Disk>(
+    disk: &mut D,
+    segment: &Segment,
+    batch: &Batch,
+) -> Result<bool, WalError> {
+    let mut cursor = SegmentCursor::new(segment, Bugs::default());
+    cursor.seek(batch.offset, batch.header.number);
+
+    match cursor.next(disk)? {
+        NextBatch::Batch(current) => Ok(current != *batch),
+        NextBatch::Torn(_) | NextBatch::Absent => Ok(true),
     }
 }
 

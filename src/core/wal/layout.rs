@@ -3,11 +3,11 @@
 //!
 //! ```text
 //!   slot 02      slot 00      slot 03      slot 01
-//!   seq 7   ->   seq 8   ->   seq 9        (spare)      a chain without gaps; the last may still grow
+//!   seq 7   ->   seq 8   ->   seq 9        (spare)
 //! ```
 //!
-//! The *chain* is the sequence of segments that make up the WAL. Slots are reused oldest first, so
-//! its newest segments always remain.
+//! The *chain* is the sequence of segments that make up the WAL. It has no gaps, and only its last
+//! segment may still grow. Slots are reused oldest first, so its newest segments always remain.
 //!
 //! A slot without a readable header only counts as spare if none of its batches could belong to the
 //! chain or follow it. A header is synced before its segment's first batch, so a torn header can
@@ -17,8 +17,8 @@
 //! holds two copies of its header, then numbered *batches* of records.
 
 use super::batch::claimed_sequence;
-use super::disk::{Disk, Slot};
-use super::error::{DiskOperation, WalError};
+use super::disk::{Disk, Slot, list_slots, read_slot};
+use super::error::WalError;
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN};
 use super::header::{HeaderCopy, SegmentHeader};
 
@@ -52,15 +52,14 @@ pub(super) struct SegmentLayout {
 }
 
 impl SegmentLayout {
+    /// Reads the headers of all slots. Fails if a segment is missing, damaged or foreign.
     pub(super) fn load<D: Disk>(disk: &mut D) -> Result<SegmentLayout, WalError> {
-        let slots = disk
-            .list()
-            .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
         let mut layout = SegmentLayout::default();
-        for (slot, bytes) in slots {
+        for (slot, bytes) in list_slots(disk)? {
             layout.add(disk, slot, bytes)?;
         }
         layout.chain.sort_by_key(|segment| segment.header.sequence);
+
         layout.check_chain(disk)?;
         layout.check_spares(disk)?;
         Ok(layout)
@@ -68,32 +67,41 @@ impl SegmentLayout {
 
     /// Reads the header of a slot, and adds the slot to the chain or to the spares.
     fn add<D: Disk>(&mut self, disk: &mut D, slot: Slot, bytes: u64) -> Result<(), WalError> {
-        let copies = [header_copy(disk, slot, bytes, 0)?, header_copy(disk, slot, bytes, 1)?];
-        if let [HeaderCopy::Unsupported(version), _] | [_, HeaderCopy::Unsupported(version)] =
-            copies
-        {
-            return Err(WalError::Version { file: disk.file(slot), version });
-        }
-        match segment(slot, copies) {
-            None => self.spares.push(scan_spare(disk, slot, bytes)?),
-            Some(segment) if u64::from(segment.header.segment_bytes) == bytes => {
-                self.chain.push(segment)
-            }
-            Some(segment) => {
-                return Err(wrong_size(disk, slot, bytes, segment.header.segment_bytes.into()));
+        let first = read_header_copy(disk, slot, bytes, 0)?;
+        let second = read_header_copy(disk, slot, bytes, 1)?;
+        for copy in [&first, &second] {
+            if let HeaderCopy::Unsupported(version) = *copy {
+                return Err(WalError::Version { file: disk.file(slot), version });
             }
         }
+
+        let Some(segment) = segment_from_copies(slot, first, second) else {
+            let spare = scan_spare(disk, slot, bytes)?;
+            self.spares.push(spare);
+            return Ok(());
+        };
+
+        let expected_bytes = u64::from(segment.header.segment_bytes);
+        if bytes != expected_bytes {
+            return Err(wrong_size(disk, slot, bytes, expected_bytes));
+        }
+        self.chain.push(segment);
         Ok(())
     }
 
+    /// Checks that all segments belong to the same member, and that none is missing between them.
     fn check_chain<D: Disk>(&self, disk: &D) -> Result<(), WalError> {
         for pair in self.chain.windows(2) {
-            let (one, next) = (&pair[0], &pair[1]);
-            let (file, owner) = (disk.file(next.slot), (next.header.cluster, next.header.member));
-            if owner != (one.header.cluster, one.header.member) {
-                return Err(WalError::Foreign { file, cluster: owner.0, member: owner.1 });
+            let previous = &pair[0];
+            let next = &pair[1];
+            let file = disk.file(next.slot);
+
+            let SegmentHeader { cluster, member, .. } = next.header;
+            if cluster != previous.header.cluster || member != previous.header.member {
+                return Err(WalError::Foreign { file, cluster, member });
             }
-            let expected = one.header.sequence + 1;
+
+            let expected = previous.header.sequence + 1;
             if next.header.sequence != expected {
                 let found = next.header.sequence;
                 let what = format!("segment {expected} is missing (found segment {found})");
@@ -103,15 +111,13 @@ impl SegmentLayout {
         Ok(())
     }
 
+    /// Checks that no spare slot is really a segment of the chain that has lost its header.
     fn check_spares<D: Disk>(&self, disk: &D) -> Result<(), WalError> {
-        match self.headerless_segments().next() {
-            None => Ok(()),
-            Some(Spare { slot, max_sequence, .. }) => {
-                let claimed = max_sequence.unwrap_or_default();
-                let what = format!("both copies of the header of segment {claimed} are unreadable");
-                Err(WalError::Damaged { file: disk.file(*slot), offset: 0, what })
-            }
-        }
+        let Some(spare) = self.headerless_segments().next() else { return Ok(()) };
+
+        let claimed = spare.max_sequence.unwrap_or_default();
+        let what = format!("both copies of the header of segment {claimed} are unreadable");
+        Err(WalError::Damaged { file: disk.file(spare.slot), offset: 0, what })
     }
 
     /// Slots without a header that may hold a part of the chain.
@@ -136,96 +142,107 @@ pub(super) struct ReadableSegments {
 }
 
 impl ReadableSegments {
+    /// Like `SegmentLayout::load`, but continues after damage.
     pub(super) fn load<D: Disk>(disk: &mut D) -> Result<ReadableSegments, WalError> {
-        let slots = disk
-            .list()
-            .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
-        let (mut layout, mut headerless, mut damage) = (SegmentLayout::default(), Vec::new(), None);
-        for (slot, bytes) in slots {
-            match layout.add(disk, slot, bytes) {
-                Ok(()) => {}
-                Err(error @ WalError::Damaged { .. }) => {
-                    damage.get_or_insert(error);
-                    headerless.push(slot);
-                }
-                Err(error) => return Err(error),
+        let mut layout = SegmentLayout::default();
+        let mut headerless = Vec::new();
+        let mut damage = None;
+        for (slot, bytes) in list_slots(disk)? {
+            if let Err(error) = layout.add(disk, slot, bytes) {
+                record_damage(&mut damage, error)?;
+                headerless.push(slot);
             }
         }
         layout.chain.sort_by_key(|segment| segment.header.sequence);
-        for check in [layout.check_spares(disk), layout.check_chain(disk)] {
-            match check {
-                Ok(()) => {}
-                Err(error @ WalError::Damaged { .. }) => drop(damage.get_or_insert(error)),
-                Err(error) => return Err(error),
-            }
+
+        if let Err(error) = layout.check_spares(disk) {
+            record_damage(&mut damage, error)?;
+        }
+        if let Err(error) = layout.check_chain(disk) {
+            record_damage(&mut damage, error)?;
         }
         headerless.extend(layout.headerless_segments().map(|spare| spare.slot));
+
         let mut chain = layout.chain;
-        let follows = |pair: &[Segment]| pair[1].header.sequence == pair[0].header.sequence + 1;
-        let contiguous = chain.windows(2).take_while(|pair| follows(pair)).count() + 1;
-        let rest = chain.split_off(contiguous.min(chain.len()));
+        let rest = split_off_after_gap(&mut chain);
         Ok(ReadableSegments { chain, rest, headerless, damage })
+    }
+}
+
+/// Stores `error` if it is the first damage. Errors other than damage are returned.
+fn record_damage(first_damage: &mut Option<WalError>, error: WalError) -> Result<(), WalError> {
+    if !matches!(error, WalError::Damaged { .. }) {
+        return Err(error);
+    }
+    first_damage.get_or_insert(error);
+    Ok(())
+}
+
+/// Removes and returns the segments after the first gap in the sequence numbers.
+fn split_off_after_gap(segments: &mut Vec<Segment>) -> Vec<Segment> {
+    let is_gap = |pair: &[Segment]| pair[1].header.sequence != pair[0].header.sequence + 1;
+    match segments.windows(2).position(is_gap) {
+        Some(before_gap) => segments.split_off(before_gap + 1),
+        None => Vec::new(),
     }
 }
 
 /// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or
 /// left from the slot's previous segment because the power failed between the two writes.
-fn segment(slot: Slot, copies: [HeaderCopy; 2]) -> Option<Segment> {
-    let [one, two] = copies;
-    let (header, stale_copy) = match (one, two) {
-        (HeaderCopy::Valid(one), HeaderCopy::Valid(two)) if one == two => (one, None),
-        (HeaderCopy::Valid(one), HeaderCopy::Valid(two)) if one.sequence < two.sequence => {
-            (two, Some(0))
-        }
-        (HeaderCopy::Valid(one), _) => (one, Some(1)),
-        (_, HeaderCopy::Valid(two)) => (two, Some(0)),
+fn segment_from_copies(slot: Slot, first: HeaderCopy, second: HeaderCopy) -> Option<Segment> {
+    use HeaderCopy::Valid;
+
+    let (header, stale_copy) = match (first, second) {
+        (Valid(first), Valid(second)) if first == second => (first, None),
+        (Valid(first), Valid(second)) if first.sequence < second.sequence => (second, Some(0)),
+        (Valid(first), _) => (first, Some(1)),
+        (_, Valid(second)) => (second, Some(0)),
         _ => return None,
     };
     Some(Segment { slot, header, stale_copy })
 }
 
-fn header_copy<D: Disk>(
+/// Reads copy 0 or 1 of the header. A copy that lies beyond the end of the file is invalid.
+fn read_header_copy<D: Disk>(
     disk: &mut D,
     slot: Slot,
-    bytes: u64,
+    slot_bytes: u64,
     copy: u64,
 ) -> Result<HeaderCopy, WalError> {
-    if (copy + 1) * BLOCK > bytes {
+    let offset = copy * BLOCK;
+    if offset + BLOCK > slot_bytes {
         return Ok(HeaderCopy::Invalid);
     }
-    Ok(SegmentHeader::decode(&read(disk, slot, copy * BLOCK, BLOCK)?))
+
+    let block = read_slot(disk, slot, offset, BLOCK)?;
+    Ok(SegmentHeader::decode(&block))
 }
 
+/// Searches a slot without a valid header for batches, to find the newest segment that it held.
 fn scan_spare<D: Disk>(disk: &mut D, slot: Slot, bytes: u64) -> Result<Spare, WalError> {
     if !bytes.is_multiple_of(BLOCK) || bytes < SEGMENT_BLOCKS_MIN * BLOCK {
-        return Err(wrong_size(disk, slot, bytes, (bytes + 1).next_multiple_of(BLOCK)));
+        let next_block_boundary = (bytes + 1).next_multiple_of(BLOCK);
+        return Err(wrong_size(disk, slot, bytes, next_block_boundary));
     }
+
     let mut max_sequence = None;
     let mut offset = BATCHES_START;
     while offset < bytes {
-        let chunk = read(disk, slot, offset, READ_BYTES.min(bytes - offset))?;
-        max_sequence =
-            max_sequence.max(chunk.chunks_exact(BLOCK as usize).filter_map(claimed_sequence).max());
+        let chunk = read_slot(disk, slot, offset, READ_BYTES.min(bytes - offset))?;
+        for block in chunk.chunks_exact(BLOCK as usize) {
+            max_sequence = max_sequence.max(claimed_sequence(block));
+        }
         offset += chunk.len() as u64;
     }
+
     Ok(Spare { slot, bytes, max_sequence })
 }
 
+/// Builds the error for a file that has the size `bytes`, although `written` bytes were written.
 pub(super) fn wrong_size<D: Disk>(disk: &D, slot: Slot, bytes: u64, written: u64) -> WalError {
     let what = format!(
-        "the file is {bytes} bytes long, but at least {written} were written. A power cut cannot cause this"
+        "the file is {bytes} bytes long, but at least {written} were written. A power cut cannot \
+         cause this"
     );
     WalError::Damaged { file: disk.file(slot), offset: bytes, what }
-}
-
-pub(super) fn read<D: Disk>(
-    disk: &mut D,
-    slot: Slot,
-    offset: u64,
-    bytes: u64,
-) -> Result<Vec<u8>, WalError> {
-    let mut buffer = vec![0; usize::try_from(bytes).expect("one read fits in memory")];
-    disk.read(slot, offset, &mut buffer)
-        .map_err(|error| WalError::io(DiskOperation::Read, disk.file(slot), &error))?;
-    Ok(buffer)
 }

@@ -1,10 +1,9 @@
 //! The WAL's write path.
 //!
-//! ```text
-//!   write  -- packs records into batches, and starts the next segment when a batch does not fit
-//!   sync   -- makes the batches durable; required before the next write
-//!   release, ensure_spare -- recycle segments whose entries the store has flushed, and keep a spare one ready
-//! ```
+//! - `write` packs records into batches, and starts the next segment when a batch does not fit.
+//! - `sync` makes the batches durable. It is required before the next write.
+//! - `release` recycles the segments whose entries the store has flushed.
+//! - `ensure_spare` keeps a slot ready for the next segment.
 //!
 //! Invariants:
 //! - A batch is only written once the previous batch is durable. A segment's header is durable
@@ -19,15 +18,17 @@
 //! ready for the next segment. A *commit mark* is a record of the commit index. `Bug` switches turn
 //! on deliberate faults, which show that the tests detect them.
 
+use std::mem;
+
+use solder_base::types::limits::COMMAND_BYTES_MAX;
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
 use super::PendingSegment;
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use super::disk::{Disk, Slot};
-use super::error::{DiskOperation, WalError};
-use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, VERSION};
+use super::disk::{Disk, Slot, read_slot, sync_slot};
+use super::error::WalError;
+use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, VERSION, block_start};
 use super::header::SegmentHeader;
-use super::layout::read;
 use super::record::Record;
 use super::recovery::{self, Recovered, StoreCheckpoint};
 use super::ring::{LiveSegment, SegmentRing};
@@ -60,6 +61,15 @@ impl Options {
     pub const SEGMENT_BYTES_MIN: u32 = 2 << 20;
 }
 
+/// A generous bound on the ids, lengths and batch header that are written with a command.
+const ENTRY_OVERHEAD_BYTES_MAX: usize = 4096;
+
+// An entry with the largest command fits into the smallest segment that a board may have.
+const _: () = assert!(
+    COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX
+        < Options::SEGMENT_BYTES_MIN as usize - BATCHES_START as usize
+);
+
 /// An open write-ahead log on the disk `D`.
 pub struct Wal<D> {
     disk: D,
@@ -70,10 +80,14 @@ pub struct Wal<D> {
     header: SegmentHeader,
     /// Where the next batch begins.
     end: u64,
+    /// The number of the next batch.
     next_batch: u64,
+    /// The last entry that was written.
     last: EntryId,
     hard_state: HardState,
+    /// Whether the last batch has yet to be synced.
     unsynced: bool,
+    /// The fatal error that every later call returns.
     failed: Option<WalError>,
 }
 
@@ -83,6 +97,15 @@ struct PackedBatch {
     records: u32,
     last: EntryId,
     hard_state: HardState,
+}
+
+impl PackedBatch {
+    fn add_record(&mut self, encoded: &[u8], last: EntryId, hard_state: HardState) {
+        self.payload.extend(encoded);
+        self.records += 1;
+        self.last = last;
+        self.hard_state = hard_state;
+    }
 }
 
 /// The end of a WAL that was just created or recovered, where writing continues.
@@ -118,15 +141,18 @@ impl<D: Disk> Wal<D> {
             bytes.is_multiple_of(BLOCK) && bytes >= SEGMENT_BLOCKS_MIN * BLOCK,
             "segments of {bytes} bytes are not whole blocks, or too small"
         );
-        let applied = checkpoint.applied;
+
         let (mut wal, recovered) = recovery::recover(disk, options, checkpoint, rng)?;
-        wal.release(applied);
+        wal.release(checkpoint.applied);
+
+        // A full disk must not prevent the member from starting.
         match wal.ensure_spare() {
             Ok(()) | Err(WalError::Full { .. }) => Ok((wal, recovered)),
             Err(error) => Err(error),
         }
     }
 
+    /// Returns a WAL that continues writing at `tail`.
     pub(super) fn resume(
         disk: D,
         options: Options,
@@ -135,7 +161,6 @@ impl<D: Disk> Wal<D> {
         tail: WalTail,
     ) -> Wal<D> {
         let WalTail { header, end, next_batch, last, hard_state } = tail;
-        let (unsynced, failed) = (false, None);
         Wal {
             disk,
             options,
@@ -146,8 +171,8 @@ impl<D: Disk> Wal<D> {
             next_batch,
             last,
             hard_state,
-            unsynced,
-            failed,
+            unsynced: false,
+            failed: None,
         }
     }
 
@@ -159,15 +184,21 @@ impl<D: Disk> Wal<D> {
         rng: fastrand::Rng,
         ring: SegmentRing,
     ) -> Result<Wal<D>, WalError> {
-        // A placeholder for the segment before the first. `roll` writes the first real header.
-        let header = SegmentHeader::default();
-        let (last, hard_state) = (header.preceding, header.hard_state);
-        let tail = WalTail { header, end: 0, next_batch: 1, last, hard_state };
+        // The header is a placeholder for the segment before the first. `start_segment` writes the
+        // first real header.
+        let tail = WalTail {
+            header: SegmentHeader::default(),
+            end: 0,
+            next_batch: 1,
+            last: EntryId::default(),
+            hard_state: HardState::default(),
+        };
         let mut wal = Wal::resume(disk, options, rng, ring, tail);
-        if wal.ring.usable_spares(wal.options.segment_bytes) == 0 {
+
+        if wal.usable_spares() == 0 {
             wal.ring.allocate(&mut wal.disk, wal.options.segment_bytes)?;
         }
-        wal.roll(members)?;
+        wal.start_segment(members)?;
         Ok(wal)
     }
 
@@ -184,31 +215,38 @@ impl<D: Disk> Wal<D> {
             "batch {} is written before the one before is durable",
             self.next_batch
         );
+
+        let result = self.write_records(records, members);
+        self.latch_error(result)
+    }
+
+    fn write_records(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
         // A format 1 segment must not get commit marks, because the version that started it cannot
         // read them. Start a new segment early instead. If there is no spare segment, as on a full
         // disk, write without marks.
-        let is_old = self.header.version < VERSION;
-        let upgrades = is_old && self.ring.usable_spares(self.options.segment_bytes) > 0;
-        let with_marks = !is_old || upgrades;
+        let is_old_format = self.header.version < VERSION;
+        let upgrades_format = is_old_format && self.usable_spares() > 0;
+        let with_marks = !is_old_format || upgrades_format;
+
         let batches = self.pack(records, with_marks);
         if batches.is_empty() {
             return Ok(());
         }
-        let reserved =
-            self.reserve_segments(&batches, if upgrades { 0 } else { self.segment_remaining() });
-        self.latch_error(reserved)?;
-        if upgrades {
-            let rolled = self.roll(members);
-            self.latch_error(rolled)?;
+
+        let remaining = if upgrades_format { 0 } else { self.segment_remaining() };
+        self.reserve_segments(&batches, remaining)?;
+        if upgrades_format {
+            self.start_segment(members)?;
         }
+
         for (index, batch) in batches.into_iter().enumerate() {
             self.sync()?;
-            let written = self.write_batch(batch, members);
-            // `Full` promises that nothing was written, so any error after the first batch is
-            // fatal.
-            self.latch_error(
-                written.map_err(|error| if index == 0 { error } else { error.into_fatal() }),
-            )?;
+            match self.write_batch(batch, members) {
+                Ok(()) => {}
+                Err(error) if index == 0 => return Err(error),
+                // `Full` promises that nothing was written, which is no longer true.
+                Err(error) => return Err(error.into_fatal()),
+            }
         }
         Ok(())
     }
@@ -222,28 +260,28 @@ impl<D: Disk> Wal<D> {
         if self.header.version < VERSION || self.segment_remaining() < BLOCK {
             return Ok(());
         }
-        let written =
-            self.pack(&[Record::Committed(committed)], true).iter().try_for_each(|mark| {
-                let BlockWrite { slot, start, bytes } = self.encode_batch(mark)?;
-                self.disk
-                    .write(slot, start, &bytes)
-                    .map_err(|error| WalError::from_write(&self.disk, slot, bytes.len(), &error))
-            });
-        match written {
+
+        let batches = self.pack(&[Record::Committed(committed)], true);
+        let mark = batches.first().expect("one record makes one batch");
+        let result = self.encode_batch(mark).and_then(|blocks| self.write_blocks(&blocks));
+
+        match result {
             // The mark is optional.
             Err(WalError::Full { .. }) => Ok(()),
-            written => self.latch_error(written),
+            result => self.latch_error(result),
         }
     }
 
     /// Makes all written batches durable. Does nothing if there are no new batches.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check_not_failed()?;
-        if self.unsynced {
-            let synced = self.sync_segment();
-            self.latch_error(synced)?;
-            self.unsynced = false;
+        if !self.unsynced {
+            return Ok(());
         }
+
+        let result = sync_slot(&mut self.disk, self.ring.current());
+        self.latch_error(result)?;
+        self.unsynced = false;
         Ok(())
     }
 
@@ -259,9 +297,8 @@ impl<D: Disk> Wal<D> {
     /// The bytes that can be written without allocating a segment. Note that each batch is rounded
     /// up to whole blocks.
     pub fn available_bytes(&self) -> u64 {
-        let spare = u64::from(self.options.segment_bytes) - BATCHES_START;
-        self.segment_remaining()
-            + self.ring.usable_spares(self.options.segment_bytes) as u64 * spare
+        let spare_bytes = self.usable_spares() as u64 * self.segment_capacity();
+        self.segment_remaining() + spare_bytes
     }
 
     /// Ensures that there is a spare segment, and deletes surplus segments. On `Full`, retry later.
@@ -292,71 +329,82 @@ impl<D: Disk> Wal<D> {
     }
 
     fn check_not_failed(&self) -> Result<(), WalError> {
-        self.failed.clone().map_or(Ok(()), Err)
+        match &self.failed {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Remembers a fatal error, so that all later calls fail too.
     fn latch_error<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
-        result.inspect_err(|error| {
-            if !matches!(error, WalError::Full { .. }) {
-                self.failed = Some(error.clone());
-            }
-        })
+        if let Err(error) = &result
+            && !matches!(error, WalError::Full { .. })
+        {
+            self.failed = Some(error.clone());
+        }
+        result
     }
 
+    fn usable_spares(&self) -> usize {
+        self.ring.usable_spares(self.options.segment_bytes)
+    }
+
+    /// The bytes that a new segment has for batches.
+    fn segment_capacity(&self) -> u64 {
+        u64::from(self.options.segment_bytes) - BATCHES_START
+    }
+
+    /// The bytes that the current segment has left for batches.
     fn segment_remaining(&self) -> u64 {
         u64::from(self.header.segment_bytes) - self.end
     }
 
+    /// Treats the current segment as full, so that the next batch starts a new segment.
+    fn close_segment(&mut self) {
+        self.end = self.header.segment_bytes.into();
+    }
+
+    /// The size on disk of a batch with this payload, including its header and padding.
     fn disk_bytes(&self, payload: &[u8]) -> u64 {
-        ((BATCH_HEADER_BYTES + payload.len()) as u64)
-            .next_multiple_of(batch_alignment(self.options.bugs))
+        let unpadded_bytes = (BATCH_HEADER_BYTES + payload.len()) as u64;
+        unpadded_bytes.next_multiple_of(batch_alignment(self.options.bugs))
     }
 
     /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into
     /// one segment. Commit marks are left out unless `with_marks` is set.
     fn pack(&self, records: &[Record], with_marks: bool) -> Vec<PackedBatch> {
-        let capacity =
-            u64::from(self.options.segment_bytes) - BATCHES_START - BATCH_HEADER_BYTES as u64;
+        let capacity = self.segment_capacity() - BATCH_HEADER_BYTES as u64;
         let mut batches: Vec<PackedBatch> = Vec::new();
-        let (mut last, mut hard_state) = (self.last, self.hard_state);
-        let mut bytes = Vec::new();
+        let mut last = self.last;
+        let mut hard_state = self.hard_state;
+        let mut encoded = Vec::new();
+
         for record in records {
             let is_mark = matches!(record, Record::Committed(_));
             if is_mark && !with_marks {
                 continue;
             }
-            bytes.clear();
-            bytes.reserve(TYPICAL_RECORD_BYTES);
-            record.encode(&mut bytes);
-            assert!(
-                bytes.len() as u64 <= capacity,
-                "{} bytes of a record in {capacity}",
-                bytes.len()
-            );
-            match record {
-                Record::HardState(state) => hard_state = *state,
-                Record::LogStart(id) => last = *id,
-                Record::Entry(entry) => {
-                    let follows = entry.index() <= last.index.next() && entry.index() > Index(0);
-                    assert!(follows, "entry {} follows {last}", entry.id);
-                    last = entry.id;
-                }
-                Record::Committed(_) => {}
-            }
-            // A few more bytes are no reason for another sync.
+
+            encoded.clear();
+            encoded.reserve(TYPICAL_RECORD_BYTES);
+            record.encode(&mut encoded);
+            let record_bytes = encoded.len() as u64;
+            assert!(record_bytes <= capacity, "{record_bytes} bytes of a record in {capacity}");
+
+            apply_record(record, &mut last, &mut hard_state);
+
+            // A mark may exceed the usual limit, because its few bytes are not worth another sync.
             let bytes_max = if is_mark { capacity } else { BATCH_BYTES_MAX.min(capacity) };
-            match batches
-                .last_mut()
-                .filter(|batch| (batch.payload.len() + bytes.len()) as u64 <= bytes_max)
+            if let Some(batch) = batches.last_mut()
+                && batch.payload.len() as u64 + record_bytes <= bytes_max
             {
-                Some(batch) => batch.add(&bytes, last, hard_state),
-                None => {
-                    let payload = std::mem::take(&mut bytes);
-                    batches.push(PackedBatch { payload, records: 1, last, hard_state });
-                }
+                batch.add_record(&encoded, last, hard_state);
+            } else {
+                let payload = mem::take(&mut encoded);
+                batches.push(PackedBatch { payload, records: 1, last, hard_state });
             }
         }
+
         batches
     }
 
@@ -367,16 +415,17 @@ impl<D: Disk> Wal<D> {
         batches: &[PackedBatch],
         mut remaining: u64,
     ) -> Result<(), WalError> {
-        let mut segments = 0;
+        let mut segments_needed = 0;
         for batch in batches {
             let bytes = self.disk_bytes(&batch.payload);
             if bytes > remaining {
-                segments += 1;
-                remaining = u64::from(self.options.segment_bytes) - BATCHES_START;
+                segments_needed += 1;
+                remaining = self.segment_capacity();
             }
             remaining -= bytes;
         }
-        while self.ring.usable_spares(self.options.segment_bytes) < segments {
+
+        while self.usable_spares() < segments_needed {
             self.ring.allocate(&mut self.disk, self.options.segment_bytes)?;
         }
         Ok(())
@@ -385,20 +434,24 @@ impl<D: Disk> Wal<D> {
     /// Writes one batch without syncing it. Starts the next segment first if the batch does not
     /// fit.
     fn write_batch(&mut self, batch: PackedBatch, members: &Membership) -> Result<(), WalError> {
-        if self.disk_bytes(&batch.payload) > self.segment_remaining() {
-            self.roll(members)?;
+        let batch_bytes = self.disk_bytes(&batch.payload);
+        if batch_bytes > self.segment_remaining() {
+            self.start_segment(members)?;
         }
-        let BlockWrite { slot, start, bytes } = self.encode_batch(&batch)?;
-        if let Err(error) = self.disk.write(slot, start, &bytes) {
-            if self.ring.usable_spares(self.options.segment_bytes) > 0 {
+
+        let blocks = self.encode_batch(&batch)?;
+        if let Err(error) = self.write_blocks(&blocks) {
+            if self.usable_spares() > 0 {
                 // If this segment accepts no more data, the next one may.
-                self.end = self.header.segment_bytes.into();
+                self.close_segment();
             }
-            return Err(WalError::from_write(&self.disk, slot, bytes.len(), &error));
+            return Err(error);
         }
-        self.end += self.disk_bytes(&batch.payload);
+
+        self.end += batch_bytes;
         self.next_batch += 1;
-        (self.last, self.hard_state) = (batch.last, batch.hard_state);
+        self.last = batch.last;
+        self.hard_state = batch.hard_state;
         self.unsynced = true;
         Ok(())
     }
@@ -406,21 +459,19 @@ impl<D: Disk> Wal<D> {
     /// Encodes the next batch as whole blocks.
     fn encode_batch(&mut self, batch: &PackedBatch) -> Result<BlockWrite, WalError> {
         let slot = self.ring.current();
-        let start = self.end / BLOCK * BLOCK;
+        let start = block_start(self.end);
         let mut bytes =
             Vec::with_capacity(BATCH_HEADER_BYTES + batch.payload.len() + BLOCK as usize);
         if self.options.bugs.has(Bug::BatchesShareBlock) {
-            bytes = read(&mut self.disk, slot, start, self.end - start)?;
+            bytes = read_slot(&mut self.disk, slot, start, self.end - start)?;
         }
+
         let seed = self.header.crc_seed;
-        BatchHeader::new(
-            self.header.sequence,
-            self.next_batch,
-            batch.records,
-            &batch.payload,
-            seed,
-        )
-        .encode(seed, &mut bytes);
+        let sequence = self.header.sequence;
+        let header =
+            BatchHeader::new(sequence, self.next_batch, batch.records, &batch.payload, seed);
+
+        header.encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
         bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
         Ok(BlockWrite { slot, start, bytes })
@@ -428,8 +479,9 @@ impl<D: Disk> Wal<D> {
 
     /// Starts the next segment. All earlier batches must be durable. The new header is durable when
     /// this returns.
-    fn roll(&mut self, members: &Membership) -> Result<(), WalError> {
+    fn start_segment(&mut self, members: &Membership) -> Result<(), WalError> {
         assert!(!self.unsynced, "segment {} ends before it is durable", self.header.sequence);
+
         let slot = self.ring.take_spare(&mut self.disk, self.options.segment_bytes)?;
         let header = SegmentHeader {
             version: VERSION,
@@ -443,41 +495,41 @@ impl<D: Disk> Wal<D> {
             segment_bytes: self.options.segment_bytes,
             members: members.clone(),
         };
-        let block = header.encode();
-        let copies = [&block[..], &block[..]].concat();
-        if let Err(error) = self.disk.write(slot, 0, &copies) {
+
+        let both_copies = BlockWrite { slot, start: 0, bytes: header.encode().repeat(2) };
+        if let Err(error) = self.write_blocks(&both_copies) {
             // Part of the header may be on disk. It records where the current segment ends, so
             // write no more there.
-            self.end = self.header.segment_bytes.into();
+            self.close_segment();
             self.ring.return_spare(slot, self.options.segment_bytes);
-            return Err(WalError::from_write(&self.disk, slot, copies.len(), &error));
+            return Err(error);
         }
-        self.header = header;
+
         let bytes = u64::from(self.options.segment_bytes);
         self.ring.push_live(LiveSegment { slot, preceding: self.last.index, bytes });
+        self.header = header;
         self.end = BATCHES_START;
-        self.sync_segment()
+        sync_slot(&mut self.disk, slot)
     }
 
-    fn sync_segment(&mut self) -> Result<(), WalError> {
-        let slot = self.ring.current();
+    fn write_blocks(&mut self, blocks: &BlockWrite) -> Result<(), WalError> {
+        let BlockWrite { slot, start, bytes } = blocks;
         self.disk
-            .sync(slot)
-            .map_err(|error| WalError::io(DiskOperation::Sync, self.disk.file(slot), &error))
+            .write(*slot, *start, bytes)
+            .map_err(|error| WalError::from_write(&self.disk, *slot, bytes.len(), &error))
     }
 }
 
-impl PackedBatch {
-    fn add(&mut self, bytes: &[u8], last: EntryId, hard_state: HardState) {
-        self.payload.extend(bytes);
-        self.records += 1;
-        (self.last, self.hard_state) = (last, hard_state);
+/// Advances the last entry and the hard state to what they are after `record`.
+fn apply_record(record: &Record, last: &mut EntryId, hard_state: &mut HardState) {
+    match record {
+        Record::HardState(state) => *hard_state = *state,
+        Record::LogStart(id) => *last = *id,
+        Record::Entry(entry) => {
+            let follows = entry.index() <= last.index.next() && entry.index() > Index(0);
+            assert!(follows, "entry {} follows {last}", entry.id);
+            *last = entry.id;
+        }
+        Record::Committed(_) => {}
     }
 }
-
-// An entry with the largest command, including ids and lengths, fits into the smallest segment that
-// a board may have.
-const _: () = assert!(
-    solder_base::types::limits::COMMAND_BYTES_MAX + 4096
-        < Options::SEGMENT_BYTES_MIN as usize - BATCHES_START as usize
-);

@@ -1,6 +1,10 @@
 //! The write-ahead log (WAL). It makes Raft entries, terms and votes durable before a member
 //! acknowledges them.
 //!
+//! The WAL is stored in a few files, called *slots*, each of which is reused for one *segment*
+//! after another. The *hard state* is Raft's term and vote, and a *commit mark* is a record of the
+//! commit index. A write is *torn* if it was interrupted, so that only parts of it are on disk.
+//!
 //! ```text
 //!   records --write--> batch, whole blocks --sync--> durable --release--> reused
 //!
@@ -53,6 +57,7 @@ mod header;
 mod inspect;
 mod layout;
 mod log;
+mod padded_disk;
 mod record;
 mod recovery;
 mod replay;

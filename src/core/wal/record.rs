@@ -1,4 +1,5 @@
-//! The WAL's record types and their encoding.
+//! The WAL's record types and their encoding. The payload of a batch is a sequence of records, each
+//! serialized with `postcard` and prefixed with its length.
 //!
 //! ```text
 //! | 0             | 4 ..             |
@@ -11,6 +12,8 @@
 //!                     |            variant 2: Entry
 //!                     length
 //! ```
+
+use std::{iter, mem};
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Entry, EntryId, HardState};
@@ -36,12 +39,15 @@ const PREFIX_BYTES: usize = 4;
 impl Record {
     /// Appends the record with its length.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let start = out.len();
+        // The length is only known after encoding, so leave space for it.
+        let prefix_start = out.len();
         out.extend([0; PREFIX_BYTES]);
-        *out = postcard::to_io(self, std::mem::take(out)).expect("writing to a Vec cannot fail");
-        let bytes =
-            u32::try_from(out.len() - start - PREFIX_BYTES).expect("a record is far below 4 GiB");
-        out[start..start + PREFIX_BYTES].copy_from_slice(&bytes.to_le_bytes());
+
+        let body_start = out.len();
+        *out = postcard::to_io(self, mem::take(out)).expect("writing to a Vec cannot fail");
+
+        let length = u32::try_from(out.len() - body_start).expect("a record is far below 4 GiB");
+        out[prefix_start..body_start].copy_from_slice(&length.to_le_bytes());
     }
 }
 
@@ -49,19 +55,36 @@ impl Record {
 /// iteration.
 pub(super) fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record, usize>> {
     let mut rest = payload;
-    std::iter::from_fn(move || {
-        let offset = (!rest.is_empty()).then_some(payload.len() - rest.len())?;
-        let (record, after) = split_first(rest).unzip();
-        rest = after.unwrap_or_default();
-        Some(record.ok_or(offset))
+    iter::from_fn(move || {
+        if rest.is_empty() {
+            return None;
+        }
+
+        match decode_first(rest) {
+            Some((record, after)) => {
+                rest = after;
+                Some(Ok(record))
+            }
+            None => {
+                let offset = payload.len() - rest.len();
+                rest = &[];
+                Some(Err(offset))
+            }
+        }
     })
 }
 
-fn split_first(bytes: &[u8]) -> Option<(Record, &[u8])> {
+/// Returns the first record in `bytes` and the bytes after it, or `None` if the record is invalid.
+fn decode_first(bytes: &[u8]) -> Option<(Record, &[u8])> {
     let (prefix, rest) = bytes.split_first_chunk::<PREFIX_BYTES>()?;
-    let (body, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*prefix)).ok()?)?;
+    let length = usize::try_from(u32::from_le_bytes(*prefix)).ok()?;
+    let (body, rest) = rest.split_at_checked(length)?;
+
     let (record, unread) = postcard::take_from_bytes(body).ok()?;
-    unread.is_empty().then_some((record, rest))
+    if !unread.is_empty() {
+        return None;
+    }
+    Some((record, rest))
 }
 
 #[cfg(test)]
@@ -71,35 +94,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_of_an_entry() {
+    fn encodes_and_decodes_an_entry() {
         let record = Record::Entry(Entry { id: EntryId::new(2, 7), payload: Payload::Empty });
+
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
+
         assert_eq!(bytes, [4, 0, 0, 0, 2, 2, 7, 0]);
         assert_eq!(records(&bytes).collect::<Vec<_>>(), [Ok(record)]);
     }
 
     #[test]
-    fn the_bytes_of_a_mark() {
+    fn encodes_and_decodes_a_commit_mark() {
         let record = Record::Committed(EntryId::new(2, 7));
+
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
+
         assert_eq!(bytes, [3, 0, 0, 0, 3, 2, 7]);
         assert_eq!(records(&bytes).collect::<Vec<_>>(), [Ok(record)]);
     }
 
     #[test]
-    fn bytes_that_are_no_record_end_the_payload() {
-        let mut bytes = Vec::new();
-        Record::LogStart(EntryId::new(1, 1)).encode(&mut bytes);
-        let whole = bytes.len();
-        for bad in
-            [&[1, 0, 0][..], &[9, 0, 0, 0, 2], &[1, 0, 0, 0, 9], &[5, 0, 0, 0, 2, 2, 7, 0, 0]]
-        {
-            bytes.truncate(whole);
-            bytes.extend(bad);
-            let records: Vec<_> = records(&bytes).collect();
-            assert_eq!(records, [Ok(Record::LogStart(EntryId::new(1, 1))), Err(whole)], "{bad:?}");
+    fn an_invalid_record_ends_the_payload() {
+        let valid = Record::LogStart(EntryId::new(1, 1));
+        let cases: [(&str, &[u8]); 4] = [
+            ("truncated prefix", &[1, 0, 0]),
+            ("truncated body", &[9, 0, 0, 0, 2]),
+            ("unknown variant", &[1, 0, 0, 0, 9]),
+            ("trailing byte", &[5, 0, 0, 0, 2, 2, 7, 0, 0]),
+        ];
+
+        for (name, invalid) in cases {
+            let mut payload = Vec::new();
+            valid.encode(&mut payload);
+            let invalid_offset = payload.len();
+            payload.extend(invalid);
+
+            let decoded: Vec<_> = records(&payload).collect();
+
+            assert_eq!(decoded, [Ok(valid.clone()), Err(invalid_offset)], "{name}");
         }
     }
 }

@@ -13,15 +13,15 @@ use std::fmt;
 
 use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership};
 
-use super::disk::{Disk, Slot};
+use super::disk::{Disk, Slot, list_slots, read_slot, sync_slot};
 use super::error::{DiskOperation, WalError, is_full};
-use super::format::BLOCK;
+use super::format::{BLOCK, block_start};
 use super::header::SegmentHeader;
-use super::layout::{Segment, SegmentLayout, read};
+use super::layout::{Segment, SegmentLayout};
 use super::log::{Options, Wal, WalTail};
 use super::record::records;
 use super::replay::Replay;
-use super::ring::{LiveSegment, SegmentRing};
+use super::ring::{LiveSegment, SegmentRing, SpareSlot};
 use super::scan::{Batch, NextBatch, SegmentCursor, TornBatch};
 
 /// The store's checkpoint, which tells recovery which entries are still needed.
@@ -53,6 +53,12 @@ pub struct Recovered {
 }
 
 impl Recovered {
+    fn new(replay: Replay, warning: Option<TornTail>, repaired: Vec<RepairedHeader>) -> Recovered {
+        let committed = replay.committed();
+        let Replay { hard_state, start, entries, .. } = replay;
+        Recovered { hard_state, start, entries, committed, warning, repaired }
+    }
+
     /// The last entry of the log.
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.start, |entry| entry.id)
@@ -81,19 +87,21 @@ pub struct RepairedHeader {
 
 impl TornTail {
     pub(super) fn new<D: Disk>(disk: &D, cursor: &SegmentCursor<'_>, torn: &TornBatch) -> TornTail {
-        let TornBatch { payload_bytes, records } = *torn;
-        let (file, offset, batch) = (disk.file(cursor.segment.slot), cursor.offset, cursor.number);
-        TornTail { file, offset, batch, payload_bytes, records }
+        TornTail {
+            file: disk.file(cursor.segment.slot),
+            offset: cursor.offset,
+            batch: cursor.number,
+            payload_bytes: torn.payload_bytes,
+            records: torn.records,
+        }
     }
 }
 
 impl fmt::Display for TornTail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the last batch ({}) is incomplete: {} at offset {}: ",
-            self.batch, self.file, self.offset
-        )?;
+        let TornTail { batch, file, offset, .. } = self;
+        write!(f, "the last batch ({batch}) is incomplete: {file} at offset {offset}: ")?;
+
         match (self.payload_bytes, self.records) {
             (Some(bytes), Some(records)) => write!(f, "{records} records, {bytes} bytes"),
             _ => f.write_str("unknown length"),
@@ -101,6 +109,7 @@ impl fmt::Display for TornTail {
     }
 }
 
+/// Replays and repairs the WAL on `disk`, or creates a WAL if there is none.
 pub(super) fn recover<D: Disk>(
     mut disk: D,
     options: Options,
@@ -110,31 +119,27 @@ pub(super) fn recover<D: Disk>(
     sync_all_slots(&mut disk)?;
     let layout = SegmentLayout::load(&mut disk)?;
     check_owner(&disk, &options, &layout)?;
-    // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.
-    let usable_bytes = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
-    let spares = layout
-        .spares
-        .iter()
-        .map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes)))
-        .collect();
-    let live = |&Segment { slot, ref header, .. }: &Segment| {
-        let bytes = usable_bytes(slot, header.segment_bytes.into());
-        LiveSegment { slot, preceding: header.preceding.index, bytes }
+
+    let ring = build_ring(&disk, &layout);
+    let Some(newest) = layout.chain.last() else {
+        return create(disk, options, checkpoint, rng, ring);
     };
-    let live = layout.chain.iter().map(live).collect();
-    if layout.chain.is_empty() {
-        return create(disk, options, checkpoint, rng, SegmentRing::new(Vec::new(), spares));
-    }
+
     check_no_gap(&disk, &checkpoint, &layout)?;
     let ChainContents { replay, mut tail, warning } =
-        read_chain(&mut disk, &options, checkpoint.applied, &layout.chain)?;
-    let repaired = repair(&mut disk, &layout.chain, &mut tail, warning.is_some())?;
-    if !layout.chain.last().is_some_and(|last| disk.is_overwritten_in_place(last.slot)) {
+        read_chain(&mut disk, &layout.chain, checkpoint.applied, options.bugs)?;
+
+    let repaired = repair_headers(&mut disk, &layout.chain)?;
+    if warning.is_some() {
+        erase_torn_tail(&mut disk, newest.slot, &mut tail)?;
+    }
+    if !disk.is_overwritten_in_place(newest.slot) {
         // The next batch goes into a new segment.
         tail.end = tail.header.segment_bytes.into();
     }
-    let wal = Wal::resume(disk, options, rng, SegmentRing::new(live, spares), tail);
-    Ok((wal, recovered(replay, warning, repaired)))
+
+    let wal = Wal::resume(disk, options, rng, ring, tail);
+    Ok((wal, Recovered::new(replay, warning, repaired)))
 }
 
 /// Reads a WAL that no process has open, without modifying it. Returns the newest header and what
@@ -145,48 +150,61 @@ pub fn peek<D: Disk>(
     checkpoint: StoreCheckpoint<'_>,
 ) -> Result<Option<(SegmentHeader, Recovered)>, WalError> {
     let layout = SegmentLayout::load(disk)?;
-    let Some(newest) = layout.chain.last() else { return Ok(None) };
-    let SegmentHeader { segment_bytes, cluster, member, .. } = newest.header;
+    if layout.chain.is_empty() {
+        return Ok(None);
+    }
+
     check_no_gap(disk, &checkpoint, &layout)?;
-    let options = Options { segment_bytes, cluster, member, bugs: Bugs::default() };
     let ChainContents { replay, tail, warning } =
-        read_chain(disk, &options, checkpoint.applied, &layout.chain)?;
-    Ok(Some((tail.header, recovered(replay, warning, Vec::new()))))
+        read_chain(disk, &layout.chain, checkpoint.applied, Bugs::default())?;
+    Ok(Some((tail.header, Recovered::new(replay, warning, Vec::new()))))
 }
 
-fn recovered(
-    replay: Replay,
-    warning: Option<TornTail>,
-    repaired: Vec<RepairedHeader>,
-) -> Recovered {
-    let committed = replay.committed();
-    let Replay { hard_state, start, entries, .. } = replay;
-    Recovered { hard_state, start, entries, committed, warning, repaired }
+/// Builds the writer's list of live and spare slots. The whole chain starts out as live.
+fn build_ring<D: Disk>(disk: &D, layout: &SegmentLayout) -> SegmentRing {
+    // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.
+    let usable_bytes = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
+
+    let spares = layout
+        .spares
+        .iter()
+        .map(|spare| SpareSlot { slot: spare.slot, bytes: usable_bytes(spare.slot, spare.bytes) })
+        .collect();
+    let live = layout
+        .chain
+        .iter()
+        .map(|segment| LiveSegment {
+            slot: segment.slot,
+            preceding: segment.header.preceding.index,
+            bytes: usable_bytes(segment.slot, segment.header.segment_bytes.into()),
+        })
+        .collect();
+    SegmentRing::new(live, spares)
 }
 
 /// Syncs all slots, so that recovery does not rely on data that an earlier process left in the page
 /// cache.
 fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
-    let slots =
-        disk.list().map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
-    for (slot, _) in slots {
+    for (slot, _) in list_slots(disk)? {
         disk.sync_and_drop_cache(slot)
             .map_err(|error| WalError::io(DiskOperation::Sync, disk.file(slot), &error))?;
     }
     Ok(())
 }
 
+/// Checks that the WAL belongs to the member that opens it.
 fn check_owner<D: Disk>(
     disk: &D,
     options: &Options,
     layout: &SegmentLayout,
 ) -> Result<(), WalError> {
-    match layout.chain.last().map(|segment| (segment.header.cluster, segment.header.member)) {
-        Some((cluster, member)) if (cluster, member) != (options.cluster, options.member) => {
-            Err(WalError::Foreign { file: disk.directory(), cluster, member })
-        }
-        _ => Ok(()),
+    let Some(newest) = layout.chain.last() else { return Ok(()) };
+
+    let SegmentHeader { cluster, member, .. } = newest.header;
+    if cluster != options.cluster || member != options.member {
+        return Err(WalError::Foreign { file: disk.directory(), cluster, member });
     }
+    Ok(())
 }
 
 /// Checks that there is no gap between the store and the WAL: some segment must start at or before
@@ -197,19 +215,17 @@ fn check_no_gap<D: Disk>(
     checkpoint: &StoreCheckpoint<'_>,
     layout: &SegmentLayout,
 ) -> Result<(), WalError> {
-    let begins = layout.chain.iter().map(|segment| segment.header.preceding.index);
-    match begins.min() {
-        Some(begins_after) if begins_after > checkpoint.applied && !checkpoint.catching_up => {
-            Err(WalError::Gap {
-                directory: disk.directory(),
-                begins_after,
-                applied: checkpoint.applied,
-            })
-        }
-        _ => Ok(()),
+    let starts = layout.chain.iter().map(|segment| segment.header.preceding.index);
+    let Some(begins_after) = starts.min() else { return Ok(()) };
+
+    let applied = checkpoint.applied;
+    if begins_after > applied && !checkpoint.catching_up {
+        return Err(WalError::Gap { directory: disk.directory(), begins_after, applied });
     }
+    Ok(())
 }
 
+/// Creates an empty WAL. This is only safe if the store is empty too.
 fn create<D: Disk>(
     disk: D,
     options: Options,
@@ -220,10 +236,11 @@ fn create<D: Disk>(
     if checkpoint.applied > Index(0) {
         return Err(WalError::Missing { directory: disk.directory(), applied: checkpoint.applied });
     }
+
     let wal = Wal::create(disk, options, checkpoint.members, rng, ring)?;
     let replay =
         Replay::new(EntryId::default(), HardState::default(), checkpoint.applied, Bugs::default());
-    Ok((wal, recovered(replay, None, Vec::new())))
+    Ok((wal, Recovered::new(replay, None, Vec::new())))
 }
 
 /// The result of replaying all segments.
@@ -237,22 +254,28 @@ struct ChainContents {
 /// Replays all segments, oldest first.
 fn read_chain<D: Disk>(
     disk: &mut D,
-    options: &Options,
-    applied: Index,
     chain: &[Segment],
+    applied: Index,
+    bugs: Bugs,
 ) -> Result<ChainContents, WalError> {
     let first = &chain.first().expect("a log has a segment").header;
-    let mut replay = Replay::new(first.preceding, first.hard_state, applied, options.bugs);
-    for (at, segment) in chain.iter().enumerate() {
-        let next = chain.get(at + 1);
-        let mut cursor = SegmentCursor::new(segment, options.bugs);
+    let mut replay = Replay::new(first.preceding, first.hard_state, applied, bugs);
+
+    for (index, segment) in chain.iter().enumerate() {
+        let mut cursor = SegmentCursor::new(segment, bugs);
         check_header(disk, &cursor, &replay)?;
-        // The store has every entry before this segment.
         if segment.header.preceding.index <= applied {
+            // The store has every entry before this segment.
             replay.drop_entries();
         }
-        let warning = read_segment(disk, &mut cursor, &mut replay, next, options)?;
+
+        let next = chain.get(index + 1);
+        let torn = read_segment(disk, &mut cursor, &mut replay, bugs)?;
+        cursor.check_end(disk, next)?;
+
+        // Only the last segment can have a torn tail. In other segments, such bytes are stale data.
         if next.is_none() {
+            let warning = torn.map(|torn| TornTail::new(disk, &cursor, &torn));
             let tail = WalTail {
                 header: segment.header.clone(),
                 end: cursor.offset,
@@ -273,88 +296,84 @@ pub(super) fn check_header<D: Disk>(
     replay: &Replay,
 ) -> Result<(), WalError> {
     let header = &cursor.segment.header;
-    if (header.preceding, header.hard_state) == (replay.last, replay.hard_state) {
+    if header.preceding == replay.last && header.hard_state == replay.hard_state {
         return Ok(());
     }
+
     let what = format!(
-        "segment {} follows entry {} and {:?}, but the segments before it end with entry {} and {:?}",
+        "segment {} follows entry {} and {:?}, but the segments before it end with entry {} and \
+         {:?}",
         header.sequence, header.preceding, header.hard_state, replay.last, replay.hard_state
     );
     Err(cursor.corruption(disk, what))
 }
 
-/// Replays one segment's batches. Returns its torn tail, if any. `next` is the following segment.
+/// Replays one segment's complete batches. Returns the incomplete batch after them, if any.
 fn read_segment<D: Disk>(
     disk: &mut D,
     cursor: &mut SegmentCursor<'_>,
     replay: &mut Replay,
-    next: Option<&Segment>,
-    options: &Options,
-) -> Result<Option<TornTail>, WalError> {
+    bugs: Bugs,
+) -> Result<Option<TornBatch>, WalError> {
     loop {
-        let torn = match cursor.next(disk)? {
-            NextBatch::Batch(batch) => {
-                read_batch(disk, cursor, &batch, replay, options)?;
-                continue;
-            }
-            NextBatch::Torn(torn) => Some(torn),
-            NextBatch::Absent => None,
+        let batch = match cursor.next(disk)? {
+            NextBatch::Batch(batch) => batch,
+            NextBatch::Torn(torn) => return Ok(Some(torn)),
+            NextBatch::Absent => return Ok(None),
         };
-        cursor.check_end(disk, next)?;
-        // Only the last segment can have a torn tail. In other segments, such bytes are stale data.
-        return Ok(torn.filter(|_| next.is_none()).map(|torn| TornTail::new(disk, cursor, &torn)));
+
+        let result = replay_batch(disk, cursor, &batch, replay);
+        // Tests turn on this deliberate fault to show that they detect it.
+        if !bugs.has(Bug::TornBatchAccepted) {
+            result?;
+        }
     }
 }
 
-fn read_batch<D: Disk>(
+fn replay_batch<D: Disk>(
     disk: &D,
     cursor: &SegmentCursor<'_>,
     batch: &Batch,
     replay: &mut Replay,
-    options: &Options,
 ) -> Result<(), WalError> {
     for record in records(&batch.payload) {
-        let pushed = match record {
-            Ok(record) => {
-                replay.push(record).map_err(|gap| batch.corruption(disk, cursor, &gap.to_string()))
-            }
-            Err(at) => Err(batch.invalid_record(disk, cursor, at)),
-        };
-        match pushed {
-            Err(_) if options.bugs.has(Bug::TornBatchAccepted) => break,
-            pushed => pushed?,
-        }
+        let record = record.map_err(|offset| batch.invalid_record(disk, cursor, offset))?;
+        replay.push(record).map_err(|gap| batch.corruption(disk, cursor, &gap.to_string()))?;
     }
     Ok(())
 }
 
-/// Rewrites bad header copies, and zeroes a torn tail so that a later crash cannot mix its remains
-/// with a new batch. If the disk is full, the headers are left for the next start, and nothing more
-/// is written to the torn segment.
-fn repair<D: Disk>(
+/// Rewrites bad header copies. If the disk is full, they are left for the next start.
+fn repair_headers<D: Disk>(
     disk: &mut D,
     chain: &[Segment],
-    tail: &mut WalTail,
-    torn: bool,
 ) -> Result<Vec<RepairedHeader>, WalError> {
     let mut repaired = Vec::new();
     for segment in chain {
-        if let Some(copy) = segment.stale_copy {
-            let offset = copy * BLOCK;
-            if overwrite(disk, segment.slot, offset, &segment.header.encode())? {
-                repaired.push(RepairedHeader { file: disk.file(segment.slot), offset });
-            }
-        }
-    }
-    if let Some(last) = chain.last().filter(|_| torn) {
-        let start = tail.end / BLOCK * BLOCK;
-        let mut block = read(disk, last.slot, start, BLOCK)?;
-        block[(tail.end - start) as usize..].fill(0);
-        if !overwrite(disk, last.slot, start, &block)? {
-            tail.end = last.header.segment_bytes.into();
+        let Some(copy) = segment.stale_copy else { continue };
+
+        let offset = copy * BLOCK;
+        let written = overwrite(disk, segment.slot, offset, &segment.header.encode())?;
+        if written {
+            repaired.push(RepairedHeader { file: disk.file(segment.slot), offset });
         }
     }
     Ok(repaired)
+}
+
+/// Zeroes the first block of a torn tail, so that a later crash cannot mix its remains with a new
+/// batch. If the disk is full, nothing more is written to this segment.
+fn erase_torn_tail<D: Disk>(disk: &mut D, slot: Slot, tail: &mut WalTail) -> Result<(), WalError> {
+    let start = block_start(tail.end);
+    let mut block = read_slot(disk, slot, start, BLOCK)?;
+    let kept_bytes = (tail.end - start) as usize;
+    block[kept_bytes..].fill(0);
+
+    let written = overwrite(disk, slot, start, &block)?;
+    if !written {
+        tail.end = tail.header.segment_bytes.into();
+    }
+    Ok(())
 }
 
 /// Writes and syncs `bytes`. Returns false, having changed nothing, if the disk is full.
@@ -365,11 +384,11 @@ fn overwrite<D: Disk>(
     bytes: &[u8],
 ) -> Result<bool, WalError> {
     match disk.write(slot, offset, bytes) {
+        Ok(()) => {}
         Err(error) if is_full(&error) => return Ok(false),
-        written => {
-            written.map_err(|error| WalError::io(DiskOperation::Write, disk.file(slot), &error))?
-        }
+        Err(error) => return Err(WalError::io(DiskOperation::Write, disk.file(slot), &error)),
     }
-    disk.sync(slot).map_err(|error| WalError::io(DiskOperation::Sync, disk.file(slot), &error))?;
+
+    sync_slot(disk, slot)?;
     Ok(true)
 }

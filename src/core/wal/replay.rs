@@ -31,6 +31,7 @@ pub(super) struct Replay {
     pub last: EntryId,
     /// The commit marks for entries that the store does not have, oldest first.
     marks: Vec<EntryId>,
+    /// The last entry that the store has.
     applied: Index,
     bugs: Bugs,
 }
@@ -43,8 +44,15 @@ impl Replay {
         applied: Index,
         bugs: Bugs,
     ) -> Replay {
-        let (entries, marks) = (Vec::new(), Vec::new());
-        Replay { hard_state, start: preceding, entries, last: preceding, marks, applied, bugs }
+        Replay {
+            hard_state,
+            start: preceding,
+            entries: Vec::new(),
+            last: preceding,
+            marks: Vec::new(),
+            applied,
+            bugs,
+        }
     }
 
     /// Adds the next record.
@@ -67,13 +75,21 @@ impl Replay {
         if self.bugs.has(Bug::MarksIgnored) {
             return None;
         }
-        self.marks.iter().copied().filter(|mark| self.contains(*mark)).max_by_key(|mark| mark.index)
+
+        let valid_marks = self.marks.iter().copied().filter(|&mark| self.contains(mark));
+        valid_marks.max_by_key(|mark| mark.index)
     }
 
     fn contains(&self, id: EntryId) -> bool {
-        let offset = id.index.0.checked_sub(self.start.index.0 + 1);
-        let entry = offset.and_then(|offset| self.entries.get(usize::try_from(offset).ok()?));
-        entry.is_some_and(|entry| entry.id == id)
+        let Some(position) = self.position_of(id.index) else { return false };
+        self.entries.get(position).is_some_and(|entry| entry.id == id)
+    }
+
+    /// Returns where the entry at `index` belongs in `entries`, if it comes after `start`.
+    fn position_of(&self, index: Index) -> Option<usize> {
+        let first_index = self.start.index.0 + 1;
+        let position = index.0.checked_sub(first_index)?;
+        usize::try_from(position).ok()
     }
 
     /// Records a commit mark, unless it is a repeat or the store has its entry. A batch contributes
@@ -100,6 +116,7 @@ impl Replay {
         if id.index > self.last.index.next() || id.index == Index(0) {
             return Err(EntryGap { entry: id, last: self.last });
         }
+
         if id.index <= self.start.index || id.index <= self.applied {
             // The store has this entry and all before it. Or the store is being copied from a peer,
             // and this entry lies before the start of the oldest segment. Either way, keep only the
@@ -107,13 +124,13 @@ impl Replay {
             self.restart(id);
             return Ok(());
         }
-        let kept = usize::try_from(id.index.0 - self.start.index.0 - 1).expect("entries in memory");
-        if self.bugs.has(Bug::TruncatedSuffixKept) && kept < self.entries.len() {
-            self.entries[kept] = entry;
+
+        let position = self.position_of(id.index).expect("entries in memory");
+        if self.bugs.has(Bug::TruncatedSuffixKept) && position < self.entries.len() {
+            self.entries[position] = entry;
         } else {
-            // Raft thesis 3.5: an entry that replaces another also removes all that follow that
-            // one.
-            self.entries.truncate(kept);
+            // Raft thesis 3.5: replacing an entry also removes all entries after it.
+            self.entries.truncate(position);
             self.entries.push(entry);
         }
         self.last = self.entries.last().map_or(id, |last| last.id);
@@ -131,20 +148,27 @@ mod tests {
         Record::Entry(Entry { id: EntryId::new(term, index), payload: Payload::Empty })
     }
 
+    fn mark(term: u64, index: u64) -> Record {
+        Record::Committed(EntryId::new(term, index))
+    }
+
     fn ids(replay: &Replay) -> Vec<String> {
         replay.entries.iter().map(|entry| entry.id.to_string()).collect()
     }
 
     fn replay(applied: u64, records: Vec<Record>) -> Replay {
-        let (start, applied) = (EntryId::default(), Index(applied));
-        let mut replay = Replay::new(start, HardState::default(), applied, Bugs::default());
-        records.into_iter().for_each(|record| replay.push(record).expect("follows"));
+        let mut replay =
+            Replay::new(EntryId::default(), HardState::default(), Index(applied), Bugs::default());
+        for record in records {
+            replay.push(record).expect("the records have no gap");
+        }
         replay
     }
 
     #[test]
     fn a_rewritten_entry_drops_the_suffix() {
         let replay = replay(0, vec![entry(1, 1), entry(1, 2), entry(1, 3), entry(2, 2)]);
+
         assert_eq!(ids(&replay), ["1@1", "2@2"]);
         assert_eq!(replay.last, EntryId::new(2, 2));
     }
@@ -152,52 +176,53 @@ mod tests {
     #[test]
     fn applied_entries_are_not_kept() {
         let replay = replay(2, vec![entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)]);
-        assert_eq!(
-            (replay.start, ids(&replay)),
-            (EntryId::new(1, 2), vec!["3@1".into(), "4@1".into()])
-        );
+
+        assert_eq!(replay.start, EntryId::new(1, 2));
+        assert_eq!(ids(&replay), ["3@1", "4@1"]);
     }
 
     #[test]
     fn a_restarted_log_has_no_earlier_entries() {
         let state = Record::HardState(HardState { term: Term(3), vote: None });
-        let at = EntryId::new(3, 50);
+        let start = EntryId::new(3, 50);
+
         let replay =
-            replay(0, vec![entry(1, 1), entry(1, 2), state, Record::LogStart(at), entry(3, 51)]);
-        assert_eq!((replay.start, ids(&replay)), (at, vec!["51@3".into()]));
+            replay(0, vec![entry(1, 1), entry(1, 2), state, Record::LogStart(start), entry(3, 51)]);
+
+        assert_eq!(replay.start, start);
+        assert_eq!(ids(&replay), ["51@3"]);
         assert_eq!(replay.hard_state.term, Term(3));
     }
 
-    fn mark(term: u64, index: u64) -> Record {
-        Record::Committed(EntryId::new(term, index))
-    }
-
     #[test]
-    fn the_newest_mark_counts() {
+    fn the_mark_with_the_highest_index_is_used() {
         let records =
-            || vec![entry(1, 1), mark(1, 1), entry(1, 2), entry(1, 3), mark(1, 2), mark(1, 1)];
+            vec![entry(1, 1), mark(1, 1), entry(1, 2), entry(1, 3), mark(1, 2), mark(1, 1)];
+
         for applied in 0..2 {
-            assert_eq!(replay(applied, records()).committed(), Some(EntryId::new(1, 2)));
+            assert_eq!(replay(applied, records.clone()).committed(), Some(EntryId::new(1, 2)));
         }
     }
 
     #[test]
     fn a_mark_without_its_entry_is_ignored() {
-        let known = |applied, records| replay(applied, records).committed();
-        let log = || vec![entry(1, 1), entry(1, 2), mark(1, 1)];
-        let and = |more: Vec<Record>| log().into_iter().chain(more).collect::<Vec<_>>();
+        let log = [entry(1, 1), entry(1, 2), mark(1, 1)];
+        let committed_after = |more: &[Record]| replay(0, [&log[..], more].concat()).committed();
+
         let first = Some(EntryId::new(1, 1));
-        assert_eq!(known(0, and(vec![mark(1, 3)])), first, "never written");
-        assert_eq!(known(0, and(vec![mark(2, 2)])), first, "of another term");
-        assert_eq!(known(0, and(vec![mark(1, 2), entry(2, 2)])), first, "replaced");
-        assert_eq!(known(2, log()), None, "the store has it");
+        assert_eq!(committed_after(&[mark(1, 3)]), first, "never written");
+        assert_eq!(committed_after(&[mark(2, 2)]), first, "of another term");
+        assert_eq!(committed_after(&[mark(1, 2), entry(2, 2)]), first, "replaced");
+
         let start = Record::LogStart(EntryId::new(3, 9));
-        assert_eq!(known(0, and(vec![start, entry(3, 10)])), None, "from before the log restarted");
+        assert_eq!(committed_after(&[start, entry(3, 10)]), None, "from before the log restarted");
+        assert_eq!(replay(2, log.to_vec()).committed(), None, "the store has it");
     }
 
     #[test]
     fn a_gap_is_an_error() {
         let mut replay = replay(0, vec![entry(1, 1)]);
+
         let gap = replay.push(entry(1, 3)).expect_err("entry 2 is missing");
         assert_eq!(gap.to_string(), "entry 3@1 follows entry 1@1");
         assert!(replay.push(entry(1, 0)).is_err());

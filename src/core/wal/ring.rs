@@ -13,12 +13,11 @@
 //! *live* until the store has *flushed* its entries, that is, made them durable in its own file.
 
 use std::collections::VecDeque;
-use std::io::{Error, ErrorKind};
 
 use solder_base::types::Index;
 
 use super::PendingSegment;
-use super::disk::{Disk, Slot};
+use super::disk::{Disk, Slot, remove_slot};
 use super::error::{DiskOperation, WalError, is_full};
 
 /// The number of spare segments that are never deleted as surplus. One is for the next segment
@@ -45,12 +44,25 @@ pub(super) struct LiveSegment {
     pub bytes: u64,
 }
 
+/// A slot that holds no live segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SpareSlot {
+    pub slot: Slot,
+    /// The slot's size, which can differ from that of new segments after a settings change.
+    pub bytes: u64,
+}
+
+impl SpareSlot {
+    fn has_size(&self, segment_bytes: u32) -> bool {
+        self.bytes == u64::from(segment_bytes)
+    }
+}
+
 /// The live and spare slots of a WAL.
 pub(super) struct SegmentRing {
     live: VecDeque<LiveSegment>,
-    /// The spare slots and their sizes. A size can differ from that of new segments after a
-    /// settings change.
-    spares: VecDeque<(Slot, u64)>,
+    /// The spare slots, in the order in which they are reused or deleted.
+    spares: VecDeque<SpareSlot>,
     /// How many spare segments are kept.
     spares_target: usize,
     /// A slot that another thread is creating.
@@ -58,7 +70,7 @@ pub(super) struct SegmentRing {
 }
 
 impl SegmentRing {
-    pub(super) fn new(live: Vec<LiveSegment>, spares: Vec<(Slot, u64)>) -> SegmentRing {
+    pub(super) fn new(live: Vec<LiveSegment>, spares: Vec<SpareSlot>) -> SegmentRing {
         SegmentRing {
             live: live.into(),
             spares: spares.into(),
@@ -79,7 +91,7 @@ impl SegmentRing {
 
     /// The number of spares that have the right size.
     pub(super) fn usable_spares(&self, segment_bytes: u32) -> usize {
-        self.spares.iter().filter(|(_, bytes)| *bytes == u64::from(segment_bytes)).count()
+        self.spares.iter().filter(|spare| spare.has_size(segment_bytes)).count()
     }
 
     pub(super) fn push_live(&mut self, live: LiveSegment) {
@@ -89,32 +101,36 @@ impl SegmentRing {
     /// Releases all segments before the newest one whose preceding entry is applied. They are not
     /// needed, because every later entry that is still in the log was written after them.
     pub(super) fn release(&mut self, applied: Index) {
-        let keep = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
-        if keep > 0 {
-            self.spares_target = keep.clamp(SPARES_MIN, SPARES_MAX);
+        let released = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
+        if released == 0 {
+            return;
         }
-        self.spares.extend(self.live.drain(..keep).map(|live| (live.slot, live.bytes)));
+
+        self.spares_target = released.clamp(SPARES_MIN, SPARES_MAX);
+        for LiveSegment { slot, bytes, .. } in self.live.drain(..released) {
+            self.spares.push_back(SpareSlot { slot, bytes });
+        }
     }
 
-    /// The next segment to write to. A spare one must be ready.
+    /// Takes the slot for the next segment, and deletes older spares of the wrong size. There must
+    /// be a spare of the right size.
     pub(super) fn take_spare<D: Disk>(
         &mut self,
         disk: &mut D,
         segment_bytes: u32,
     ) -> Result<Slot, WalError> {
         loop {
-            let &(slot, bytes) = self.spares.front().expect("a spare segment was secured");
-            if bytes == u64::from(segment_bytes) {
-                self.spares.pop_front();
-                return Ok(slot);
+            let spare = self.spares.pop_front().expect("a spare segment was secured");
+            if spare.has_size(segment_bytes) {
+                return Ok(spare.slot);
             }
-            self.remove_oldest(disk)?;
+            remove_slot(disk, spare.slot)?;
         }
     }
 
     /// Returns a slot whose segment could not be started, so that it is tried first next time.
     pub(super) fn return_spare(&mut self, slot: Slot, segment_bytes: u32) {
-        self.spares.push_front((slot, segment_bytes.into()));
+        self.spares.push_front(SpareSlot { slot, bytes: segment_bytes.into() });
     }
 
     /// Keeps at least one spare segment, and no more than are likely to be needed, all of the right
@@ -142,35 +158,39 @@ impl SegmentRing {
         if self.creating.is_some() || self.usable_spares(segment_bytes) > 0 {
             return Ok(None);
         }
-        self.creating = self.free_slot();
-        let started =
-            self.creating.and_then(|slot| disk.allocate_later(slot, segment_bytes.into()));
-        if started.is_none() {
-            self.creating = None;
-            self.allocate(disk, segment_bytes)?;
+
+        if let Some(slot) = self.free_slot()
+            && let Some(pending) = disk.allocate_later(slot, segment_bytes.into())
+        {
+            self.creating = Some(slot);
+            return Ok(Some(pending));
         }
-        Ok(started)
+
+        self.allocate(disk, segment_bytes)?;
+        Ok(None)
     }
 
     /// Records whether the other thread has created the slot.
     pub(super) fn on_spare_created(&mut self, exists: bool, segment_bytes: u32) {
-        if let Some(slot) = self.creating.take()
-            && exists
-        {
-            self.spares.push_front((slot, segment_bytes.into()));
+        let Some(slot) = self.creating.take() else { return };
+        if exists {
+            self.spares.push_front(SpareSlot { slot, bytes: segment_bytes.into() });
         }
     }
 
+    /// Deletes the oldest spare for as long as there are too many, or it has the wrong size.
     fn remove_surplus<D: Disk>(
         &mut self,
         disk: &mut D,
         segment_bytes: u32,
     ) -> Result<(), WalError> {
-        let has_wrong_size = |&(_, bytes): &(Slot, u64)| bytes != u64::from(segment_bytes);
-        while self.spares.len() > self.spares_target
-            || self.spares.front().is_some_and(has_wrong_size)
-        {
-            self.remove_oldest(disk)?;
+        while let Some(&oldest) = self.spares.front() {
+            if self.spares.len() <= self.spares_target && oldest.has_size(segment_bytes) {
+                break;
+            }
+
+            self.spares.pop_front();
+            remove_slot(disk, oldest.slot)?;
         }
         Ok(())
     }
@@ -182,24 +202,19 @@ impl SegmentRing {
         segment_bytes: u32,
     ) -> Result<(), WalError> {
         let bytes = u64::from(segment_bytes);
-        let allocated = match self.free_slot() {
-            Some(slot) => disk.allocate(slot, bytes).map(|()| slot),
-            None => {
-                Err(Error::new(ErrorKind::StorageFull, format!("{SLOTS_MAX} segments are in use")))
-            }
+        let Some(slot) = self.free_slot() else {
+            return Err(WalError::full(disk, bytes, format!("{SLOTS_MAX} segments are in use")));
         };
-        match allocated {
-            // A new slot holds no old segment, so it is used first.
-            Ok(slot) => self.spares.push_front((slot, bytes)),
-            Err(error) if is_full(&error) => {
-                let (directory, reason) = (disk.directory(), error.to_string());
-                return Err(WalError::Full { directory, needed_bytes: bytes, reason });
+
+        match disk.allocate(slot, bytes) {
+            Ok(()) => {
+                // A new slot holds no old segment, so it is used first.
+                self.spares.push_front(SpareSlot { slot, bytes });
+                Ok(())
             }
-            Err(error) => {
-                return Err(WalError::io(DiskOperation::Allocate, disk.directory(), &error));
-            }
+            Err(error) if is_full(&error) => Err(WalError::full(disk, bytes, error.to_string())),
+            Err(error) => Err(WalError::io(DiskOperation::Allocate, disk.directory(), &error)),
         }
-        Ok(())
     }
 
     fn free_slot(&self) -> Option<Slot> {
@@ -207,15 +222,8 @@ impl SegmentRing {
     }
 
     fn contains(&self, slot: Slot) -> bool {
-        let is_live = self.live.iter().any(|live| live.slot == slot);
-        is_live || self.spares.iter().any(|spare| spare.0 == slot) || self.creating == Some(slot)
-    }
-
-    fn remove_oldest<D: Disk>(&mut self, disk: &mut D) -> Result<(), WalError> {
-        if let Some((slot, _)) = self.spares.pop_front() {
-            disk.remove(slot)
-                .map_err(|error| WalError::io(DiskOperation::Remove, disk.file(slot), &error))?;
-        }
-        Ok(())
+        self.live.iter().any(|live| live.slot == slot)
+            || self.spares.iter().any(|spare| spare.slot == slot)
+            || self.creating == Some(slot)
     }
 }

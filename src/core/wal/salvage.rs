@@ -16,18 +16,17 @@
 //! holds two copies of its header, then numbered *batches* of records. The *chain* is the
 //! consecutive segments from the oldest up to the first gap.
 
-use std::io;
-
 use solder_base::types::Bugs;
 
-use super::disk::{Disk, Slot};
+use super::disk::{Disk, Slot, read_slot, remove_slot, sync_slot};
 use super::error::{DiskOperation, WalError};
-use super::format::{BATCHES_START, BLOCK};
-use super::header::{HeaderCopy, SegmentHeader};
+use super::format::{BATCHES_START, BLOCK, block_start};
 use super::inspect::{Inspector, WalItem, WalSummary};
-use super::layout::{READ_BYTES, ReadableSegments, Segment, read, wrong_size};
+use super::layout::{READ_BYTES, ReadableSegments, Segment, wrong_size};
+use super::padded_disk::PaddedDisk;
 use super::record::{Record, records};
-use super::scan::{NextBatch, SegmentCursor};
+use super::recovery::TornTail;
+use super::scan::{BatchPosition, NextBatch, SegmentCursor};
 
 /// The changes that would salvage a damaged WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +42,7 @@ pub struct SalvagePlan {
     remove: Vec<Slot>,
 }
 
+/// The bytes `from..to` of a slot, which are to be filled with zeros.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ZeroRange {
     slot: Slot,
@@ -57,36 +57,47 @@ impl SalvagePlan {
         disk: &mut D,
         on_discard: &mut dyn FnMut(WalItem<'_>),
     ) -> Result<Option<SalvagePlan>, WalError> {
-        let mut disk = PaddedDisk(disk);
+        let mut disk = PaddedDisk::new(disk);
         let ReadableSegments { chain, rest, headerless, damage: layout_damage } =
             ReadableSegments::load(&mut disk)?;
-        let (mut zeros, truncation) = truncated_ranges(&mut disk, &chain)?;
+        let mut zeros = truncated_ranges(&mut disk, &chain)?;
+        let truncation =
+            zeros.first().map(|range| wrong_size(&disk, range.slot, range.from, range.to));
+
         let mut kept = WalSummary::default();
-        let ((end_file, end_offset), batch_damage) =
-            find_readable_end(&mut disk, &chain, &mut kept)?;
-        let Some(damage) = batch_damage.or(layout_damage).or(truncation) else { return Ok(None) };
-        // `at` is the last segment that is kept. If there is none, nothing can be salvaged.
-        let Some(at) = chain.iter().position(|segment| disk.file(segment.slot) == end_file) else {
+        let end = find_readable_end(&mut disk, &chain, &mut kept)?;
+        let Some(damage) = end.damage.or(layout_damage).or(truncation) else { return Ok(None) };
+
+        let Some(end_index) = chain.iter().position(|segment| disk.file(segment.slot) == end.file)
+        else {
+            // No segment can be kept, so there is nothing to salvage.
             return Err(damage);
         };
-        let later: Vec<&Segment> = chain[at + 1..].iter().chain(&rest).collect();
-        report_discarded(&mut disk, &chain[at], end_offset, &mut kept, on_discard)?;
+        let last_kept = &chain[end_index];
+        let later: Vec<&Segment> = chain[end_index + 1..].iter().chain(&rest).collect();
+
+        report_discarded(&mut disk, last_kept, end.offset, &mut kept, on_discard)?;
         for segment in &later {
             on_discard(WalItem::Segment { file: disk.file(segment.slot), header: &segment.header });
             report_discarded(&mut disk, segment, BATCHES_START, &mut kept, on_discard)?;
         }
-        let remove: Vec<Slot> =
-            headerless.into_iter().chain(later.iter().rev().map(|segment| segment.slot)).collect();
-        zeros.retain(|zeros| !remove.contains(&zeros.slot));
-        let Segment { slot, header, .. } = &chain[at];
-        zeros.push(ZeroRange { slot: *slot, from: end_offset, to: header.segment_bytes.into() });
+
+        let mut remove = headerless;
+        remove.extend(later.iter().rev().map(|segment| segment.slot));
+
+        zeros.retain(|range| !remove.contains(&range.slot));
+        zeros.push(ZeroRange {
+            slot: last_kept.slot,
+            from: end.offset,
+            to: last_kept.header.segment_bytes.into(),
+        });
         Ok(Some(SalvagePlan { damage, kept, zeros, remove }))
     }
 
     /// The slots that will be changed or removed.
     pub fn slots(&self) -> Vec<Slot> {
-        let changed = self.zeros.iter().map(|zeros| zeros.slot);
-        let mut slots: Vec<Slot> = changed.chain(self.remove.iter().copied()).collect();
+        let mut slots: Vec<Slot> = self.zeros.iter().map(|range| range.slot).collect();
+        slots.extend(&self.remove);
         slots.sort();
         slots.dedup();
         slots
@@ -94,13 +105,12 @@ impl SalvagePlan {
 
     /// Carries out the plan.
     pub fn execute<D: Disk>(&self, disk: &mut D) -> Result<(), WalError> {
-        let mut disk = PaddedDisk(disk);
+        let mut disk = PaddedDisk::new(disk);
         for &slot in &self.remove {
-            disk.remove(slot)
-                .map_err(|error| WalError::io(DiskOperation::Remove, disk.file(slot), &error))?;
+            remove_slot(&mut disk, slot)?;
         }
-        for zeros in &self.zeros {
-            zeros.write(&mut disk)?;
+        for range in &self.zeros {
+            range.write(&mut disk)?;
         }
         Ok(())
     }
@@ -109,65 +119,74 @@ impl SalvagePlan {
 impl ZeroRange {
     /// Writes from the end backwards, so that the damage disappears last.
     fn write<D: Disk>(&self, disk: &mut PaddedDisk<'_, D>) -> Result<(), WalError> {
-        let failed = |operation, file, error| WalError::io(operation, file, &error);
         let mut end = self.to;
         while end > self.from {
-            let start = (self.from / BLOCK * BLOCK).max(end.saturating_sub(READ_BYTES));
-            let mut bytes = read(disk, self.slot, start, end - start)?;
-            bytes[self.from.saturating_sub(start) as usize..].fill(0);
-            disk.write(self.slot, start, &bytes)
-                .map_err(|error| failed(DiskOperation::Write, disk.file(self.slot), error))?;
+            // Only whole blocks can be written, so preserve what precedes `from` in its block.
+            let start = block_start(self.from).max(end.saturating_sub(READ_BYTES));
+            let mut bytes = read_slot(disk, self.slot, start, end - start)?;
+            let kept_bytes = self.from.saturating_sub(start) as usize;
+            bytes[kept_bytes..].fill(0);
+
+            disk.write(self.slot, start, &bytes).map_err(|error| {
+                WalError::io(DiskOperation::Write, disk.file(self.slot), &error)
+            })?;
             end = start;
         }
-        disk.sync(self.slot)
-            .map_err(|error| failed(DiskOperation::Sync, disk.file(self.slot), error))
+
+        sync_slot(disk, self.slot)
     }
 }
 
-/// The missing ends of truncated files in the chain, and an error for the first of them.
+/// Returns the missing ends of truncated files in the chain.
 fn truncated_ranges<D: Disk>(
     disk: &mut PaddedDisk<'_, D>,
     chain: &[Segment],
-) -> Result<(Vec<ZeroRange>, Option<WalError>), WalError> {
-    let (mut zeros, mut error) = (Vec::new(), None);
-    for Segment { slot, header, .. } in chain {
-        let to = u64::from(header.segment_bytes);
-        let from = disk
-            .real_size(*slot)
+) -> Result<Vec<ZeroRange>, WalError> {
+    let mut ranges = Vec::new();
+    for segment in chain {
+        let expected_bytes = u64::from(segment.header.segment_bytes);
+        let real_bytes = disk
+            .real_size(segment.slot)
             .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
-        if from < to {
-            error.get_or_insert(wrong_size(disk, *slot, from, to));
-            zeros.push(ZeroRange { slot: *slot, from, to });
+
+        if real_bytes < expected_bytes {
+            ranges.push(ZeroRange { slot: segment.slot, from: real_bytes, to: expected_bytes });
         }
     }
-    Ok((zeros, error))
+    Ok(ranges)
 }
 
-/// The file and offset where the readable part ends, and the damage there, if there is any.
-type ReadableEnd = ((String, u64), Option<WalError>);
+/// Where the readable part of the chain ends.
+struct ReadableEnd {
+    /// Empty if the chain has no segments.
+    file: String,
+    offset: u64,
+    /// The damage at this position, or `None` if the chain ends normally or with a torn batch.
+    damage: Option<WalError>,
+}
 
+/// Reads the chain up to its end or its first damage, and summarizes that part in `kept`.
 fn find_readable_end<D: Disk>(
     disk: &mut D,
     chain: &[Segment],
     kept: &mut WalSummary,
 ) -> Result<ReadableEnd, WalError> {
-    let mut end = (String::new(), BATCHES_START);
-    let mut find_end = |found: WalItem<'_>| match found {
-        WalItem::End { file, offset } => end = (file, offset),
-        WalItem::Torn(torn) => end = (torn.file, torn.offset),
-        _ => {}
-    };
-    let mut inspector = Inspector { on_item: &mut find_end, pause: &mut || {} };
-    match inspector.read_chain(disk, chain, kept) {
-        Ok(()) => Ok((end, None)),
-        Err(WalError::Damaged { file, offset, what }) => {
-            Ok(((file.clone(), offset), Some(WalError::Damaged { file, offset, what })))
+    let mut end = ReadableEnd { file: String::new(), offset: BATCHES_START, damage: None };
+    let mut record_end = |item: WalItem<'_>| {
+        if let WalItem::End { file, offset } | WalItem::Torn(TornTail { file, offset, .. }) = item {
+            end.file = file;
+            end.offset = offset;
         }
-        Err(error) => Err(error),
-    }
+    };
+
+    let mut inspector = Inspector { on_item: &mut record_end, pause: &mut || {} };
+    let Err(error) = inspector.read_chain(disk, chain, kept) else { return Ok(end) };
+
+    let WalError::Damaged { file, offset, .. } = &error else { return Err(error) };
+    Ok(ReadableEnd { file: file.clone(), offset: *offset, damage: Some(error) })
 }
 
-/// Reports every readable batch from `offset` on.
+/// Reports every readable batch from `offset` on, and applies its membership changes to `summary`.
 fn report_discarded<D: Disk>(
     disk: &mut D,
     segment: &Segment,
@@ -176,14 +195,16 @@ fn report_discarded<D: Disk>(
     on_discard: &mut dyn FnMut(WalItem<'_>),
 ) -> Result<(), WalError> {
     let mut cursor = SegmentCursor::new(segment, Bugs::default());
-    // Batch numbers start at 1, so expecting number 0 makes `later_batch` find any batch.
-    cursor.seek(offset, 0);
-    while let Some((offset, number)) = cursor.later_batch(disk)? {
+    cursor.seek_any(offset);
+
+    while let Some(BatchPosition { offset, number }) = cursor.find_later_batch(disk)? {
         cursor.seek(offset, number);
         let NextBatch::Batch(batch) = cursor.next(disk)? else {
-            cursor.seek(offset + BLOCK, 0);
+            // Only the batch's header is intact. Continue the search after it.
+            cursor.seek_any(offset + BLOCK);
             continue;
         };
+
         on_discard(WalItem::Batch { offset, header: &batch.header });
         for record in records(&batch.payload).filter_map(Result::ok) {
             if let Record::Entry(entry) = &record {
@@ -191,79 +212,8 @@ fn report_discarded<D: Disk>(
             }
             on_discard(WalItem::Record(&record));
         }
-        cursor.seek(cursor.offset, 0);
+
+        cursor.seek_any(cursor.offset);
     }
     Ok(())
-}
-
-/// A disk on which truncated files appear complete, with zeros for the missing parts.
-struct PaddedDisk<'a, D>(&'a mut D);
-
-impl<D: Disk> PaddedDisk<'_, D> {
-    /// The segment's size according to its header, or `bytes` if that is larger or there is no
-    /// valid header.
-    fn size(&mut self, slot: Slot, bytes: u64) -> io::Result<u64> {
-        for copy in 0..bytes.min(BATCHES_START) / BLOCK {
-            let mut block = [0; BLOCK as usize];
-            self.0.read(slot, copy * BLOCK, &mut block)?;
-            if let HeaderCopy::Valid(header) = SegmentHeader::decode(&block) {
-                return Ok(bytes.max(header.segment_bytes.into()));
-            }
-        }
-        Ok(bytes)
-    }
-
-    fn real_size(&mut self, slot: Slot) -> io::Result<u64> {
-        let slots = self.0.list()?;
-        slots
-            .iter()
-            .find(|found| found.0 == slot)
-            .map(|found| found.1)
-            .ok_or(io::ErrorKind::NotFound.into())
-    }
-}
-
-impl<D: Disk> Disk for PaddedDisk<'_, D> {
-    fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
-        let slots = self.0.list()?;
-        slots.into_iter().map(|(slot, bytes)| Ok((slot, self.size(slot, bytes)?))).collect()
-    }
-
-    fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let present =
-            self.real_size(slot)?.saturating_sub(offset).min(buffer.len() as u64) as usize;
-        buffer[present..].fill(0);
-        match present {
-            0 => Ok(()),
-            present => self.0.read(slot, offset, &mut buffer[..present]),
-        }
-    }
-
-    fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
-        self.0.allocate(slot, bytes)
-    }
-
-    fn write(&mut self, slot: Slot, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write(slot, offset, bytes)
-    }
-
-    fn sync(&mut self, slot: Slot) -> io::Result<()> {
-        self.0.sync(slot)
-    }
-
-    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
-        self.0.sync_and_drop_cache(slot)
-    }
-
-    fn remove(&mut self, slot: Slot) -> io::Result<()> {
-        self.0.remove(slot)
-    }
-
-    fn file(&self, slot: Slot) -> String {
-        self.0.file(slot)
-    }
-
-    fn directory(&self) -> String {
-        self.0.directory()
-    }
 }

@@ -1,4 +1,5 @@
-//! Formats a WAL as text: one line per record, plus comment lines that give file positions.
+//! Formats a WAL as text for `solder wal`: one line per record, plus comment lines that give file
+//! positions.
 //!
 //! ```text
 //! # segment 1 in wal/00.seg: after 0@0, term 0, no vote, voters 1; batches from 1
@@ -10,6 +11,7 @@
 //!
 //! Keys and values are escaped, and shortened if they are long.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use solder_base::types::{
@@ -18,13 +20,15 @@ use solder_base::types::{
     TxnOp, TxnRequest, hex,
 };
 
-use super::inspect::WalItem;
+use super::inspect::{WalItem, WalSummary};
 use super::record::Record;
 
 /// The maximum number of bytes shown of a key or value.
 const TEXT_BYTES_MAX: usize = 48;
 /// The maximum number of operations shown of a transaction's branch.
 const OPS_MAX: usize = 8;
+/// The number of bytes shown of a member's key or a board's identity, enough to tell them apart.
+const FINGERPRINT_BYTES: usize = 4;
 
 impl fmt::Display for WalItem<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -66,45 +70,45 @@ impl fmt::Display for Record {
             Self::LogStart(id) => write!(f, "log-start   term={} index={}", id.term, id.index),
             Self::Entry(entry) => {
                 write!(f, "entry       term={} index={} ", entry.term(), entry.index())?;
-                payload(f, entry)
+                write_payload(f, entry)
             }
             Self::Committed(id) => write!(f, "committed   term={} index={}", id.term, id.index),
         }
     }
 }
 
-fn payload(f: &mut fmt::Formatter<'_>, entry: &Entry) -> fmt::Result {
+fn write_payload(f: &mut fmt::Formatter<'_>, entry: &Entry) -> fmt::Result {
     match &entry.payload {
         Payload::Empty => f.write_str("empty"),
         Payload::Command { id, data } => {
             write!(f, "id={id} ")?;
             match Command::decode_authorized(data) {
-                Ok((decoded, None | Some(0))) => command(f, &decoded),
+                Ok((decoded, None | Some(0))) => write_command(f, &decoded),
                 Ok((decoded, Some(revision))) => {
-                    command(f, &decoded)?;
+                    write_command(f, &decoded)?;
                     write!(f, " auth_revision={revision}")
                 }
                 Err(error) => write!(f, "({} bytes: {error}) {}", data.len(), escaped(data)),
             }
         }
         Payload::Membership { id, change, info } => {
-            let (what, node) = match change {
+            let (action, node) = match change {
                 MembershipChange::AddVoter(node) => ("add-voter", node),
                 MembershipChange::AddLearner(node) => ("add-learner", node),
                 MembershipChange::Promote(node) => ("promote", node),
                 MembershipChange::Remove(node) => ("remove", node),
                 MembershipChange::Demote(node) => ("demote", node),
             };
-            write!(f, "id={id} {what} {node} {}", escaped(info))
+            write!(f, "id={id} {action} {node} {}", escaped(info))
         }
     }
 }
 
-fn command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
+fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
     match command {
-        Command::Put(request) => put(f, request),
-        Command::DeleteRange(request) => delete(f, request),
-        Command::Txn(request) => txn(f, request),
+        Command::Put(request) => write_put(f, request),
+        Command::DeleteRange(request) => write_delete(f, request),
+        Command::Txn(request) => write_txn(f, request),
         Command::Compact { revision } => write!(f, "compact {revision}"),
         Command::LeaseGrant { id, ttl_s } => write!(f, "lease-grant {id} ttl_s={ttl_s}"),
         Command::LeaseRevoke { id, only_in: None } => write!(f, "lease-revoke {id}"),
@@ -130,21 +134,26 @@ fn command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
                 let (heartbeat, election) = timeouts.to_stored();
                 write!(f, " heartbeat_ms={heartbeat} election_ms={election}")?;
             }
-            change.level.map_or(Ok(()), |level| write!(f, " level={level}"))
+            if let Some(level) = change.level {
+                write!(f, " level={level}")?;
+            }
+            Ok(())
         }
         Command::Identify { member, key, .. } => {
-            write!(f, "identify {member} key={}", hex(&key[..key.len().min(4)]))
+            write!(f, "identify {member} key={}", fingerprint(key))
         }
-        Command::Autopilot(change) => autopilot(f, change),
-        Command::Amend { members, since_s, board } => amend(f, members, *since_s, board.as_ref()),
-        Command::Auth(change) => auth(f, change),
+        Command::Autopilot(change) => write_autopilot(f, change),
+        Command::Amend { members, since_s, board } => {
+            write_amend(f, members, *since_s, board.as_ref())
+        }
+        Command::Auth(change) => write_auth(f, change),
         #[cfg(feature = "testing")]
         Command::Probe => f.write_str("probe"),
     }
 }
 
 /// Formats an auth change, omitting password hashes.
-fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
+fn write_auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
     match change {
         AuthChange::Enable => f.write_str("auth-enable"),
         AuthChange::Disable => f.write_str("auth-disable"),
@@ -156,8 +165,8 @@ fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
         AuthChange::AddRole { name } => write!(f, "role-add {name:?}"),
         AuthChange::DeleteRole { name } => write!(f, "role-delete {name:?}"),
         AuthChange::GrantPermission { role, permission: Permission { range, reads, writes } } => {
-            let (reads, writes) =
-                (if *reads { "read" } else { "" }, if *writes { "write" } else { "" });
+            let reads = if *reads { "read" } else { "" };
+            let writes = if *writes { "write" } else { "" };
             write!(f, "role-grant-permission {role:?} {reads}{writes} {}", range_text(range))
         }
         AuthChange::RevokePermission { role, range } => {
@@ -166,8 +175,7 @@ fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
     }
 }
 
-fn autopilot(f: &mut fmt::Formatter<'_>, change: &AutopilotChange) -> fmt::Result {
-    f.write_str("autopilot")?;
+fn write_autopilot(f: &mut fmt::Formatter<'_>, change: &AutopilotChange) -> fmt::Result {
     let AutopilotChange { voters_max, replace_after_s, learners_max, forming } = change;
     let fields = [
         ("voters_max", voters_max),
@@ -175,99 +183,126 @@ fn autopilot(f: &mut fmt::Formatter<'_>, change: &AutopilotChange) -> fmt::Resul
         ("learners_max", learners_max),
         ("forming", &forming.map(u32::from)),
     ];
+
+    f.write_str("autopilot")?;
     for (name, value) in fields {
-        value.map_or(Ok(()), |value| write!(f, " {name}={value}"))?;
+        if let Some(value) = value {
+            write!(f, " {name}={value}")?;
+        }
     }
     Ok(())
 }
 
-fn amend(
+fn write_amend(
     f: &mut fmt::Formatter<'_>,
     members: &[NodeId],
     since_s: Option<u64>,
     board: Option<&Bytes>,
 ) -> fmt::Result {
     f.write_str("amend")?;
-    members.iter().try_for_each(|member| write!(f, " {member}"))?;
-    since_s.map_or(Ok(()), |since_s| write!(f, " since_s={since_s}"))?;
-    board.map_or(Ok(()), |board| write!(f, " board={}", hex(&board[..board.len().min(4)])))
+    for member in members {
+        write!(f, " {member}")?;
+    }
+
+    if let Some(since_s) = since_s {
+        write!(f, " since_s={since_s}")?;
+    }
+    if let Some(board) = board {
+        write!(f, " board={}", fingerprint(board))?;
+    }
+    Ok(())
 }
 
-fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
+fn write_put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
     write!(f, "put {}", escaped(&request.key))?;
     if request.ignore_value {
         f.write_str(" ignore_value")?;
     } else {
         write!(f, " = {}", escaped(&request.value))?;
     }
+
     if request.ignore_lease {
         f.write_str(" ignore_lease")?;
     } else if request.lease != LeaseId::NONE {
         write!(f, " lease={}", request.lease)?;
     }
-    f.write_str(if request.prev_kv { " prev_kv" } else { "" })
+
+    if request.prev_kv {
+        f.write_str(" prev_kv")?;
+    }
+    Ok(())
 }
 
-fn delete(f: &mut fmt::Formatter<'_>, request: &DeleteRangeRequest) -> fmt::Result {
-    write!(
-        f,
-        "delete {}{}",
-        range_text(&request.range),
-        if request.prev_kv { " prev_kv" } else { "" }
-    )
+fn write_delete(f: &mut fmt::Formatter<'_>, request: &DeleteRangeRequest) -> fmt::Result {
+    write!(f, "delete {}", range_text(&request.range))?;
+    if request.prev_kv {
+        f.write_str(" prev_kv")?;
+    }
+    Ok(())
 }
 
-fn txn(f: &mut fmt::Formatter<'_>, request: &TxnRequest) -> fmt::Result {
+fn write_txn(f: &mut fmt::Formatter<'_>, request: &TxnRequest) -> fmt::Result {
     write!(f, "txn {} compares then ", request.compare.len())?;
-    branch(f, &request.success)?;
+    write_branch(f, &request.success)?;
     f.write_str(" else ")?;
-    branch(f, &request.failure)
+    write_branch(f, &request.failure)
 }
 
-fn branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
+fn write_branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
     f.write_str("[")?;
-    for (at, op) in ops.iter().take(OPS_MAX).enumerate() {
-        f.write_str(if at == 0 { "" } else { ", " })?;
+    for (index, op) in ops.iter().take(OPS_MAX).enumerate() {
+        if index > 0 {
+            f.write_str(", ")?;
+        }
         match op {
             TxnOp::Range(request) => write!(f, "range {}", range_text(&request.range))?,
-            TxnOp::Put(request) => put(f, request)?,
-            TxnOp::DeleteRange(request) => delete(f, request)?,
+            TxnOp::Put(request) => write_put(f, request)?,
+            TxnOp::DeleteRange(request) => write_delete(f, request)?,
             TxnOp::Txn(request) => {
                 write!(f, "txn of {}", request.success.len() + request.failure.len())?
             }
         }
     }
-    match ops.len().saturating_sub(OPS_MAX) {
-        0 => f.write_str("]"),
-        more => write!(f, ", and {more} more]"),
+
+    if ops.len() > OPS_MAX {
+        write!(f, ", and {} more", ops.len() - OPS_MAX)?;
     }
+    f.write_str("]")
 }
 
-impl fmt::Display for super::inspect::WalSummary {
+impl fmt::Display for WalSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
             "{} segments ({} spare), {} batches, {} records",
             self.segments, self.spares, self.batches, self.records
         )?;
-        match self.last.index > self.start.index {
-            true => write!(f, "entries {} to {}", self.start.index.next(), self.last)?,
-            false => write!(f, "no entries after {}", self.start)?,
+
+        if self.last.index > self.start.index {
+            write!(f, "entries {} to {}", self.start.index.next(), self.last)?;
+        } else {
+            write!(f, "no entries after {}", self.start)?;
         }
-        match self.committed.index > Index(0) {
-            true => writeln!(f, ", known to be committed up to {}", self.committed)?,
-            false => writeln!(f)?,
+        if self.committed.index > Index(0) {
+            write!(f, ", known to be committed up to {}", self.committed)?;
         }
+        writeln!(f)?;
+
         write!(f, "{}; {}", hard_state_text(self.hard_state), members_text(&self.members))
     }
 }
 
 /// Quotes bytes, and truncates them to `TEXT_BYTES_MAX`.
 fn escaped(bytes: &[u8]) -> String {
-    match bytes.len() {
-        ..=TEXT_BYTES_MAX => format!("\"{}\"", bytes.escape_ascii()),
-        len => format!("\"{}\".. ({len} bytes)", bytes[..TEXT_BYTES_MAX].escape_ascii()),
+    if bytes.len() <= TEXT_BYTES_MAX {
+        format!("\"{}\"", bytes.escape_ascii())
+    } else {
+        format!("\"{}\".. ({} bytes)", bytes[..TEXT_BYTES_MAX].escape_ascii(), bytes.len())
     }
+}
+
+fn fingerprint(bytes: &[u8]) -> String {
+    hex(&bytes[..bytes.len().min(FINGERPRINT_BYTES)])
 }
 
 fn range_text(range: &KeyRange) -> String {
@@ -276,17 +311,28 @@ fn range_text(range: &KeyRange) -> String {
 }
 
 fn hard_state_text(HardState { term, vote }: HardState) -> String {
-    vote.map_or_else(|| format!("term {term}, no vote"), |vote| format!("term {term}, vote {vote}"))
+    match vote {
+        Some(vote) => format!("term {term}, vote {vote}"),
+        None => format!("term {term}, no vote"),
+    }
 }
 
 fn members_text(members: &Membership) -> String {
-    let [voters, learners] = [&members.voters, &members.learners]
-        .map(|ids| Vec::from_iter(ids.iter().map(NodeId::to_string)).join(","));
-    match () {
-        () if members.is_unknown() => "voters unknown".to_owned(),
-        () if learners.is_empty() => format!("voters {voters}"),
-        () => format!("voters {voters}, learners {learners}"),
+    if members.is_unknown() {
+        return "voters unknown".to_owned();
     }
+
+    let voters = ids_text(&members.voters);
+    if members.learners.is_empty() {
+        format!("voters {voters}")
+    } else {
+        format!("voters {voters}, learners {}", ids_text(&members.learners))
+    }
+}
+
+fn ids_text(ids: &BTreeSet<NodeId>) -> String {
+    let ids: Vec<String> = ids.iter().map(NodeId::to_string).collect();
+    ids.join(",")
 }
 
 #[cfg(test)]
@@ -298,22 +344,25 @@ mod tests {
 
     use super::*;
 
+    /// Formats an entry with this encoded command, and returns the part that shows the command.
     fn line(data: Bytes) -> String {
         let id = ProposalId { origin: NodeId(10), number: 3 };
         let entry = Entry { id: EntryId::new(2, 7), payload: Payload::Command { id, data } };
         let line = Record::Entry(entry).to_string();
-        let begin = "entry       term=2 index=7 id=a/3 ";
-        line.strip_prefix(begin).expect("it begins like every entry").to_owned()
+
+        let prefix = "entry       term=2 index=7 id=a/3 ";
+        line.strip_prefix(prefix).expect("it begins like every entry").to_owned()
     }
 
-    fn put_of(key: &[u8], value: &str) -> PutRequest {
+    fn put_request(key: &[u8], value: &str) -> PutRequest {
         PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
     }
 
     #[test]
-    fn commands() {
-        let lease = PutRequest { lease: LeaseId(16), prev_kv: true, ..put_of(b"\x00k\"", "v") };
-        let keep = PutRequest { ignore_value: true, ignore_lease: true, ..put_of(b"k", "") };
+    fn formats_each_command_on_one_line() {
+        let lease =
+            PutRequest { lease: LeaseId(16), prev_kv: true, ..put_request(b"\x00k\"", "v") };
+        let keep = PutRequest { ignore_value: true, ignore_lease: true, ..put_request(b"k", "") };
         let alarm = AlarmRequest {
             action: AlarmAction::Activate,
             member: NodeId(2),
@@ -343,6 +392,7 @@ mod tests {
             ),
             (Command::Alarm(alarm), "alarm Activate NoSpace member=2"),
         ];
+
         for (command, expected) in cases {
             assert_eq!(line(command.encode()), expected);
         }
@@ -352,24 +402,29 @@ mod tests {
     fn a_long_transaction_is_shortened() {
         let range = RangeRequest { range: KeyRange::single(b"r"), ..RangeRequest::default() };
         let inner = TxnOp::Txn(Box::default());
-        let success = vec![TxnOp::Range(range), TxnOp::Put(put_of(b"k", "v")), inner];
-        let failure = vec![TxnOp::Put(put_of(b"k", "v")); OPS_MAX + 2];
-        let line =
-            line(Command::Txn(TxnRequest { success, failure, ..TxnRequest::default() }).encode());
-        let begin =
+        let success = vec![TxnOp::Range(range), TxnOp::Put(put_request(b"k", "v")), inner];
+        let failure = vec![TxnOp::Put(put_request(b"k", "v")); OPS_MAX + 2];
+        let request = TxnRequest { success, failure, ..TxnRequest::default() };
+
+        let line = line(Command::Txn(request).encode());
+
+        let start =
             r#"txn 0 compares then [range "r", put "k" = "v", txn of 0] else [put "k" = "v", put"#;
-        assert!(
-            line.starts_with(begin) && line.ends_with(r#"put "k" = "v", and 2 more]"#),
-            "{line}"
-        );
+        assert!(line.starts_with(start), "{line}");
+        assert!(line.ends_with(r#"put "k" = "v", and 2 more]"#), "{line}");
     }
 
     #[test]
     fn an_invalid_command_is_shown_with_the_reason() {
         assert_eq!(
             line(b"\x63hi".into()),
-            "(3 bytes: a command in format 99, but this version supports up to 2. Upgrade Solder) \"chi\""
+            "(3 bytes: a command in format 99, but this version supports up to 2. Upgrade Solder) \
+             \"chi\""
         );
+    }
+
+    #[test]
+    fn a_value_at_the_length_limit_is_not_shortened() {
         assert_eq!(escaped(&[b'x'; TEXT_BYTES_MAX]).len(), TEXT_BYTES_MAX + 2, "not cut");
     }
 }

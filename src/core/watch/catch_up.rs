@@ -26,9 +26,9 @@ use solder_base::types::{KeyRange, KeyRev, Revision};
 
 use super::hub::start_of;
 use super::index::{GroupSlot, WatcherSlot};
-use super::watcher::WatcherState;
+use super::watcher::{Watcher, WatcherState};
 use super::window::{EventBatch, collect_batch};
-use super::{Hub, HubEvent, HubMessage, HubPayload, KeyInterest};
+use super::{Hub, HubEvent, HubMessage, HubPayload, KeyInterest, StreamId};
 
 /// A request to the store: read one slice of the changes that `read` covers, starting at `from`.
 /// From then on, the store also passes on newly applied changes that `interest` covers.
@@ -46,7 +46,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Tells whether the scan reads compacted history, too.
+    /// Returns whether the scan reads compacted history, too.
     pub fn reads_pinned(&self) -> bool {
         self.pinned_from.is_some_and(|pinned_from| self.from.main >= pinned_from)
     }
@@ -62,9 +62,11 @@ pub struct ScanSlice<E> {
     pub next: KeyRev,
 }
 
+/// The state of the shared scan.
 pub(super) struct CatchUp<E> {
     /// Streams that wait, each with the lowest cursor of its watchers that are behind.
-    waiting_streams: BTreeSet<(KeyRev, u32)>,
+    waiting_streams: BTreeSet<(KeyRev, StreamId)>,
+    /// The scan that the store is working on.
     in_flight: Option<Scan>,
     slice: Option<ActiveSlice<E>>,
     /// The interest that the store has confirmed by answering a scan.
@@ -74,22 +76,34 @@ pub(super) struct CatchUp<E> {
 /// A slice that still has events for some watchers.
 struct ActiveSlice<E> {
     slice: ScanSlice<E>,
+    /// The number of watchers that are `InSlice`.
     readers: u32,
     /// When the slice arrived, or a watcher last took its part.
     last_read: Duration,
 }
 
+/// The position in a slice of the first event in a group's key range.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FirstEvent {
+    group: GroupSlot,
+    position: usize,
+}
+
 impl<E> Default for CatchUp<E> {
     fn default() -> CatchUp<E> {
-        let interest = KeyInterest::default();
-        CatchUp { waiting_streams: BTreeSet::new(), in_flight: None, slice: None, interest }
+        CatchUp {
+            waiting_streams: BTreeSet::new(),
+            in_flight: None,
+            slice: None,
+            interest: KeyInterest::default(),
+        }
     }
 }
 
 impl<E: HubEvent> CatchUp<E> {
     pub(super) fn held_bytes(&self) -> u64 {
-        let active = self.slice.iter().flat_map(|active| &active.slice.events);
-        active.map(HubEvent::weight_bytes).sum()
+        let Some(active) = &self.slice else { return 0 };
+        active.slice.events.iter().map(HubEvent::weight_bytes).sum()
     }
 
     pub(super) fn held_events(&self) -> usize {
@@ -98,6 +112,7 @@ impl<E: HubEvent> CatchUp<E> {
 
     /// Returns whether the store will publish all future changes in this range.
     pub(super) fn is_published(&self, range: &KeyRange, prev_kv: bool) -> bool {
+        // The scan in flight replaces the store's interest, and may narrow it.
         let upcoming = self.in_flight.as_ref().map_or(&self.interest, |scan| &scan.interest);
         self.interest.covers(range, prev_kv) && upcoming.covers(range, prev_kv)
     }
@@ -105,25 +120,29 @@ impl<E: HubEvent> CatchUp<E> {
 
 impl<E: HubEvent> Hub<E> {
     /// Updates the cursor with which a stream waits for a scan.
-    pub(super) fn update_scan_cursor(&mut self, stream_id: u32) {
+    pub(super) fn update_scan_cursor(&mut self, stream_id: StreamId) {
         let stream = &mut self.streams[stream_id];
         let lowest = stream.lagging_watchers().next().map(|(cursor, _)| cursor);
         if lowest == stream.scan_cursor {
             return;
         }
+
         let waiting_streams = &mut self.catch_up.waiting_streams;
-        if let Some(before) = stream.scan_cursor {
-            waiting_streams.remove(&(before, stream_id));
+        if let Some(previous) = stream.scan_cursor {
+            waiting_streams.remove(&(previous, stream_id));
         }
-        waiting_streams.extend(lowest.map(|cursor| (cursor, stream_id)));
+        if let Some(cursor) = lowest {
+            waiting_streams.insert((cursor, stream_id));
+        }
         stream.scan_cursor = lowest;
     }
 
-    /// Tells whether `scan` would return something.
+    /// Returns whether `scan` would return something.
     pub fn has_scan(&self) -> bool {
-        let CatchUp { waiting_streams, in_flight, slice: active, .. } = &self.catch_up;
+        let is_busy = self.catch_up.in_flight.is_some() || self.catch_up.slice.is_some();
+        let needs_history = !self.catch_up.waiting_streams.is_empty();
         let has_updates = self.interest.has_shrunk || self.pins.has_changed;
-        (!waiting_streams.is_empty() || has_updates) && in_flight.is_none() && active.is_none()
+        !is_busy && (needs_history || has_updates)
     }
 
     /// Returns the next scan for the store, if any. No other scan starts until `on_scan_result`
@@ -132,18 +151,30 @@ impl<E: HubEvent> Hub<E> {
         if !self.has_scan() {
             return None;
         }
-        let lowest = self.catch_up.waiting_streams.first().map(|&(cursor, _)| cursor);
+
+        let from = match self.catch_up.waiting_streams.first() {
+            Some(&(lowest_cursor, _)) => lowest_cursor,
+            // This scan reads nothing. It only updates the store's interest and pinned history.
+            None => start_of(self.revision.next()),
+        };
+
         let mut read = KeyInterest::default();
         for (_, slot) in self.lagging_watchers() {
             let watcher = &self.watchers[slot];
             read.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
-        let from = lowest.unwrap_or(start_of(self.revision.next()));
-        let (compacted, pinned_from) = (self.compacted, self.pinned_from());
-        let scan =
-            Scan { from, read, interest: self.interest.keys.clone(), compacted, pinned_from };
-        (self.interest.has_shrunk, self.pins.has_changed) = (false, false);
-        self.pins.store_has_pin = pinned_from.is_some();
+
+        let scan = Scan {
+            from,
+            read,
+            interest: self.interest.keys.clone(),
+            compacted: self.compacted,
+            pinned_from: self.pinned_from(),
+        };
+
+        self.interest.has_shrunk = false;
+        self.pins.has_changed = false;
+        self.pins.store_has_pin = scan.pinned_from.is_some();
         self.catch_up.in_flight = Some(scan.clone());
         Some(scan)
     }
@@ -158,6 +189,7 @@ impl<E: HubEvent> Hub<E> {
     /// not be read.
     pub fn on_scan_result(&mut self, slice: Result<ScanSlice<E>, Revision>) {
         let scan = self.catch_up.in_flight.take().expect("the store answers to a scan");
+
         match slice {
             Ok(slice) => {
                 self.catch_up.interest = scan.interest.clone();
@@ -169,6 +201,7 @@ impl<E: HubEvent> Hub<E> {
                     "{} is not compacted at {compacted}",
                     scan.from
                 );
+
                 let was_pinned = scan.reads_pinned();
                 self.catch_up.interest = scan.interest;
                 if was_pinned {
@@ -190,27 +223,26 @@ impl<E: HubEvent> Hub<E> {
             "read to {next} before changes after {} were published",
             self.revision
         );
+
         let first_events = self.first_event_by_group(&slice.events);
         let mut readers = 0;
         for (cursor, slot) in self.lagging_watchers() {
             let watcher = &self.watchers[slot];
-            let (range, filter) = (self.index.range(watcher.group), watcher.filter);
+            let range = self.index.range(watcher.group);
             // A watcher that was added after the scan began may not be covered by it.
-            if cursor < scan.from || !scan.read.covers(range, filter.prev_kv) {
+            if cursor < scan.from || !scan.read.covers(range, watcher.filter.prev_kv) {
                 continue;
             }
-            let position = first_events.binary_search_by_key(&watcher.group, |&(group, _)| group);
-            let rest =
-                position.map_or(&[][..], |position| &slice.events[first_events[position].1..]);
-            let wants = |event: &&E| {
-                event.rev() >= cursor && range.contains(event.key()) && filter.accepts(*event)
-            };
-            let found = rest.iter().find(wants).map(HubEvent::rev);
+
             // A watcher with an incomplete message must end it, with or without another event,
             // before its stream sends anything else.
             let is_partial = self.streams[watcher.stream].partial_sender == Some(slot);
-            let resume_at =
-                if is_partial && next.main > cursor.main { Some(cursor) } else { found };
+            let resume_at = if is_partial && next.main > cursor.main {
+                Some(cursor)
+            } else {
+                self.first_wanted_event(watcher, &slice.events, &first_events)
+            };
+
             match resume_at {
                 Some(position) => {
                     self.wait_in_slice(slot, position);
@@ -219,20 +251,44 @@ impl<E: HubEvent> Hub<E> {
                 None => self.skip_to(slot, cursor.max(next)),
             }
         }
+
         if readers > 0 {
             self.catch_up.slice = Some(ActiveSlice { slice, readers, last_read: self.now });
         }
     }
 
     /// The position of the first event for each group that has one, ordered by group.
-    fn first_event_by_group(&self, events: &[E]) -> Vec<(GroupSlot, usize)> {
-        let mut first = Vec::new();
+    fn first_event_by_group(&self, events: &[E]) -> Vec<FirstEvent> {
+        let mut first_events = Vec::new();
         for (position, event) in events.iter().enumerate() {
-            self.index.groups_of(event.key(), &mut |group| first.push((group, position)));
+            let mut record = |group| first_events.push(FirstEvent { group, position });
+            self.index.groups_of(event.key(), &mut record);
         }
-        first.sort_unstable();
-        first.dedup_by_key(|&mut (group, _)| group);
-        first
+
+        // Keep only the lowest position of each group.
+        first_events.sort_unstable();
+        first_events.dedup_by_key(|first| first.group);
+        first_events
+    }
+
+    /// Finds the first of `events` that the watcher has yet to send. `first_events` saves searching
+    /// the whole slice for every watcher.
+    fn first_wanted_event(
+        &self,
+        watcher: &Watcher,
+        events: &[E],
+        first_events: &[FirstEvent],
+    ) -> Option<KeyRev> {
+        let index = first_events.binary_search_by_key(&watcher.group, |first| first.group).ok()?;
+        let candidates = &events[first_events[index].position..];
+
+        let range = self.index.range(watcher.group);
+        let wanted = candidates.iter().find(|&event| {
+            event.rev() >= watcher.cursor
+                && range.contains(event.key())
+                && watcher.filter.accepts(event)
+        })?;
+        Some(wanted.rev())
     }
 
     /// Makes a watcher wait for its turn to send its events from the slice.
@@ -252,71 +308,80 @@ impl<E: HubEvent> Hub<E> {
     /// a placeholder: the caller sets the real state.
     fn set_cursor(&mut self, slot: WatcherSlot, cursor: KeyRev) {
         let watcher = &mut self.watchers[slot];
-        let (before, stream_id) = (std::mem::replace(&mut watcher.cursor, cursor), watcher.stream);
+        let Watcher { cursor: previous, stream: stream_id, .. } = *watcher;
+        watcher.cursor = cursor;
         watcher.state = WatcherState::Live;
-        self.streams[stream_id].remove_lagging(before, slot);
+
+        self.streams[stream_id].remove_lagging(previous, slot);
         self.update_scan_cursor(stream_id);
     }
 
     /// Builds a watcher's next message from the slice. Returns `None` if the rest of the slice has
     /// no events for it and it has no message to finish.
     pub(super) fn slice_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
-        let watcher = &self.watchers[slot];
-        let (watch, cursor, stream_id) = (watcher.id, watcher.cursor, watcher.stream);
+        let Watcher { id: watch, cursor, stream: stream_id, .. } = self.watchers[slot];
         let was_partial = self.streams[stream_id].partial_sender == Some(slot);
         let EventBatch { events, remainder } = self.batch_from_slice(slot, was_partial);
-        let end = self.catch_up.slice.as_ref().expect("a watcher waits in the slice").slice.next;
-        // A continued message ends with its revision.
-        let ends_here = was_partial && end.main > cursor.main;
+        let active = self.catch_up.slice.as_ref().expect("a watcher waits in the slice");
+        let slice_end = active.slice.next;
+
         // Set if the watcher needs another turn in this slice, starting at that revision.
-        let resume_at =
-            remainder.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
-        let next = resume_at.map_or(end, start_of);
-        let last_sent =
-            events.last().map(|event| event.rev().main).or(was_partial.then_some(cursor.main));
+        let resume_at = match remainder {
+            Some(remainder) => Some(remainder.revision),
+            // A continued message ends with its revision.
+            None if was_partial && slice_end.main > cursor.main => Some(cursor.main.next()),
+            None => None,
+        };
+        let next = resume_at.map_or(slice_end, start_of);
+        self.watchers[slot].cursor = next;
+
         // The message is partial if the new cursor is still inside the last revision that it
         // covers.
-        let is_partial = last_sent == Some(next.main);
-        self.watchers[slot].cursor = next;
-        match (was_partial, is_partial) {
-            (_, true) => self.reserve_stream(slot),
-            (true, false) => self.release_stream(stream_id),
-            (false, false) => {}
+        let is_partial = match events.last() {
+            Some(last) => last.rev().main == next.main,
+            None => was_partial && cursor.main == next.main,
+        };
+        if is_partial {
+            self.reserve_stream(slot);
+        } else if was_partial {
+            self.release_stream(stream_id);
         }
-        match resume_at {
-            Some(_) => self.enqueue(slot),
-            None => self.update_state(slot),
+
+        if resume_at.is_some() {
+            self.enqueue(slot);
+        } else {
+            self.update_state(slot);
         }
+
         if events.is_empty() && !was_partial {
             return None;
         }
+
         self.watchers[slot].record_send();
-        let complete_to = Revision(next.main.0 - 1);
-        Some(match is_partial {
-            true => {
-                HubMessage { watch, revision: next.main, payload: HubPayload::Fragment(events) }
-            }
-            false => {
-                HubMessage { watch, revision: complete_to, payload: HubPayload::Events(events) }
-            }
-        })
+        if is_partial {
+            Some(HubMessage { watch, revision: next.main, payload: HubPayload::Fragment(events) })
+        } else {
+            let revision = self.watchers[slot].last_complete_revision();
+            Some(HubMessage { watch, revision, payload: HubPayload::Events(events) })
+        }
     }
 
     /// The watcher's events in the slice, up to the size of a message. A continued message gets
     /// only those of its revision.
     pub(super) fn batch_from_slice(&mut self, slot: WatcherSlot, continues: bool) -> EventBatch<E> {
         let limits = self.message_limits();
-        let watcher = &self.watchers[slot];
-        let (range, filter, cursor) =
-            (self.index.range(watcher.group), watcher.filter, watcher.cursor);
+        let Watcher { group, filter, cursor, .. } = self.watchers[slot];
+        let range = self.index.range(group);
         let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
+
         let active = self.catch_up.slice.as_mut().expect("a watcher waits in the slice");
         active.last_read = self.now;
+
         let events = &active.slice.events;
         let start = events.partition_point(|event| event.rev() < cursor);
-        let until = KeyRev::end_of(cursor.main);
         let end = if continues {
-            events.partition_point(|event| event.rev() <= until)
+            let revision_end = KeyRev::end_of(cursor.main);
+            events.partition_point(|event| event.rev() <= revision_end)
         } else {
             events.len()
         };
@@ -338,9 +403,11 @@ impl<E: HubEvent> Hub<E> {
 
     /// Takes the slice from watchers that are too slow.
     pub(super) fn expire_slice(&mut self) {
-        if self.slice_deadline().is_none_or(|deadline| deadline > self.now) {
+        let Some(deadline) = self.slice_deadline() else { return };
+        if self.now < deadline {
             return;
         }
+
         for slot in self.select(|watcher| watcher.state == WatcherState::InSlice) {
             self.update_state(slot);
         }

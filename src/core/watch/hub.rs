@@ -1,4 +1,6 @@
-//! The hub tracks all watches, and what each stream has yet to send.
+//! The hub tracks all watches, and what each stream has yet to send. This file adds and removes
+//! watchers, and moves them between states. The hub's other methods are in `publish`, `catch_up`,
+//! `messages`, `progress` and `pinned`.
 //!
 //! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the
 //! watches of one connection. A watcher is in one of these states:
@@ -16,6 +18,7 @@
 //! may send until the message is complete.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{KeyRev, Revision};
@@ -24,10 +27,11 @@ use super::catch_up::CatchUp;
 use super::index::{WatcherIndex, WatcherSlot};
 use super::slab::Slab;
 use super::stream::Stream;
-use super::watcher::{Filter, ProgressTimer, Watcher, WatcherState};
+use super::watcher::{Filter, Watcher, WatcherState};
 use super::window::{MessageLimits, Window};
 use super::{HubEvent, KeyInterest, StreamId, WatchId, WatchRequest};
 
+/// The limits of a hub.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The most bytes of events that the window holds for streams that have not taken them. A
@@ -54,11 +58,13 @@ impl Default for Options {
     }
 }
 
+/// All watches of one member, on events of type `E`.
 pub struct Hub<E> {
     pub(super) options: Options,
     /// The hub has been told of all changes up to this revision.
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
+    /// The time of the last call to `advance`.
     pub(super) now: Duration,
     pub(super) streams: Slab<Stream>,
     pub(super) watchers: Slab<Watcher>,
@@ -70,7 +76,8 @@ pub struct Hub<E> {
     pub(super) interest: InterestState,
     pub(super) pins: PinState,
     /// When to look at the watchers that want progress notifications.
-    timers: BTreeSet<(Duration, WatcherSlot)>,
+    pub(super) timers: BTreeSet<(Duration, WatcherSlot)>,
+    /// The streams that `woken` will return.
     pub(super) woken: Vec<StreamId>,
 }
 
@@ -158,7 +165,7 @@ impl<E: HubEvent> Hub<E> {
 
     pub fn close_stream(&mut self, stream: StreamId) {
         self.stop_waiting(stream);
-        for slot in self.streams[stream.0].watcher_slots() {
+        for slot in self.streams[stream].watcher_slots() {
             self.remove(slot);
         }
         self.streams.remove(stream.0);
@@ -174,19 +181,15 @@ impl<E: HubEvent> Hub<E> {
     /// revision.
     pub fn create(&mut self, stream: StreamId, id: WatchId, request: WatchRequest) {
         let WatchRequest { range, start, prev_kv, no_put, no_delete, progress_notify } = request;
-        let notify = progress_notify.map(|interval| {
-            Box::new(ProgressTimer { interval, due: self.now + interval, has_sent: false })
-        });
-        let due = notify.as_ref().map(|notify| notify.due);
+        let first_revision =
+            if start == Revision(0) { self.revision.next() } else { start.max(Revision(1)) };
+
+        // `group` and `state` are placeholders, because setting them requires the watcher's slot.
         let slot = self.watchers.insert(Watcher {
             id,
-            stream: stream.0,
+            stream,
             group: 0,
-            cursor: start_of(if start.0 == 0 {
-                self.revision.next()
-            } else {
-                start.max(Revision(1))
-            }),
+            cursor: start_of(first_revision),
             state: WatcherState::Live,
             filter: Filter { prev_kv, no_put, no_delete },
             pending_events: 0,
@@ -194,25 +197,32 @@ impl<E: HubEvent> Hub<E> {
             queued: false,
             progress_due: false,
             is_pinned: false,
-            notify,
+            notify: None,
         });
         self.watchers[slot].group = self.index.add(&range, slot);
-        self.streams[stream.0].add(id, slot);
-        self.timers.extend(due.map(|due| (due, slot)));
+        self.streams[stream].add(id, slot);
+
+        if let Some(interval) = progress_notify {
+            self.start_progress_timer(slot, interval);
+        }
         self.interest.keys.add(&range, prev_kv);
         self.update_state(slot);
     }
 
-    /// Returns whether there was such a watch.
+    /// Removes a watch. Returns whether there was such a watch.
     pub fn cancel(&mut self, stream: StreamId, id: WatchId) -> bool {
-        let slot = self.streams[stream.0].get(id);
-        slot.inspect(|&slot| self.remove(slot)).is_some()
+        let Some(slot) = self.streams[stream].get(id) else { return false };
+        self.remove(slot);
+        true
     }
 
+    /// Removes a watcher and every reference to it.
     pub(super) fn remove(&mut self, slot: WatcherSlot) {
         self.leave_state(slot);
         self.unpin_history(slot);
         let watcher = self.watchers.remove(slot);
+
+        // A compacted watcher has already left the index.
         if watcher.state != WatcherState::Compacted {
             self.index.remove(watcher.group, slot);
             self.shrink_interest();
@@ -220,6 +230,7 @@ impl<E: HubEvent> Hub<E> {
         if let Some(notify) = watcher.notify {
             self.timers.remove(&(notify.due, slot));
         }
+
         let stream = &mut self.streams[watcher.stream];
         stream.remove(watcher.id);
         if watcher.queued {
@@ -237,17 +248,19 @@ impl<E: HubEvent> Hub<E> {
         if self.interest.removed_watchers <= self.watchers.len() {
             return;
         }
+
         self.interest.removed_watchers = 0;
         self.interest.has_shrunk = true;
         self.interest.keys = KeyInterest::default();
-        let active =
-            self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted);
-        for (_, watcher) in active {
-            self.interest.keys.add(self.index.range(watcher.group), watcher.filter.prev_kv);
+        for (_, watcher) in self.watchers.iter() {
+            if watcher.state != WatcherState::Compacted {
+                self.interest.keys.add(self.index.range(watcher.group), watcher.filter.prev_kv);
+            }
         }
     }
 
-    /// Takes a watcher out of the list that belongs to its state.
+    /// Takes a watcher out of the list that belongs to its state. That leaves it `Live`, the state
+    /// without a list, unless it is compacted.
     fn leave_state(&mut self, slot: WatcherSlot) {
         let Watcher { cursor, state, stream, .. } = self.watchers[slot];
         match state {
@@ -263,6 +276,7 @@ impl<E: HubEvent> Hub<E> {
             }
             WatcherState::InSlice => self.leave_slice(),
         }
+
         self.watchers[slot].state = WatcherState::Live;
     }
 
@@ -275,25 +289,39 @@ impl<E: HubEvent> Hub<E> {
     /// 3. `Behind` otherwise.
     pub(super) fn update_state(&mut self, slot: WatcherSlot) {
         self.leave_state(slot);
-        let watcher = &mut self.watchers[slot];
-        if watcher.cursor.main < self.compacted && !watcher.is_pinned {
-            return self.set_compacted(slot);
+
+        let watcher = &self.watchers[slot];
+        if watcher.loses_history(self.compacted) {
+            self.set_compacted(slot);
+            return;
         }
+        if watcher.cursor.main <= self.revision {
+            self.set_behind(slot);
+            return;
+        }
+
         let range = self.index.range(watcher.group);
-        let (is_current, stream_id) = (watcher.cursor.main > self.revision, watcher.stream);
-        let is_live = is_current && self.catch_up.is_published(range, watcher.filter.prev_kv);
-        if is_current && self.streams[stream_id].progress.is_some() {
+        let is_published = self.catch_up.is_published(range, watcher.filter.prev_kv);
+
+        // The watcher has sent everything, so a pending progress request may now get its response.
+        let stream_id = watcher.stream;
+        if self.streams[stream_id].progress.is_some() {
             self.wake(stream_id);
         }
-        if is_live {
-            return self.unpin_history(slot);
-        }
-        if is_current {
+
+        if is_published {
+            self.unpin_history(slot);
+        } else {
             // The watcher only waits until the store passes on its events.
             self.pin_history(slot);
+            self.set_behind(slot);
         }
+    }
+
+    fn set_behind(&mut self, slot: WatcherSlot) {
         let watcher = &mut self.watchers[slot];
         watcher.state = WatcherState::Behind;
+
         let Watcher { cursor, stream, .. } = *watcher;
         self.streams[stream].behind.insert((cursor, slot));
         self.update_scan_cursor(stream);
@@ -314,138 +342,44 @@ impl<E: HubEvent> Hub<E> {
             return;
         }
         watcher.queued = true;
+
         let stream_id = watcher.stream;
         let stream = &mut self.streams[stream_id];
-        match stream.partial_sender {
-            Some(sender) if sender == slot => stream.ready.push_front(slot),
-            // It has to wait until the other watcher's message is complete.
-            Some(_) => return stream.ready.push_back(slot),
-            None => stream.ready.push_back(slot),
+        if stream.partial_sender == Some(slot) {
+            stream.ready.push_front(slot);
+        } else {
+            stream.ready.push_back(slot);
         }
-        self.wake(stream_id);
+
+        if stream.may_send(slot) {
+            self.wake(stream_id);
+        }
     }
 
-    pub(super) fn wake(&mut self, stream_id: u32) {
+    /// Ends a stream's wait for a message, if it is waiting.
+    pub(super) fn wake(&mut self, stream_id: StreamId) {
         let stream = &mut self.streams[stream_id];
         if stream.waiting {
             stream.waiting = false;
-            self.woken.push(StreamId(stream_id));
+            self.woken.push(stream_id);
             self.update_scan_cursor(stream_id);
         }
     }
 
     /// Returns, once each, the streams that have waited and now have something to take.
     pub fn woken(&mut self) -> Vec<StreamId> {
-        std::mem::take(&mut self.woken)
-    }
-
-    /// Reports that the store has applied everything up to `revision`. `events` are the changes up
-    /// to `published` that the interest covers. `published` is below `revision` if the events were
-    /// too large. Calls to `publish` and `on_scan_result` must be made in the store's order.
-    pub fn publish(&mut self, events: Vec<E>, published: Revision, revision: Revision) {
-        assert!(
-            self.revision <= revision && published <= revision,
-            "published up to {published} of {revision} after {}",
-            self.revision
-        );
-        for event in events {
-            assert!(event.rev().main > self.revision, "{} after {}", event.rev(), self.revision);
-            if self.notify_live_watchers(&event) {
-                self.window.push(event);
-            }
-        }
-        self.revision = revision;
-        if published < revision {
-            self.fall_behind_all(published);
-        }
-        while self.window.bytes > self.options.window_bytes_max
-            && let Some(oldest) = self.window.oldest()
-        {
-            self.evict_oldest(oldest);
-        }
-    }
-
-    /// Marks the live watchers that want the event. Returns whether there are any.
-    fn notify_live_watchers(&mut self, event: &E) -> bool {
-        let main = event.rev().main;
-        let (mut found, mut newly_waiting) = (false, Vec::new());
-        let Hub { index, watchers, .. } = self;
-        index.groups_of(event.key(), &mut |group| {
-            for slot in index.members(group) {
-                let watcher = &mut watchers[slot];
-                if watcher.cursor.main > main || !watcher.filter.accepts(event) {
-                    continue;
-                }
-                match watcher.state {
-                    WatcherState::InWindow => watcher.pending_events += 1,
-                    WatcherState::Live => newly_waiting.push(slot),
-                    WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => {
-                        continue;
-                    }
-                }
-                found = true;
-            }
-        });
-        for slot in newly_waiting {
-            self.wait_in_window(slot, main);
-        }
-        found
-    }
-
-    /// Makes a live watcher wait in the window, starting at the event that is pushed next.
-    fn wait_in_window(&mut self, slot: WatcherSlot, cursor: Revision) {
-        let watcher = &mut self.watchers[slot];
-        (watcher.state, watcher.cursor) = (WatcherState::InWindow, start_of(cursor));
-        (watcher.pending_events, watcher.first_pending) = (1, self.window.end());
-        self.in_window.insert((cursor, slot));
-        self.enqueue(slot);
-    }
-
-    /// Makes all live watchers fall behind, because the changes after `published` can only be read
-    /// from history.
-    fn fall_behind_all(&mut self, published: Revision) {
-        for slot in self.select(|_| true) {
-            let watcher = &mut self.watchers[slot];
-            match watcher.state {
-                WatcherState::Live => {
-                    watcher.cursor = watcher.cursor.max(start_of(published.next()))
-                }
-                WatcherState::InWindow => {}
-                WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => continue,
-            }
-            self.pin_history(slot);
-            self.update_state(slot);
-        }
-    }
-
-    /// The window is full: watchers that have yet to take `oldest` fall behind.
-    fn evict_oldest(&mut self, oldest: Revision) {
-        while let Some(&(cursor, slot)) = self.in_window.first()
-            && cursor <= oldest
-        {
-            self.pin_history(slot);
-            self.update_state(slot);
-        }
-        self.window.drop_before(oldest.next());
-    }
-
-    pub(super) fn trim_window(&mut self) {
-        match self.in_window.first() {
-            Some(&(oldest, _)) => self.window.drop_before(oldest),
-            None => self.window.clear(),
-        }
+        mem::take(&mut self.woken)
     }
 
     /// History before `compacted` can no longer be read, except what is pinned.
     pub fn compact(&mut self, compacted: Revision) {
         self.compacted = self.compacted.max(compacted);
         self.pins.has_changed = true;
-        let is_late = |watcher: &Watcher| {
-            watcher.state == WatcherState::Behind
-                && watcher.cursor.main < self.compacted
-                && !watcher.is_pinned
-        };
-        for slot in self.select(is_late) {
+
+        let affected = self.select(|watcher| {
+            watcher.state == WatcherState::Behind && watcher.loses_history(self.compacted)
+        });
+        for slot in affected {
             self.update_state(slot);
         }
     }
@@ -459,47 +393,17 @@ impl<E: HubEvent> Hub<E> {
     pub fn advance(&mut self, now: Duration) {
         self.now = now;
         self.expire_slice();
-        while let Some(&(due, slot)) = self.timers.first()
-            && due <= now
-        {
-            self.timers.remove(&(due, slot));
-            self.request_notification(slot);
-        }
-    }
-
-    /// As in etcd, a watcher is notified only if it was sent nothing else within the last interval.
-    fn request_notification(&mut self, slot: WatcherSlot) {
-        let watcher = &mut self.watchers[slot];
-        let idle = watcher.state == WatcherState::Live && !watcher.queued;
-        let is_compacted = watcher.state == WatcherState::Compacted;
-        let notify = watcher.notify.as_mut().expect("a watcher with a timer wants notifications");
-        let quiet = !std::mem::take(&mut notify.has_sent);
-        notify.due = self.now + notify.interval;
-        if !is_compacted {
-            self.timers.insert((notify.due, slot));
-        }
-        if idle && quiet {
-            watcher.progress_due = true;
-            self.enqueue(slot);
-        }
+        self.run_progress_timers();
     }
 
     /// When `advance` must be called next.
     pub fn deadline(&self) -> Option<Duration> {
-        let timer = self.timers.first().map(|&(due, _)| due);
-        timer.into_iter().chain(self.slice_deadline()).min()
+        let next_timer = self.timers.first().map(|&(due, _)| due);
+        [next_timer, self.slice_deadline()].into_iter().flatten().min()
     }
 }
 
 /// The first position in a revision.
 pub(super) fn start_of(revision: Revision) -> KeyRev {
     KeyRev { main: revision, sub: 0 }
-}
-
-impl Watcher {
-    pub(super) fn record_send(&mut self) {
-        if let Some(notify) = &mut self.notify {
-            notify.has_sent = true;
-        }
-    }
 }

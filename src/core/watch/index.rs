@@ -1,7 +1,7 @@
 //! Finds the watchers of a key.
 //!
-//! Watchers of the same range form one group, so that the range is stored and searched once. Groups
-//! of a single key are found by that key, those of a range in `RangeTree`.
+//! Watchers of the same key range form one *group*, so that the range is stored and searched once.
+//! A group that watches a single key is found in a map, and any other group in a `RangeTree`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,24 +10,30 @@ use solder_base::types::{Bytes, KeyRange};
 use super::range_tree::RangeTree;
 use super::slab::Slab;
 
-/// Slab keys of groups and of watchers.
+/// A group's key in the slab of groups.
 pub(super) type GroupSlot = u32;
+
+/// A watcher's key in the hub's slab of watchers.
 pub(super) type WatcherSlot = u32;
 
 #[derive(Default)]
 pub(super) struct WatcherIndex {
     groups: Slab<WatcherGroup>,
+    /// The groups that watch a single key.
     by_key: BTreeMap<Bytes, GroupSlot>,
+    /// The groups that watch a range of keys.
     ranges: RangeTree,
+    /// The watchers of all groups. Those of one group are adjacent.
     members: BTreeSet<(GroupSlot, WatcherSlot)>,
 }
 
 struct WatcherGroup {
     range: KeyRange,
-    members: u32,
+    member_count: u32,
 }
 
 impl WatcherIndex {
+    /// Adds a watcher to the group for `range`, creating the group if needed. Returns the group.
     pub(super) fn add(&mut self, range: &KeyRange, watcher: WatcherSlot) -> GroupSlot {
         let existing = if range.is_single() {
             self.by_key.get(&range.key).copied()
@@ -35,13 +41,14 @@ impl WatcherIndex {
             self.ranges.get(range)
         };
         let group = existing.unwrap_or_else(|| self.add_group(range));
-        self.groups[group].members += 1;
+
+        self.groups[group].member_count += 1;
         self.members.insert((group, watcher));
         group
     }
 
     fn add_group(&mut self, range: &KeyRange) -> GroupSlot {
-        let group = self.groups.insert(WatcherGroup { range: range.clone(), members: 0 });
+        let group = self.groups.insert(WatcherGroup { range: range.clone(), member_count: 0 });
         if range.is_single() {
             self.by_key.insert(range.key.clone(), group);
         } else {
@@ -50,15 +57,18 @@ impl WatcherIndex {
         group
     }
 
+    /// Removes a watcher, and its group if that becomes empty.
     pub(super) fn remove(&mut self, group: GroupSlot, watcher: WatcherSlot) {
-        assert!(
-            self.members.remove(&(group, watcher)),
-            "watcher {watcher} is not in group {group}"
-        );
-        self.groups[group].members -= 1;
-        if self.groups[group].members > 0 {
-            return;
+        let was_member = self.members.remove(&(group, watcher));
+        assert!(was_member, "watcher {watcher} is not in group {group}");
+
+        self.groups[group].member_count -= 1;
+        if self.groups[group].member_count == 0 {
+            self.remove_group(group);
         }
+    }
+
+    fn remove_group(&mut self, group: GroupSlot) {
         let WatcherGroup { range, .. } = self.groups.remove(group);
         if range.is_single() {
             self.by_key.remove(&range.key);

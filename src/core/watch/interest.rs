@@ -1,4 +1,7 @@
-//! The watched part of the key space as one range: cheap to pass on, and cheap to check.
+//! The *interest*: one key range that encloses all watched keys.
+//!
+//! The store only passes on changes inside this range. The range may include keys that no client
+//! watches, but it is cheap to send to the store's thread and cheap to check.
 
 use std::cmp;
 
@@ -15,6 +18,7 @@ pub struct KeyInterest {
 }
 
 impl KeyInterest {
+    /// Widens the interest to cover a watch of `range`, with previous values if `prev_kv` is set.
     pub(super) fn add(&mut self, range: &KeyRange, prev_kv: bool) {
         extend(&mut self.events, range);
         if prev_kv {
@@ -22,9 +26,13 @@ impl KeyInterest {
         }
     }
 
+    /// Returns whether the interest includes everything that such a watch needs.
     pub(super) fn covers(&self, range: &KeyRange, prev_kv: bool) -> bool {
-        let inside = |of: &Option<KeyRange>| of.as_ref().is_some_and(|outer| covers(outer, range));
-        inside(&self.events) && (!prev_kv || inside(&self.prev))
+        let covers_range = |outer: &KeyRange| covers(outer, range);
+        if !self.events.as_ref().is_some_and(covers_range) {
+            return false;
+        }
+        !prev_kv || self.prev.as_ref().is_some_and(covers_range)
     }
 
     pub fn wants_prev(&self, key: &[u8]) -> bool {
@@ -55,6 +63,7 @@ fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
 fn enclosing(a: &KeyRange, b: &KeyRange) -> KeyRange {
     let key = cmp::min(&a.key, &b.key).clone();
     let range_end = match (a.end(), b.end()) {
+        // In etcd's API, an end of "\0" means that the range has no end.
         (RangeEnd::Open, _) | (_, RangeEnd::Open) => Bytes::from(b"\0"),
         _ => cmp::max(end_bytes(a), end_bytes(b)),
     };
@@ -78,20 +87,22 @@ mod tests {
     fn interest_is_the_smallest_enclosing_range() {
         let mut interest = KeyInterest::default();
         assert!(!interest.covers(&KeyRange::single(b"b"), false));
+
         interest.add(&KeyRange::single(b"b"), false);
         assert_eq!(interest.events, Some(KeyRange::single(b"b")));
+
         interest.add(&KeyRange::single(b"d"), true);
         assert_eq!(interest.events, Some(KeyRange::new(b"b", b"d\0")));
         assert_eq!(interest.prev, Some(KeyRange::single(b"d")));
         assert!(interest.covers(&KeyRange::new(b"c", b"d"), false));
-        assert!(!interest.covers(&KeyRange::new(b"c", b"d"), true), "the value before of c");
+        assert!(!interest.covers(&KeyRange::new(b"c", b"d"), true), "the previous value of c");
+
         interest.add(&KeyRange::prefix(b"a"), false);
         assert_eq!(interest.events, Some(KeyRange::new(b"a", b"d\0")));
+
         interest.add(&KeyRange::new(b"c", b"\0"), false);
         assert_eq!(interest.events, Some(KeyRange::new(b"a", b"\0")));
-        assert!(
-            interest.covers(&KeyRange::new(b"zz", b"\0"), false)
-                && !interest.covers(&KeyRange::single(b"\0"), false)
-        );
+        assert!(interest.covers(&KeyRange::new(b"zz", b"\0"), false));
+        assert!(!interest.covers(&KeyRange::single(b"\0"), false));
     }
 }

@@ -9,68 +9,65 @@
 //! stream's `partial_sender`, and no other watcher may send. Its history is *pinned*: the store
 //! keeps it despite compactions.
 
-use solder_base::types::Revision;
+use std::mem;
 
 use super::hub::start_of;
 use super::index::WatcherSlot;
 use super::watcher::{Watcher, WatcherState};
-use super::window::{EventBatch, collect_batch};
-use super::{Hub, HubEvent, HubMessage, HubPayload, StreamId, WatchId};
+use super::window::{EventBatch, Remainder, collect_batch};
+use super::{Hub, HubEvent, HubMessage, HubPayload, StreamId};
 
 impl<E: HubEvent> Hub<E> {
     /// Returns whether `next_message` may have a message. If not, the stream is marked as waiting
     /// until `stop_waiting` is called. A waiting stream takes part in history scans, and `woken`
     /// returns it once it has a message.
     pub fn is_ready(&mut self, stream: StreamId) -> bool {
-        if self.next_sender(stream.0).is_some() || self.progress_due(stream).is_some() {
+        if self.next_sender(stream).is_some() || self.progress_response(stream).is_some() {
             return true;
         }
-        self.streams[stream.0].waiting = true;
-        self.update_scan_cursor(stream.0);
+
+        self.start_waiting(stream);
         false
     }
 
     /// The next message of a stream. If there is none, the stream waits, as with `is_ready`.
     pub fn next_message(&mut self, stream: StreamId) -> Option<HubMessage<E>> {
-        while let Some(slot) = self.next_sender(stream.0) {
-            self.streams[stream.0].ready.pop_front();
+        while let Some(slot) = self.next_sender(stream) {
+            self.streams[stream].ready.pop_front();
             self.watchers[slot].queued = false;
             if let Some(message) = self.build_message(slot) {
                 return Some(message);
             }
         }
-        if let Some((watch, revision)) = self.progress_due(stream) {
-            self.streams[stream.0].progress = None;
-            return Some(HubMessage { watch, revision, payload: HubPayload::Progress });
+
+        if let Some(message) = self.progress_response(stream) {
+            self.streams[stream].progress = None;
+            return Some(message);
         }
-        // Called only to mark the stream as waiting.
-        self.is_ready(stream);
+
+        self.start_waiting(stream);
         None
     }
 
-    /// Requests a progress message, to be sent once all watches of the stream are up to date. It
-    /// carries the ID `watch`, which does not belong to any of those watches.
-    pub fn request_progress(&mut self, stream: StreamId, watch: WatchId) {
-        self.streams[stream.0].progress = Some(watch);
-    }
-
-    fn progress_due(&self, stream: StreamId) -> Option<(WatchId, Revision)> {
-        self.streams[stream.0].progress.zip(self.synced_revision(stream))
+    fn start_waiting(&mut self, stream: StreamId) {
+        self.streams[stream].waiting = true;
+        self.update_scan_cursor(stream);
     }
 
     /// The stream's client no longer waits for a message.
     pub fn stop_waiting(&mut self, stream: StreamId) {
-        self.streams[stream.0].waiting = false;
-        self.update_scan_cursor(stream.0);
+        self.streams[stream].waiting = false;
+        self.update_scan_cursor(stream);
     }
 
     /// The events that `next_message` would return now.
     pub fn peek(&mut self, stream: StreamId) -> Vec<E> {
-        let Some(slot) = self.next_sender(stream.0) else { return Vec::new() };
+        let Some(slot) = self.next_sender(stream) else { return Vec::new() };
+
         match self.watchers[slot].state {
             WatcherState::InWindow => self.batch_from_window(&self.watchers[slot]).events,
             WatcherState::InSlice => {
-                let continues = self.streams[stream.0].partial_sender == Some(slot);
+                let continues = self.streams[stream].partial_sender == Some(slot);
                 self.batch_from_slice(slot, continues).events
             }
             WatcherState::Live | WatcherState::Behind | WatcherState::Compacted => Vec::new(),
@@ -78,8 +75,9 @@ impl<E: HubEvent> Hub<E> {
     }
 
     fn batch_from_window(&self, watcher: &Watcher) -> EventBatch<E> {
-        let (range, filter) = (self.index.range(watcher.group), watcher.filter);
-        let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
+        let range = self.index.range(watcher.group);
+        let wants = |event: &E| range.contains(event.key()) && watcher.filter.accepts(event);
+
         let events = self.window.iter_from(watcher.first_pending);
         collect_batch(events, wants, watcher.pending_events as usize, self.message_limits())
     }
@@ -88,16 +86,18 @@ impl<E: HubEvent> Hub<E> {
     /// removed with its message.
     fn build_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
         let watcher = &mut self.watchers[slot];
-        let (watch, progress) = (watcher.id, std::mem::take(&mut watcher.progress_due));
+        let watch = watcher.id;
+        let progress_due = mem::take(&mut watcher.progress_due);
+
         match watcher.state {
-            WatcherState::Live if progress => {
+            WatcherState::Live if progress_due => {
                 Some(HubMessage { watch, revision: self.revision, payload: HubPayload::Progress })
             }
             WatcherState::Live | WatcherState::Behind => None,
             WatcherState::InWindow => Some(self.window_message(slot)),
             WatcherState::InSlice => self.slice_message(slot),
             WatcherState::Compacted => {
-                let revision = Revision(watcher.cursor.main.0 - 1);
+                let revision = watcher.last_complete_revision();
                 self.remove(slot);
                 Some(HubMessage { watch, revision, payload: HubPayload::Compacted(self.compacted) })
             }
@@ -108,43 +108,36 @@ impl<E: HubEvent> Hub<E> {
     /// else becomes live.
     fn window_message(&mut self, slot: WatcherSlot) -> HubMessage<E> {
         let watcher = &self.watchers[slot];
-        let (watch, cursor) = (watcher.id, watcher.cursor);
+        let watch = watcher.id;
         let EventBatch { events, remainder } = self.batch_from_window(watcher);
-        self.in_window.remove(&(cursor.main, slot));
+        self.in_window.remove(&(watcher.cursor.main, slot));
+
         let watcher = &mut self.watchers[slot];
         watcher.record_send();
         match remainder {
-            Some((passed, revision)) => {
+            Some(Remainder { offset, revision }) => {
                 watcher.cursor = start_of(revision);
                 watcher.pending_events -= events.len() as u32;
-                watcher.first_pending += passed as u64;
+                watcher.first_pending += offset as u64;
                 self.in_window.insert((revision, slot));
                 self.enqueue(slot);
             }
             None => {
-                (watcher.state, watcher.cursor) =
-                    (WatcherState::Live, start_of(self.revision.next()))
+                watcher.state = WatcherState::Live;
+                watcher.cursor = start_of(self.revision.next());
             }
         }
-        let complete_to = Revision(self.watchers[slot].cursor.main.0 - 1);
         self.trim_window();
-        HubMessage { watch, revision: complete_to, payload: HubPayload::Events(events) }
-    }
 
-    /// Returns the newest revision if all watches of the stream have sent everything up to it.
-    /// While the stream still has messages, call this again after each one.
-    pub fn synced_revision(&self, stream: StreamId) -> Option<Revision> {
-        let stream = &self.streams[stream.0];
-        let behind = stream.behind.first().is_some_and(|&(cursor, _)| cursor.main <= self.revision);
-        (stream.ready.is_empty() && !behind).then_some(self.revision)
+        let revision = self.watchers[slot].last_complete_revision();
+        HubMessage { watch, revision, payload: HubPayload::Events(events) }
     }
 
     /// The watcher that may send now: the one with an incomplete message, else the first in the
     /// queue.
-    fn next_sender(&self, stream_id: u32) -> Option<WatcherSlot> {
+    fn next_sender(&self, stream_id: StreamId) -> Option<WatcherSlot> {
         let stream = &self.streams[stream_id];
-        let first = stream.ready.front().copied();
-        first.filter(|&first| stream.partial_sender.is_none_or(|sender| sender == first))
+        stream.ready.front().copied().filter(|&first| stream.may_send(first))
     }
 
     /// Reserves the stream for a watcher whose message is incomplete, and pins its history until
@@ -153,6 +146,7 @@ impl<E: HubEvent> Hub<E> {
         let stream_id = self.watchers[slot].stream;
         self.pin_history(slot);
         self.streams[stream_id].partial_sender = Some(slot);
+
         // The other watchers of the stream cannot take their parts of the slice soon, so they give
         // them up.
         for other in self.streams[stream_id].watcher_slots() {
@@ -164,7 +158,7 @@ impl<E: HubEvent> Hub<E> {
 
     /// Releases the stream once the message is complete or cancelled, so that the other watchers
     /// may send again.
-    pub(super) fn release_stream(&mut self, stream_id: u32) {
+    pub(super) fn release_stream(&mut self, stream_id: StreamId) {
         self.streams[stream_id].partial_sender = None;
         self.update_scan_cursor(stream_id);
         if !self.streams[stream_id].ready.is_empty() {

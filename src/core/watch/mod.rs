@@ -6,6 +6,8 @@
 //!   store history ------+-- slice ---> watchers that are behind
 //! ```
 //!
+//! The *hub* tracks all watchers of a member. A *stream* holds the watchers of one connection.
+//!
 //! A watcher is a cursor (its next revision), never a queue. It is *live* (its events are in the
 //! window, from its cursor on, until its stream takes them) or *behind* (it needs history from its
 //! cursor on). It becomes live only where history has reached the hub's revision, so no event is
@@ -35,6 +37,8 @@ mod index;
 mod interest;
 mod messages;
 mod pinned;
+mod progress;
+mod publish;
 mod range_tree;
 mod slab;
 mod stream;
@@ -63,6 +67,7 @@ pub trait HubEvent: Clone {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub i64);
 
+/// What a client wants to watch.
 #[derive(Clone, Debug, Default)]
 pub struct WatchRequest {
     pub range: KeyRange,

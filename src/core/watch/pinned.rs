@@ -1,11 +1,11 @@
 //! Pinned history: events that a watcher must still send because it was live or has started a
 //! message. The store keeps them readable after a compaction.
 //!
-//! ```text
-//!   store:  compacts, keeps all --applied--> hub --scan: knows of it, needs 7 and later--> keeps 7 and later
-//!                                             |
-//!                                             +--- later scans: needs 9 and later, .., nothing --> keeps nothing
-//! ```
+//! 1. The store applies a compaction and reports it to the hub, but still keeps all history.
+//! 2. The hub's next scan acknowledges the compaction, and names the first revision that watchers
+//!    still need. The store keeps only that revision and later ones.
+//! 3. Later scans name higher revisions as the watchers catch up, and finally none. The store then
+//!    keeps no compacted history.
 //!
 //! The store drops pinned history that is not fetched in time. The watcher is then told of the
 //! compaction.
@@ -22,29 +22,45 @@ use super::{Hub, HubEvent};
 impl<E: HubEvent> Hub<E> {
     /// Makes the store keep the history that this watcher has yet to send.
     pub(super) fn pin_history(&mut self, slot: WatcherSlot) {
-        let is_pinned = &mut self.watchers[slot].is_pinned;
-        self.pins.watchers += usize::from(!std::mem::replace(is_pinned, true));
+        let watcher = &mut self.watchers[slot];
+        if !watcher.is_pinned {
+            watcher.is_pinned = true;
+            self.pins.watchers += 1;
+        }
     }
 
     /// Unpins a watcher's history, because the watcher has caught up or is being dropped.
     pub(super) fn unpin_history(&mut self, slot: WatcherSlot) {
-        if std::mem::take(&mut self.watchers[slot].is_pinned) {
-            self.pins.watchers -= 1;
-            self.pins.has_changed |= self.pins.watchers == 0 && self.pins.store_has_pin;
+        let watcher = &mut self.watchers[slot];
+        if !watcher.is_pinned {
+            return;
+        }
+        watcher.is_pinned = false;
+        self.pins.watchers -= 1;
+
+        // After the last watcher, a scan must tell the store that it can drop the history.
+        if self.pins.watchers == 0 && self.pins.store_has_pin {
+            self.pins.has_changed = true;
         }
     }
 
     /// The first revision that the store must keep, although that revision or its previous value is
     /// compacted. It covers the watchers that are behind or may fall behind.
     pub(super) fn pinned_from(&self) -> Option<Revision> {
-        let in_window = self.in_window.first().map(|&(cursor, _)| cursor);
-        let first = if self.pins.watchers == 0 {
-            in_window
-        } else {
-            let pinned = self.watchers.iter().filter(|(_, watcher)| watcher.is_pinned);
-            pinned.map(|(_, watcher)| watcher.cursor.main).chain(in_window).min()
-        };
-        first.filter(|first| *first <= self.compacted)
+        let first_in_window = self.in_window.first().map(|&(cursor, _)| cursor);
+        let first_needed = [first_in_window, self.first_pinned()].into_iter().flatten().min();
+        first_needed.filter(|&revision| revision <= self.compacted)
+    }
+
+    /// The lowest revision that a watcher with pinned history has yet to send.
+    fn first_pinned(&self) -> Option<Revision> {
+        // Usually there is no such watcher, so avoid visiting all of them.
+        if self.pins.watchers == 0 {
+            return None;
+        }
+
+        let pinned = self.watchers.iter().filter(|(_, watcher)| watcher.is_pinned);
+        pinned.map(|(_, watcher)| watcher.cursor.main).min()
     }
 
     /// Handles the loss of all history before `compacted`, including pinned history.

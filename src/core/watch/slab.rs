@@ -3,40 +3,49 @@
 
 use std::ops::{Index, IndexMut};
 
+/// A full slab grows by a quarter instead of doubling, because unused capacity still takes memory.
+const GROWTH_DIVISOR: usize = 4;
+
+/// Added to each growth, so that a small slab does not reallocate for every value.
+const GROWTH_ENTRIES_MIN: usize = 4;
+
 /// Values with small, stable keys. The most recently freed key is reused first, and iteration is in
 /// key order.
-pub(super) struct Slab<T>(slab::Slab<T>);
+pub(super) struct Slab<T> {
+    entries: slab::Slab<T>,
+}
 
 impl<T> Default for Slab<T> {
     fn default() -> Slab<T> {
-        Slab(slab::Slab::new())
+        Slab { entries: slab::Slab::new() }
     }
 }
 
 impl<T> Slab<T> {
     pub(super) fn insert(&mut self, value: T) -> u32 {
-        if self.0.len() == self.0.capacity() {
-            // It grows by a quarter instead of doubling, because unused capacity still takes
-            // memory.
-            self.0.reserve_exact(self.0.len() / 4 + 4);
+        if self.entries.len() == self.entries.capacity() {
+            self.entries.reserve_exact(self.entries.len() / GROWTH_DIVISOR + GROWTH_ENTRIES_MIN);
         }
-        u32::try_from(self.0.insert(value)).expect("the slab index fits in u32")
+
+        let key = self.entries.insert(value);
+        u32::try_from(key).expect("the slab index fits in u32")
     }
 
     pub(super) fn remove(&mut self, key: u32) -> T {
-        let value = self.0.remove(key as usize);
-        if self.0.is_empty() {
+        let value = self.entries.remove(key as usize);
+        if self.entries.is_empty() {
+            // Free the allocation.
             *self = Slab::default();
         }
         value
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.entries.len()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        self.0.iter().map(|(key, value)| (key as u32, value))
+        self.entries.iter().map(|(key, value)| (key as u32, value))
     }
 }
 
@@ -44,12 +53,12 @@ impl<T> Index<u32> for Slab<T> {
     type Output = T;
 
     fn index(&self, key: u32) -> &T {
-        &self.0[key as usize]
+        &self.entries[key as usize]
     }
 }
 
 impl<T> IndexMut<u32> for Slab<T> {
     fn index_mut(&mut self, key: u32) -> &mut T {
-        &mut self.0[key as usize]
+        &mut self.entries[key as usize]
     }
 }

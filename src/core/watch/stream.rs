@@ -1,11 +1,17 @@
-//! The watches of one connection.
+//! A *stream*: the watches of one connection, and the order in which they send.
+//!
+//! A watcher's *cursor* is the next position in history that it has to send. A watcher that is
+//! *behind* (or *lagging*) waits for a *scan*, in which the store reads a *slice* of history. A
+//! stream only takes part in scans while its client waits for a message.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::{Index, IndexMut};
 
 use solder_base::types::KeyRev;
 
 use super::WatchId;
 use super::index::WatcherSlot;
+use super::slab::Slab;
 
 /// Identifies an open stream. Numbers are small, and used again once their stream is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,20 +39,20 @@ pub(super) struct Stream {
 impl Stream {
     pub(super) fn get(&self, id: WatchId) -> Option<WatcherSlot> {
         let position = self.watches.binary_search_by_key(&id, |&(id, _)| id).ok()?;
-        Some(self.watches[position].1)
+        let (_, watcher) = self.watches[position];
+        Some(watcher)
     }
 
     pub(super) fn add(&mut self, id: WatchId, watcher: WatcherSlot) {
-        match self.watches.binary_search_by_key(&id, |&(id, _)| id) {
-            Ok(_) => panic!("{id:?} is in use on its stream"),
-            Err(position) => {
-                // Most streams have one watch.
-                if self.watches.is_empty() {
-                    self.watches.reserve_exact(1);
-                }
-                self.watches.insert(position, (id, watcher));
-            }
+        let Err(position) = self.watches.binary_search_by_key(&id, |&(id, _)| id) else {
+            panic!("{id:?} is in use on its stream");
+        };
+
+        // Most streams have only one watch, so do not allocate space for more.
+        if self.watches.is_empty() {
+            self.watches.reserve_exact(1);
         }
+        self.watches.insert(position, (id, watcher));
     }
 
     pub(super) fn remove(&mut self, id: WatchId) {
@@ -69,9 +75,25 @@ impl Stream {
     /// The watchers that are behind and may send, by cursor. Empty if the client does not wait for
     /// a message.
     pub(super) fn lagging_watchers(&self) -> impl Iterator<Item = (KeyRev, WatcherSlot)> + '_ {
-        let may_send =
-            |slot| self.partial_sender.is_none_or(|partial_sender| partial_sender == slot);
-        let behind = self.behind.iter().copied().filter(|_| self.waiting);
-        behind.filter(move |&(_, slot)| may_send(slot))
+        self.behind.iter().copied().filter(|&(_, watcher)| self.waiting && self.may_send(watcher))
+    }
+
+    /// A watcher may send unless another watcher's message is incomplete.
+    pub(super) fn may_send(&self, watcher: WatcherSlot) -> bool {
+        self.partial_sender.is_none_or(|sender| sender == watcher)
+    }
+}
+
+impl Index<StreamId> for Slab<Stream> {
+    type Output = Stream;
+
+    fn index(&self, id: StreamId) -> &Stream {
+        &self[id.0]
+    }
+}
+
+impl IndexMut<StreamId> for Slab<Stream> {
+    fn index_mut(&mut self, id: StreamId) -> &mut Stream {
+        &mut self[id.0]
     }
 }

@@ -54,12 +54,16 @@ impl<E: HubEvent> Window<E> {
 
     /// Drops the events before a revision.
     pub(super) fn drop_before(&mut self, revision: Revision) {
-        while self.events.front().is_some_and(|event| event.rev().main < revision) {
-            let event = self.events.pop_front().expect("the window is not empty");
+        while let Some(event) = self.events.front()
+            && event.rev().main < revision
+        {
             self.bytes -= event.weight_bytes();
+            self.events.pop_front();
             self.start += 1;
         }
+
         if self.events.is_empty() {
+            // An empty queue would keep its memory.
             self.events = VecDeque::new();
         }
     }
@@ -76,8 +80,15 @@ impl<E: HubEvent> Window<E> {
 /// The events of one message.
 pub(super) struct EventBatch<E> {
     pub(super) events: Vec<E>,
-    /// Set if events remain: how many input events were passed, and the revision to continue with.
-    pub(super) remainder: Option<(usize, Revision)>,
+    /// Set if matching events did not fit into the message.
+    pub(super) remainder: Option<Remainder>,
+}
+
+/// Identifies the first matching event that did not fit into a message.
+pub(super) struct Remainder {
+    /// The number of input events before it, whether they match or not.
+    pub(super) offset: usize,
+    pub(super) revision: Revision,
 }
 
 /// Collects the events that a watcher wants, up to the limits. It never splits a revision that is
@@ -91,17 +102,24 @@ pub(super) fn collect_batch<'a, E: HubEvent + 'a>(
 ) -> EventBatch<E> {
     let mut batch: Vec<E> = Vec::new();
     let mut bytes = 0;
-    for (offset, event) in events.enumerate().filter(|(_, event)| wants(event)) {
-        let main = event.rev().main;
-        let full = batch.len() >= limits.events || bytes >= limits.bytes;
-        if full && batch.last().is_some_and(|last| last.rev().main != main) {
-            return EventBatch { events: batch, remainder: Some((offset, main)) };
+
+    for (offset, event) in events.enumerate() {
+        if !wants(event) {
+            continue;
         }
+
+        let revision = event.rev().main;
+        let is_full = batch.len() >= limits.events || bytes >= limits.bytes;
+        if is_full && batch.last().is_some_and(|last| last.rev().main != revision) {
+            return EventBatch { events: batch, remainder: Some(Remainder { offset, revision }) };
+        }
+
         bytes += event.weight_bytes();
         batch.push(event.clone());
         if batch.len() == matches_max {
             break;
         }
     }
+
     EventBatch { events: batch, remainder: None }
 }
