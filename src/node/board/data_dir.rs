@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!   data-dir/        0700
-//!     LOCK           held (flock) by the serving process; contains its pid, for a second process's error message
-//!     member.toml    format, ids, name, incarnation, recent starts; written before anything else is created
+//!     LOCK           held (flock) by the serving process; has its pid, for error messages
+//!     member.toml    format, ids, name, incarnation, recent starts; written before any data
 //!     wal/  db/      see `wal` and `store`
-//!     devices.toml   commands for this board's devices that the cluster does not have yet: see `devices`
+//!     devices.toml   commands for local devices that the cluster does not have yet: see `devices`
 //!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
 //!     services.toml  this board's services, independent of its cluster: see `services`
 //!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
@@ -62,6 +62,7 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     if !clean_up_unfinished(path, has_data(path)) {
         return Err(OpenError::no_store(path, UnusableStore::InterruptedRestore));
     }
+
     // Unexpected files are acceptable only if a member owns the directory, or if `clear` was
     // interrupted.
     if let Some(file) = foreign_file(path)?
@@ -70,6 +71,7 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     {
         return Err(OpenError::ForeignDirectory { path: path.to_owned(), file });
     }
+
     let dir = DataDir { path: path.to_path_buf(), _lock: lock(path)? };
     if path.join(MEMBER_OLD).exists() && !has_data(path) {
         dir.clear()?;
@@ -81,23 +83,28 @@ impl DataDir {
     /// Removes the member with all its files except the lock, so that the board can join a cluster.
     /// If power fails part-way, the next start finishes it.
     pub fn clear(&self) -> Result<(), OpenError> {
-        let old = self.path.join(MEMBER_OLD);
-        let cleared = || {
-            if has_data(&self.path) {
-                fs::rename(self.path.join(MEMBER), &old)?;
-                sync_directory(&self.path)?;
-            }
-            for folder in [TLS, WAL, DB] {
-                if_exists(fs::remove_dir_all(self.path.join(folder)))?;
-            }
-            for file in DEVICES {
-                if_exists(fs::remove_file(self.path.join(file)))?;
-            }
+        self.remove_member_files()
+            .map_err(|error| OpenError::io(&self.path, "cannot be cleared", error))
+    }
+
+    fn remove_member_files(&self) -> io::Result<()> {
+        // While the marker exists, a start continues the removal.
+        let marker = self.path.join(MEMBER_OLD);
+        if has_data(&self.path) {
+            fs::rename(self.path.join(MEMBER), &marker)?;
             sync_directory(&self.path)?;
-            fs::remove_file(&old)?;
-            sync_directory(&self.path)
-        };
-        cleared().map_err(|error| OpenError::io(&self.path, "cannot be cleared", error))
+        }
+
+        for folder in [TLS, WAL, DB] {
+            if_exists(fs::remove_dir_all(self.path.join(folder)))?;
+        }
+        for file in DEVICES {
+            if_exists(fs::remove_file(self.path.join(file)))?;
+        }
+        sync_directory(&self.path)?;
+
+        fs::remove_file(&marker)?;
+        sync_directory(&self.path)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -124,30 +131,27 @@ impl DataDir {
         create: impl FnOnce() -> Identity,
     ) -> Result<Identity, OpenError> {
         let path = self.path.join(MEMBER);
-        match fs::read_to_string(&path) {
-            Ok(text) => {
-                let identity = Identity::decode(&path, &text)?;
-                if identity.incarnation != 0 {
-                    return Ok(identity);
-                }
-                self.save_identity(Identity { incarnation: random_id(), ..identity })
+        let text = if_exists(fs::read_to_string(&path))
+            .map_err(|error| OpenError::io(&path, "cannot be read", error))?;
+
+        let Some(text) = text else {
+            if let Some(file) = foreign_file(&self.path)? {
+                return Err(OpenError::ForeignDirectory { path: self.path.clone(), file });
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                match foreign_file(&self.path)? {
-                    Some(file) => {
-                        Err(OpenError::ForeignDirectory { path: self.path.clone(), file })
-                    }
-                    None => self.save_identity(create()),
-                }
-            }
-            Err(error) => Err(OpenError::io(&path, "cannot be read", error)),
+            return self.save_identity(create());
+        };
+
+        let identity = Identity::decode(&path, &text)?;
+        if identity.incarnation == 0 {
+            // Version 0.1.0 did not store an incarnation.
+            return self.save_identity(Identity { incarnation: random_id(), ..identity });
         }
+        Ok(identity)
     }
 
     /// Writes this identity to `member.toml`.
     pub(crate) fn save_identity(&self, identity: Identity) -> Result<Identity, OpenError> {
-        let written = self.write(&identity);
-        written
+        self.write(&identity)
             .map_err(|error| OpenError::io(&self.path.join(MEMBER), "cannot be written", error))?;
         Ok(identity)
     }
@@ -158,10 +162,11 @@ impl DataDir {
     /// start count.
     pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
         identity.starts.record_start(random_id());
+
         if let Err(error) = self.write(&identity) {
             log::warn!(
-                "cannot write {}: {error}. If this SD card is replaced by an older copy, the other members \
-                 may not detect the rollback",
+                "cannot write {}: {error}. If this SD card is replaced by an older copy, the other \
+                 members may not detect the rollback",
                 self.path.join(MEMBER).display()
             );
             identity.starts = StartHistory::default();
@@ -219,6 +224,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
     let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+
     let device = (rustix::fs::major(lock.dev()), rustix::fs::minor(lock.dev()));
     lists_lock(&locks, &mounts, device, lock.ino())
 }
@@ -229,6 +235,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 fn lists_lock(locks: &str, mounts: &str, (major, minor): (u32, u32), inode: u64) -> bool {
     let device = format!("{major}:{minor}");
     let is_mounted = mounts.lines().any(|line| line.split(' ').nth(2) == Some(device.as_str()));
+
     let file = if is_mounted {
         format!(" {major:02x}:{minor:02x}:{inode} ")
     } else {
@@ -240,7 +247,9 @@ fn lists_lock(locks: &str, mounts: &str, (major, minor): (u32, u32), inode: u64)
 /// Is this the name of a file that belongs in a data directory?
 pub(crate) fn is_known_file(name: &str) -> bool {
     let member_files = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
-    member_files.iter().chain(&DEVICES).chain(&BOARD_FILES).any(|ours| *ours == name)
+    member_files.contains(&name)
+        || DEVICES.contains(&name)
+        || BOARD_FILES.contains(&name)
         || swap::is_left_by_swap(name)
 }
 
@@ -261,25 +270,29 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
     // A swap leaves the operator's files in place. Its backup shows that the directory is Solder's.
     let was_swapped = swap::has_backup(path);
     let failed = |error| OpenError::io(path, "cannot be listed", error);
-    for file in fs::read_dir(path).map_err(failed)? {
-        let name = file.map_err(failed)?.file_name();
-        let text = name.to_string_lossy();
-        if swap::is_left_by_swap(&text) || (was_swapped && !is_known_file(&text)) {
-            continue;
-        }
 
-        let allowed = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
-        if !allowed.iter().chain(&BOARD_FILES).any(|allowed| name == *allowed) {
-            return Ok(Some(name.to_string_lossy().into_owned()));
+    for entry in fs::read_dir(path).map_err(failed)? {
+        let file_name = entry.map_err(failed)?.file_name();
+        let name = file_name.to_string_lossy();
+
+        let belongs_to_operator = was_swapped && !is_known_file(&name);
+        if !belongs_to_operator && !may_exist_without_member(&name) {
+            return Ok(Some(name.into_owned()));
         }
     }
     Ok(None)
 }
 
+fn may_exist_without_member(name: &str) -> bool {
+    [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS].contains(&name)
+        || BOARD_FILES.contains(&name)
+        || swap::is_left_by_swap(name)
+}
+
 fn create_data_dir(path: &Path) -> Result<(), OpenError> {
     let failed = |error| OpenError::io(path, "cannot be created", error);
     match fs::metadata(path) {
-        Ok(found) if found.is_dir() => Ok(()),
+        Ok(metadata) if metadata.is_dir() => Ok(()),
         Ok(_) => Err(OpenError::NotADirectory { path: path.to_owned() }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
@@ -290,35 +303,41 @@ fn create_data_dir(path: &Path) -> Result<(), OpenError> {
 }
 
 fn lock(path: &Path) -> Result<FileLock, OpenError> {
-    let name = path.join(LOCK);
-    let opened = OpenOptions::new()
+    let lock_path = path.join(LOCK);
+    let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
         .mode(0o600)
-        .open(&name);
-    let file = opened.map_err(|error| OpenError::io(path, "cannot be written", error))?;
-    match FileLock::try_lock(file)
-        .map_err(|error| OpenError::io(&name, "cannot be locked", error))?
-    {
-        Ok(lock) => {
-            let mut file: &File = &lock;
-            let result = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-            // The pid is only for a second process's error message. A full copy-on-write disk may
-            // reject the write.
-            result.unwrap_or_else(|error| {
-                log::debug!("cannot write the process ID to {}: {error}", name.display())
-            });
-            Ok(lock)
-        }
-        Err(mut lock_file) => {
-            let mut pid = String::new();
-            // The process id is only for the message: if it cannot be read, it is left out.
-            let _ = lock_file.read_to_string(&mut pid);
-            Err(OpenError::InUse { path: path.to_owned(), pid: pid.trim().parse().ok() })
-        }
+        .open(&lock_path)
+        .map_err(|error| OpenError::io(path, "cannot be written", error))?;
+
+    let attempt = FileLock::try_lock(file)
+        .map_err(|error| OpenError::io(&lock_path, "cannot be locked", error))?;
+    let lock = match attempt {
+        Ok(lock) => lock,
+        Err(file) => return Err(OpenError::InUse { path: path.to_owned(), pid: read_pid(&file) }),
+    };
+
+    // The pid is only for a second process's error message. A full copy-on-write disk may reject
+    // the write.
+    if let Err(error) = write_pid(&lock) {
+        log::debug!("cannot write the process ID to {}: {error}", lock_path.display());
     }
+    Ok(lock)
+}
+
+fn write_pid(mut lock_file: &File) -> io::Result<()> {
+    lock_file.set_len(0)?;
+    writeln!(lock_file, "{}", std::process::id())
+}
+
+fn read_pid(mut lock_file: &File) -> Option<u32> {
+    let mut pid = String::new();
+    // The process id is only for a message: if it cannot be read, it is left out.
+    let _ = lock_file.read_to_string(&mut pid);
+    pid.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -341,29 +360,40 @@ mod tests {
         let scratch = tempfile::TempDir::new().expect("a temporary directory");
         let steps: [&[&str]; 4] =
             [&[MEMBER_OLD, TLS, WAL, DB], &[MEMBER_OLD, WAL, DB], &[MEMBER_OLD, DB], &[MEMBER_OLD]];
-        for left in steps {
-            let path = scratch.path().join(left.len().to_string());
-            for name in &left[1..] {
-                fs::create_dir_all(path.join(name)).expect("room");
-                fs::write(path.join(name).join("file"), "x").expect("room");
+
+        for remaining in steps {
+            let path = scratch.path().join(remaining.len().to_string());
+            for name in &remaining[1..] {
+                fs::create_dir_all(path.join(name)).expect("free space");
+                fs::write(path.join(name).join("file"), "x").expect("free space");
             }
-            fs::create_dir_all(path.join(LOST_AND_FOUND)).expect("room");
-            fs::write(path.join(MEMBER_OLD), "old").expect("room");
+            fs::create_dir_all(path.join(LOST_AND_FOUND)).expect("free space");
+            fs::write(path.join(MEMBER_OLD), "old").expect("free space");
             assert!(!has_data(&path));
-            drop(lock_data_dir(&path).expect("it goes on"));
-            assert_eq!(names(&path), [LOCK, LOST_AND_FOUND], "{left:?}");
+
+            lock_data_dir(&path).expect("the removal continues");
+
+            assert_eq!(names(&path), [LOCK, LOST_AND_FOUND], "{remaining:?}");
         }
+    }
+
+    #[test]
+    fn clearing_a_member_keeps_the_files_of_the_board() {
+        let scratch = tempfile::TempDir::new().expect("a temporary directory");
         let path = scratch.path().join("whole");
-        fs::create_dir_all(path.join(DB)).expect("room");
-        fs::write(path.join(MEMBER), "now").expect("room");
+        fs::create_dir_all(path.join(DB)).expect("free space");
+        fs::write(path.join(MEMBER), "now").expect("free space");
         assert!(!is_in_use(&path));
-        let dir = lock_data_dir(&path).expect("it has a member");
+
+        let dir = lock_data_dir(&path).expect("the directory has a member");
         assert!(is_in_use(&path));
         assert_eq!(names(&path), [LOCK, DB, MEMBER]);
-        fs::write(dir.path().join(DEVICES[0]), "format = 1").expect("room");
-        fs::write(dir.path().join(BOARD_FILES[0]), "format = 1").expect("room");
-        dir.clear().expect("it can be removed");
+
+        fs::write(dir.path().join(DEVICES[0]), "format = 1").expect("free space");
+        fs::write(dir.path().join(BOARD_FILES[0]), "format = 1").expect("free space");
+        dir.clear().expect("the member can be removed");
         drop(dir);
+
         assert_eq!(names(&path), [LOCK, BOARD_FILES[0]]);
         lock_data_dir(&path).expect("a board that only has services can become a member");
     }

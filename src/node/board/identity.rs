@@ -10,7 +10,8 @@ use super::open_error::OpenError;
 /// The format that this version writes, and the newest that it reads.
 pub(super) const FORMAT: u32 = 1;
 
-const FILE_HEADER: &str = "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
+const FILE_HEADER: &str = "# This member's identity, written by Solder. Do not edit it, and do not \
+                           copy it to another board.\n";
 
 /// The identity of this member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +60,7 @@ struct IdentityFile {
     /// Absent in directories of 0.1.0.
     incarnation: Option<String>,
     has_always_stamped: Option<bool>,
+    /// `Identity::converting_to`.
     becomes: Option<String>,
     is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
@@ -89,7 +91,10 @@ pub enum IdentityDamage {
 impl Identity {
     pub(super) fn encode(&self) -> Result<String, toml::ser::Error> {
         let starts = self.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
-        let written = IdentityFile {
+        // 0 means unknown, and TOML cannot store a number above `i64::MAX`.
+        let has_founding_time = (1..=i64::MAX as u64).contains(&self.founded_s);
+
+        let file = IdentityFile {
             format: FORMAT,
             cluster_id: self.cluster.to_string(),
             member_id: self.member.to_string(),
@@ -101,11 +106,11 @@ impl Identity {
             has_always_stamped: self.has_always_stamped.then_some(true),
             becomes: self.converting_to.map(|cluster| cluster.to_string()),
             is_forced: self.is_forced.then_some(true),
-            founded_s: Some(self.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
+            founded_s: has_founding_time.then_some(self.founded_s),
             starts: starts.collect(),
         };
 
-        let text = toml::to_string(&written)?;
+        let text = toml::to_string(&file)?;
         Ok(format!("{FILE_HEADER}{text}"))
     }
 
@@ -124,19 +129,27 @@ impl Identity {
     }
 
     fn from_file(file: IdentityFile) -> Result<Identity, IdentityDamage> {
+        let cluster = ClusterId(parse_id("cluster_id", &file.cluster_id)?);
+        let member = NodeId(parse_id("member_id", &file.member_id)?);
+        let incarnation = match &file.incarnation {
+            Some(text) => parse_id("incarnation", text)?,
+            None => 0,
+        };
+        let converting_to = match &file.becomes {
+            Some(text) => Some(ClusterId(parse_id("becomes", text)?)),
+            None => None,
+        };
+
         Ok(Identity {
-            cluster: ClusterId(parse_id("cluster_id", &file.cluster_id)?),
-            member: NodeId(parse_id("member_id", &file.member_id)?),
+            cluster,
+            member,
             name: file.name,
             host_name: file.host_name,
             former_name: file.former_name,
             replaces: file.replaces,
-            incarnation: file.incarnation.map_or(Ok(0), |text| parse_id("incarnation", &text))?,
+            incarnation,
             has_always_stamped: file.has_always_stamped.unwrap_or(false),
-            converting_to: file
-                .becomes
-                .map(|text| parse_id("becomes", &text).map(ClusterId))
-                .transpose()?,
+            converting_to,
             is_forced: file.is_forced.unwrap_or(false),
             founded_s: file.founded_s.unwrap_or(0),
             starts: parse_starts(&file.starts).ok_or(IdentityDamage::InvalidStarts)?,
@@ -151,13 +164,16 @@ fn parse_id(field: &'static str, text: &str) -> Result<u64, IdentityDamage> {
     }
 }
 
-fn parse_starts(written: &[String]) -> Option<StartHistory> {
-    let number = |text: &str| u64::from_str_radix(text, 16).ok();
-    let start = |text: &String| {
-        let (count, mark) = text.split_once('-')?;
-        Some(ProcessStart { number: number(count)?, mark: number(mark)? })
-    };
-    written.iter().map(start).collect::<Option<Vec<_>>>().map(StartHistory::new)
+fn parse_starts(entries: &[String]) -> Option<StartHistory> {
+    let mut starts = Vec::new();
+    for entry in entries {
+        let (number, mark) = entry.split_once('-')?;
+        starts.push(ProcessStart {
+            number: u64::from_str_radix(number, 16).ok()?,
+            mark: u64::from_str_radix(mark, 16).ok()?,
+        });
+    }
+    Some(StartHistory::new(starts))
 }
 
 #[cfg(test)]
@@ -176,6 +192,7 @@ starts = ["1-ab"]
     #[test]
     fn the_file_format_is_stable() {
         let identity = Identity::decode(Path::new("member.toml"), FILE).expect("a valid file");
+
         assert_eq!(identity.converting_to, Some(ClusterId(0xc000_0000_0000_0004)));
         assert_eq!(identity.encode(), Ok(format!("{FILE_HEADER}{FILE}")));
     }

@@ -2,13 +2,17 @@
 
 use ring::digest::{Context, SHA256};
 
+/// Hashes `parts` to a nonzero id.
 pub(crate) fn derive_id<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let mut hash = Context::new(&SHA256);
     for part in parts {
+        // The length keeps "ab", "c" apart from "a", "bc".
         hash.update(&(part.len() as u64).to_be_bytes());
         hash.update(part);
     }
-    let first: [u8; 8] = hash.finish().as_ref()[..8].try_into().expect("8 bytes are 8 bytes");
+
+    let digest = hash.finish();
+    let prefix = digest.as_ref().first_chunk().expect("a SHA-256 digest has 32 bytes");
     // 0 is not a valid id.
-    u64::from_be_bytes(first).max(1)
+    u64::from_be_bytes(*prefix).max(1)
 }

@@ -13,7 +13,10 @@ pub(crate) mod options;
 pub(crate) mod secret;
 pub mod swap;
 
-pub use self::addresses::*;
+pub use self::addresses::{
+    addresses, distinct, is_advertisable, is_local_url, mdns_source_addresses, networks,
+    primary_address, source_address_for, urls_for_name,
+};
 pub use self::data_dir::{
     DataDir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name, tls_dir,
 };
@@ -21,5 +24,9 @@ pub use self::device_keys::DeviceKeys;
 pub use self::hardware::Hardware;
 pub use self::identity::IdentityDamage;
 pub use self::open_error::{OpenError, UnusableStore};
-pub use self::options::*;
+pub use self::options::{
+    AutoCompaction, AutopilotOptions, Bootstrap, Formation, HttpsOptions, InitialCluster,
+    LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, REQUEST_TIMEOUT,
+    RecoveryOptions, StorageOptions, TimingOptions,
+};
 pub use self::secret::random_secret;

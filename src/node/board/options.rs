@@ -1,10 +1,12 @@
-//! The options of a member, resolved by its caller.
+//! The options of a member, grouped by topic. The caller resolves flags, the environment and the
+//! config file into these values.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use solder_base::tls::ClientPolicy;
 use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
 use solder_core::{lease, store, wal};
 
@@ -207,7 +209,7 @@ pub struct HttpsOptions {
     pub port: u16,
     /// SHA-256 of the CA certificate, if an administrator provides the certificates.
     pub pin: Option<[u8; 32]>,
-    pub policy: solder_base::tls::ClientPolicy,
+    pub policy: ClientPolicy,
 }
 
 /// Names and their peer URLs.
@@ -240,6 +242,7 @@ pub struct Formation {
     pub hardware_id: Bytes,
 }
 
+/// How much history automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
     /// Keep this much history.
@@ -257,7 +260,7 @@ impl Options {
             cluster_token: "etcd-cluster".into(),
             peer_urls: vec![DEFAULT_PEER_URL.into()],
             client_urls: vec!["http://localhost:2379".into()],
-            https: HttpsOptions { port: 2379, pin: None, policy: Default::default() },
+            https: HttpsOptions { port: 2379, ..HttpsOptions::default() },
             hardware: Hardware::detect(),
             ..Options::default()
         }
@@ -286,6 +289,7 @@ impl Options {
         self.timing.request_timeout = REQUEST_TIMEOUT + 2 * election;
     }
 
+    /// Converts a duration to ticks, rounding up to at least one.
     pub(crate) fn ticks(&self, time: Duration) -> u32 {
         let ticks = time.as_nanos().div_ceil(self.timing.heartbeat.as_nanos().max(1));
         u32::try_from(ticks).unwrap_or(u32::MAX).max(1)
@@ -315,24 +319,33 @@ impl PeerNetwork {
         if !self.fixed_urls.is_empty() {
             return self.fixed_urls.clone();
         }
-        let url = |listen: &PeerUrl| match listen.host.parse::<IpAddr>() {
-            Ok(host) if !host.is_unspecified() => listen.to_string(),
-            _ => format!("https://{}", std::net::SocketAddr::new(address, listen.port)),
-        };
-        self.listen.iter().map(url).collect()
+
+        let mut urls = Vec::new();
+        for listen in &self.listen {
+            if has_specific_address(listen) {
+                urls.push(listen.to_string());
+            } else {
+                urls.push(format!("https://{}", SocketAddr::new(address, listen.port)));
+            }
+        }
+        urls
     }
 
     /// Returns whether the URLs are independent of the board's current address. That is the case if
     /// they are configured, or if the board listens only on specific addresses.
     pub fn has_fixed_urls(&self) -> bool {
-        let is_specific =
-            |url: &PeerUrl| url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified());
-        !self.fixed_urls.is_empty() || self.listen.iter().all(is_specific)
+        !self.fixed_urls.is_empty() || self.listen.iter().all(has_specific_address)
     }
 
+    /// The first port on which this board listens for peers, or 0 if there is none.
     pub fn port(&self) -> u16 {
         self.listen.first().map_or(0, |url| url.port)
     }
+}
+
+/// Returns whether the host is an IP address other than the wildcards `0.0.0.0` and `::`.
+fn has_specific_address(url: &PeerUrl) -> bool {
+    url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified())
 }
 
 /// The initial autopilot settings for a cluster that boards join by URL.
@@ -350,6 +363,7 @@ impl Default for AutopilotOptions {
 }
 
 impl AutopilotOptions {
+    /// The change that applies these settings to a cluster.
     #[must_use]
     pub fn change(self) -> AutopilotChange {
         AutopilotChange {

@@ -6,8 +6,8 @@ use rustls::crypto::ring;
 /// be unique.
 pub fn random_secret() -> [u8; 16] {
     let mut secret = [0; 16];
-    let filled = ring::default_provider().secure_random.fill(&mut secret);
-    filled.expect("the system has randomness once it has booted");
+    let random = ring::default_provider().secure_random;
+    random.fill(&mut secret).expect("the system has randomness once it has booted");
     secret
 }
 
@@ -16,8 +16,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn never_the_same() {
+    fn secrets_are_distinct_and_nonzero() {
         let secret = random_secret();
-        assert!(secret != random_secret() && secret != [0; 16], "{secret:?}");
+
+        assert_ne!(secret, random_secret());
+        assert_ne!(secret, [0; 16]);
     }
 }

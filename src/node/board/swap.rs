@@ -53,6 +53,7 @@ impl ContentSwap {
     /// Locks out servers and other swaps, and completes or reverts an interrupted swap.
     pub fn lock(dir: &Path) -> io::Result<ContentSwap> {
         let mut locks = vec![try_lock(File::open(dir)?)?];
+
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         match rustix::fs::open(dir.join(LOCK), flags, Mode::empty()) {
             Ok(file) => locks.push(try_lock(file.into())?),
@@ -118,7 +119,9 @@ impl ContentSwap {
         let outgoing = self.dir.join(OUTGOING);
         let incoming = self.dir.join(INCOMING);
         let has_outgoing = keep_only_directory(&outgoing)?;
-        if !keep_only_directory(&incoming)? {
+        let is_committed = keep_only_directory(&incoming)?;
+
+        if !is_committed {
             if has_outgoing {
                 self.move_in(&outgoing)?;
             }
@@ -127,10 +130,12 @@ impl ContentSwap {
 
         // The commit must be durable before the old files lose their way back.
         sync_directory(&self.dir)?;
-        let backup = has_outgoing.then(|| backup_path(&self.dir.join(BACKUP_STEM)));
-        if let Some(backup) = &backup {
-            move_durably(&outgoing, backup)?;
+        let mut backup = None;
+        if has_outgoing {
+            let path = backup_path(&self.dir.join(BACKUP_STEM));
+            move_durably(&outgoing, &path)?;
             crash_point("swap-backed-up");
+            backup = Some(path);
         }
 
         self.move_in(&incoming)?;
@@ -140,7 +145,8 @@ impl ContentSwap {
     /// Moves all files from `source` to the data directory, and removes `source`.
     fn move_in(&self, source: &Path) -> io::Result<()> {
         // An empty `source` may still belong to root, so that this user cannot list it.
-        if fs::remove_dir(source).is_err() {
+        let was_empty = fs::remove_dir(source).is_ok();
+        if !was_empty {
             for name in list_member_last(source)? {
                 move_durably(&source.join(&name), &self.dir.join(&name))?;
                 crash_point(&format!("swap-in-{}", name.display()));
@@ -160,9 +166,11 @@ pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
         return Ok(());
     }
 
+    // Taking the lock settles the swap.
     ContentSwap::lock(dir).map_err(|error| {
         OpenError::io(dir, "has an unfinished restore, recovery or join", error)
     })?;
+
     let outcome = if is_committed { "new" } else { "old" };
     log::warn!(
         "a restore, recovery or join was interrupted. {} has the {outcome} data",
@@ -173,7 +181,8 @@ pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
 
 /// Returns the incomplete data of an interrupted swap, if there is any. Only root can delete it.
 pub fn abandoned_scratch(dir: &Path) -> Option<PathBuf> {
-    Some(dir.join(SCRATCH)).filter(|scratch| scratch.exists())
+    let scratch = dir.join(SCRATCH);
+    scratch.exists().then_some(scratch)
 }
 
 /// Returns whether this entry of a data directory is part of the data that a swap replaces.
@@ -193,23 +202,27 @@ fn is_backup(name: &str) -> bool {
 
 /// Returns whether a swap has left a backup in `dir`.
 pub fn has_backup(dir: &Path) -> bool {
-    list_member_last(dir)
-        .is_ok_and(|names| names.iter().any(|name| is_backup(&name.to_string_lossy())))
+    let Ok(names) = list_member_last(dir) else { return false };
+    names.iter().any(|name| is_backup(&name.to_string_lossy()))
 }
 
 /// Returns an unused path of the form `STEM.old-DATE`.
 pub fn backup_path(stem: &Path) -> PathBuf {
-    let now =
-        format_utc(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
-    let date = now.split('T').next().unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let timestamp = format_utc(now.as_secs());
+    let date = timestamp.split('T').next().unwrap_or_default();
     unused_path(&with_suffix(stem, &format!("{BACKUP_SUFFIX}{date}")))
 }
 
 /// Returns `path`, with a number appended if it exists already.
 pub fn unused_path(path: &Path) -> PathBuf {
-    let numbered = (2..).map(|number| with_suffix(path, &format!("-{number}")));
-    let mut names = std::iter::once(path.to_owned()).chain(numbered);
-    names.find(|name| fs::symlink_metadata(name).is_err()).expect("an unused file name exists")
+    let mut candidate = path.to_owned();
+    let mut number = 2;
+    while fs::symlink_metadata(&candidate).is_ok() {
+        candidate = with_suffix(path, &format!("-{number}"));
+        number += 1;
+    }
+    candidate
 }
 
 fn try_lock(file: File) -> io::Result<FileLock> {
@@ -227,6 +240,7 @@ fn keep_only_directory(path: &Path) -> io::Result<bool> {
     Ok(metadata.is_dir())
 }
 
+/// Lists a directory in alphabetical order, except that `member.toml` comes last.
 fn list_member_last(dir: &Path) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -240,8 +254,11 @@ fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot move {}: {error}", from.display()))
     })?;
-    for parent in [to.parent(), from.parent()].into_iter().flatten() {
-        sync_directory(parent)?;
+
+    for path in [to, from] {
+        if let Some(parent) = path.parent() {
+            sync_directory(parent)?;
+        }
     }
     Ok(())
 }

@@ -1,4 +1,8 @@
-//! Finds out whether NTP or an RTC has confirmed the clock. A confirmed clock stays confirmed.
+//! Finds out whether NTP or a real-time clock (RTC) has confirmed the system clock. A confirmed
+//! clock stays confirmed.
+//!
+//! Files and the kernel are checked first. If they cannot tell, Solder queries systemd-timedated
+//! over D-Bus.
 
 use std::fs;
 use std::path::Path;
@@ -11,6 +15,7 @@ use solder_base::signal::within;
 
 use super::{booted_at_s, is_step, test_root, uptime};
 
+/// An RTC confirms the system clock if the two differ by no more than this.
 const RTC_DIFFERENCE_MAX_S: u64 = 120;
 
 /// The kernel's error estimate has this value while nothing synchronizes the clock.
@@ -29,6 +34,7 @@ static CONFIRMED_BOOT_S: Mutex<Option<u64>> = Mutex::new(None);
 
 static LAST_QUERY: Mutex<Option<Query>> = Mutex::new(None);
 
+/// When systemd-timedated was queried.
 #[derive(Clone, Copy)]
 struct Query {
     uptime: Duration,
@@ -66,12 +72,16 @@ async fn check(may_query: fn() -> bool) -> bool {
         return true;
     }
 
-    let is_unknown = smol::unblock(confirm_locally).await.is_none();
-    if is_unknown
-        && may_query()
-        && within(QUERY_TIMEOUT, query_timedated()).await.flatten() == Some(true)
-    {
-        set_confirmed();
+    let is_decided_locally = smol::unblock(confirm_locally).await.is_some();
+    if is_decided_locally {
+        return is_confirmed();
+    }
+
+    if may_query() {
+        let is_synchronized = within(QUERY_TIMEOUT, query_timedated()).await.flatten();
+        if is_synchronized == Some(true) {
+            set_confirmed();
+        }
     }
     is_confirmed()
 }
@@ -83,6 +93,7 @@ pub fn confirm_locally() -> Option<bool> {
         Some(root) => files_confirm(&root),
         None => files_confirm(Path::new("/")) || kernel_is_synchronized()?,
     };
+
     if is_confirmed {
         set_confirmed();
     }
@@ -98,11 +109,13 @@ fn set_confirmed() {
 /// Returns whether a query is due, and schedules the next. A step of the clock resets the backoff.
 fn start_query() -> bool {
     let mut last_query = lock(&LAST_QUERY);
-    let pause = match last_query.filter(|last| !is_step(last.booted_at_s, booted_at_s())) {
+    let pause = match *last_query {
+        Some(last) if is_step(last.booted_at_s, booted_at_s()) => QUERY_PAUSE_MIN,
         Some(last) if uptime() < last.uptime + last.pause => return false,
         Some(last) => QUERY_PAUSE_MAX.min(last.pause * 2),
         None => QUERY_PAUSE_MIN,
     };
+
     *last_query = Some(Query { uptime: uptime(), booted_at_s: booted_at_s(), pause });
     true
 }
@@ -111,6 +124,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Asks systemd whether NTP has synchronized the clock. Returns `None` if the query fails.
 async fn query_timedated() -> Option<bool> {
     let service = "org.freedesktop.timedate1";
     let method = Method::get_property(service, "/org/freedesktop/timedate1");
@@ -118,22 +132,31 @@ async fn query_timedated() -> Option<bool> {
 
     let mut bus = Bus::connect().await.ok()?;
     bus.start_service(service).await.ok()?;
-    bus.call(method, body).await.ok()?.body().variant_bool().ok()
+    let reply = bus.call(method, body).await.ok()?;
+    reply.body().variant_bool().ok()
 }
 
 /// Looks for systemd-timesyncd's marker file, or for an RTC that agrees with the system clock. An
 /// RTC that has lost power is unreadable, or restarts in 1970 or 2000.
 fn files_confirm(root: &Path) -> bool {
-    let agrees = |rtc: fs::DirEntry| {
-        let rtc_s: u64 =
-            fs::read_to_string(rtc.path().join("since_epoch")).ok()?.trim().parse().ok()?;
-        Some(rtc_s.abs_diff(logging::now_s()?) <= RTC_DIFFERENCE_MAX_S)
-    };
-    let mut rtcs = fs::read_dir(root.join("sys/class/rtc")).into_iter().flatten().flatten();
-    root.join("run/systemd/timesync/synchronized").exists()
-        || rtcs.any(|rtc| agrees(rtc) == Some(true))
+    if root.join("run/systemd/timesync/synchronized").exists() {
+        return true;
+    }
+
+    let Ok(rtcs) = fs::read_dir(root.join("sys/class/rtc")) else { return false };
+    rtcs.filter_map(Result::ok)
+        .filter_map(|rtc| rtc_difference_s(&rtc.path()))
+        .any(|difference_s| difference_s <= RTC_DIFFERENCE_MAX_S)
 }
 
+/// The difference between an RTC and the system clock, if both have a time.
+fn rtc_difference_s(rtc_dir: &Path) -> Option<u64> {
+    let text = fs::read_to_string(rtc_dir.join("since_epoch")).ok()?;
+    let rtc_s: u64 = text.trim().parse().ok()?;
+    Some(rtc_s.abs_diff(logging::now_s()?))
+}
+
+/// Returns `None` if the system call fails or is forbidden.
 #[allow(unsafe_code)]
 fn kernel_is_synchronized() -> Option<bool> {
     // SAFETY: `timex` consists of integers. With `modes` zero, the call only fills it.
@@ -141,7 +164,11 @@ fn kernel_is_synchronized() -> Option<bool> {
         let mut state: libc::timex = std::mem::zeroed();
         (libc::adjtimex(&raw mut state), state)
     };
-    (result >= 0).then(|| state.maxerror < UNSYNCHRONIZED_ERROR_US.into())
+
+    if result < 0 {
+        return None;
+    }
+    Some(state.maxerror < UNSYNCHRONIZED_ERROR_US.into())
 }
 
 #[cfg(test)]
@@ -151,18 +178,20 @@ mod tests {
     fn is_confirmed_by(file: &str, text: &str) -> bool {
         let root = tempfile::TempDir::new().expect("a temporary directory");
         let path = root.path().join(file);
-        fs::create_dir_all(path.parent().expect("it has one"))
-            .and_then(|()| fs::write(path, text))
-            .expect("free space");
+        fs::create_dir_all(path.parent().expect("a parent directory")).expect("free space");
+        fs::write(path, text).expect("free space");
+
         files_confirm(root.path())
     }
 
     #[test]
     fn only_ntp_and_a_running_rtc_confirm_the_clock() {
-        let (now_s, rtc) =
-            (logging::now_s().expect("the clock is set"), "sys/class/rtc/rtc1/since_epoch");
+        let now_s = logging::now_s().expect("the clock is set");
+        let rtc = "sys/class/rtc/rtc1/since_epoch";
+
         assert!(is_confirmed_by("run/systemd/timesync/synchronized", ""));
         assert!(is_confirmed_by(rtc, &format!("{now_s}\n")));
+
         for text in ["", "14\n", "946684814\n", &(now_s - 3600).to_string()] {
             assert!(!is_confirmed_by(rtc, text), "{text}");
         }

@@ -31,14 +31,19 @@ pub(crate) struct BootInstant {
 }
 
 impl BootInstant {
+    /// The instant that is `delay` from now.
     pub(crate) fn after(delay: Duration) -> BootInstant {
-        let uptime_ms = uptime().saturating_add(delay).as_millis().try_into().unwrap_or(u64::MAX);
+        let deadline = uptime().saturating_add(delay);
+        let uptime_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
         BootInstant { boot: boot_id().to_owned(), uptime_ms }
     }
 
     /// The uptime at this instant, or `None` if it belongs to another boot or another machine.
     pub(crate) fn uptime(&self) -> Option<Duration> {
-        (self.boot == boot_id()).then_some(Duration::from_millis(self.uptime_ms))
+        if self.boot != boot_id() {
+            return None;
+        }
+        Some(Duration::from_millis(self.uptime_ms))
     }
 }
 

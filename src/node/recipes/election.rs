@@ -38,6 +38,7 @@ pub async fn proclaim(
         ignore_lease: lease.is_none(),
         ..PutRequest::default()
     };
+
     let (succeeded, revision) =
         txn_if(member, vec![created_at(key, created)], TxnOp::Put(put)).await?;
     Ok(succeeded.then_some(revision))

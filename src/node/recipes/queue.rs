@@ -56,37 +56,32 @@ impl Contender {
     ) -> Result<Contender, Error> {
         let queue = queue_range(name);
         let key = Bytes::from([&queue.key[..], lease_hex(lease).as_bytes()].concat());
-        let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-        let range =
-            RangeRequest { range: KeyRange::single(key.clone()), ..RangeRequest::default() };
-        let txn = TxnRequest {
-            compare: vec![created_at(&key, Revision(0))],
-            success: vec![TxnOp::Put(put)],
-            failure: vec![TxnOp::Range(range)],
-        };
+
+        let txn = create_or_read(&key, value, lease);
         let applied = member.propose(Command::Txn(txn)).await?;
-        let TxnOutcome { revision, succeeded, .. } = *txn_outcome(&applied);
-        let existing = if succeeded { None } else { Some(read_existing(member, &applied).await?) };
-        let created = existing.as_ref().map_or(revision, |record| record.create);
-        let existing = existing.map(|record| record.value);
-        Ok(Contender {
-            member: member.clone(),
-            queue,
-            key,
-            created,
-            revision,
-            existing_value: existing,
-        })
+        let TxnOutcome { revision, succeeded: is_new, .. } = *txn_outcome(&applied);
+
+        let mut created = revision;
+        let mut existing_value = None;
+        if !is_new {
+            let existing = read_existing(member, &applied).await?;
+            created = existing.create;
+            existing_value = Some(existing.value);
+        }
+
+        Ok(Contender { member: member.clone(), queue, key, created, revision, existing_value })
     }
 
     /// Returns the store's revision at which this key was the oldest, or `None` if there is an
     /// older key. It reads the local store, which has applied at least the transaction of
     /// `enqueue`.
     pub async fn try_acquire(&self) -> Result<Option<Revision>, AcquireError> {
-        match self.predecessor().await? {
-            (Some(_), _) => Ok(None),
-            (None, _) => self.check_exists(LOCAL_READ).await.map(Some),
+        if let (Some(_), _) = self.predecessor().await? {
+            return Ok(None);
         }
+
+        let revision = self.check_exists(LOCAL_READ).await?;
+        Ok(Some(revision))
     }
 
     /// Waits until this key is the oldest, and returns a revision at which the key still existed.
@@ -94,11 +89,13 @@ impl Contender {
     pub async fn acquire(&self) -> Result<Revision, AcquireError> {
         let mut stream = self.member.watch_stream();
         stream.create(OWN_WATCH, watch_deletion(&self.key, self.revision))?;
+
         // The reads are boxed, so that this future stays small while it waits.
         while let (Some(predecessor), revision) = Box::pin(self.predecessor()).await? {
             stream.create(PREDECESSOR_WATCH, watch_deletion(&predecessor.key, revision))?;
             self.wait_for_deletion(&mut stream).await?;
         }
+
         // Use a linearizable read: the key's lease may have ended without this board knowing yet.
         Box::pin(self.check_exists(LINEARIZABLE_READ)).await
     }
@@ -106,6 +103,7 @@ impl Contender {
     /// Waits until the preceding key may have been deleted.
     async fn wait_for_deletion(&self, stream: &mut WatchStream) -> Result<(), AcquireError> {
         let message = stream.next().await?;
+
         // If history was compacted before the watch started, the deletion of this entry's key is
         // missed here. It is then detected only when all older keys have been deleted.
         let is_deleted =
@@ -113,6 +111,7 @@ impl Contender {
         if message.watch == OWN_WATCH && is_deleted {
             return Err(AcquireError::KeyDeleted);
         }
+
         stream.cancel(PREDECESSOR_WATCH);
         Ok(())
     }
@@ -135,6 +134,7 @@ impl Contender {
     async fn check_exists(&self, serializable: bool) -> Result<Revision, AcquireError> {
         let range = KeyRange::single(self.key.clone());
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
+
         match read_first(&self.member, request, serializable).await? {
             (Some(record), revision) if record.create == self.created => Ok(revision),
             _ => Err(AcquireError::KeyDeleted),
@@ -150,7 +150,12 @@ impl Contender {
                 created_at(&self.key, self.created),
             ];
             let (has_left, _) = txn_if(&self.member, still_waiting, delete_op(&self.key)).await?;
-            if has_left || self.check_exists(LINEARIZABLE_READ).await.is_err() {
+            if has_left {
+                break;
+            }
+
+            // One of the two keys was deleted. Retry only if it was the predecessor.
+            if self.check_exists(LINEARIZABLE_READ).await.is_err() {
                 break;
             }
         }
@@ -161,6 +166,17 @@ impl Contender {
 /// The keys of a queue.
 pub fn queue_range(name: &[u8]) -> KeyRange {
     KeyRange::prefix(&[name, b"/"].concat())
+}
+
+/// Returns a transaction that creates `key`, or reads it if it already exists.
+fn create_or_read(key: &Bytes, value: Bytes, lease: LeaseId) -> TxnRequest {
+    let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
+    let read = RangeRequest { range: KeyRange::single(key.clone()), ..RangeRequest::default() };
+    TxnRequest {
+        compare: vec![created_at(key, Revision(0))],
+        success: vec![TxnOp::Put(put)],
+        failure: vec![TxnOp::Range(read)],
+    }
 }
 
 /// Returns a request for the first key by create revision. The caller sets the sort order.
@@ -208,9 +224,10 @@ pub(super) async fn txn_if(
     op: TxnOp,
 ) -> Result<(bool, Revision), Error> {
     let txn = TxnRequest { compare, success: vec![op], failure: Vec::new() };
-    let TxnOutcome { succeeded, revision, .. } =
-        *txn_outcome(&member.propose(Command::Txn(txn)).await?);
-    Ok((succeeded, revision))
+    let applied = member.propose(Command::Txn(txn)).await?;
+
+    let outcome = txn_outcome(&applied);
+    Ok((outcome.succeeded, outcome.revision))
 }
 
 fn txn_outcome(applied: &Applied) -> &TxnOutcome {
@@ -225,7 +242,9 @@ async fn read_existing(member: &Member, applied: &Applied) -> Result<RevRecord, 
     let [OpOutcome::Range { range, .. }] = &txn_outcome(applied).parts[..] else {
         unreachable!("a read led to {:?}", applied.outcome)
     };
-    let row = first_row(member.range_at(range.clone()).await?).await?;
+
+    let reader = member.range_at(range.clone()).await?;
+    let row = first_row(reader).await?;
     // The transaction saw the key, and its revision stays pinned for a limited time.
     row.ok_or(Error::Timeout)
 }
@@ -246,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_written_as_by_etcd() {
+    fn formats_lease_ids_like_etcd() {
         for (id, text) in [(123, "7b"), (-5, "-5"), (i64::MIN, "-8000000000000000")] {
             assert_eq!(lease_hex(LeaseId(id)), text);
         }

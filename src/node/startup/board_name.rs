@@ -1,11 +1,10 @@
 //! Determines the board's name at startup. `member.toml` stores the name, and whether it came from
 //! the host name.
 //!
-//! ```text
-//!   --name given                   that name, from the next start on
-//!   no --name, host name changed   the new host name, if the board used the old one and has no devices
-//!   otherwise                      the name stays
-//! ```
+//! - With `--name`, the board takes that name.
+//! - Without `--name`, a board that is named after its host follows a change of the host name,
+//!   unless it has devices.
+//! - Otherwise the name stays.
 //!
 //! The name is part of every device key, so only the operator can rename a board that has devices.
 //! The keys are moved once there is a quorum. Until then, `former_name` records where they are.
@@ -17,6 +16,13 @@ use crate::board::identity::Identity;
 use crate::board::options::{DEFAULT_NAME, Options};
 use crate::engine::member_table::MemberTable;
 
+/// New values for the fields of `Identity` with the same names.
+#[derive(Debug, PartialEq, Eq)]
+struct NameChange {
+    name: String,
+    host_name: Option<String>,
+}
+
 /// The identity with its name for this start. `member.toml` is written only if something changes.
 pub(super) fn resolve_name(
     options: &Options,
@@ -24,45 +30,55 @@ pub(super) fn resolve_name(
     identity: Identity,
     member_table: &MemberTable,
 ) -> Identity {
-    let is_taken = |name: &str| member_table.is_name_taken(name, identity.member);
     if let Some(host) = ignored_host_name(options, &identity) {
         log::info!(
-            "the host name is now {host}, but this board keeps the name {0}, because its device commands and \
-             wires use that name. To rename the board and update them, use --name={host}",
+            "the host name is now {host}, but this board keeps the name {0}, because its device \
+             commands and wires use that name. To rename the board and update them, use \
+             --name={host}",
             identity.name
         );
     }
-    let Some((name, host_name)) = new_name(options, &identity, is_taken) else { return identity };
+
+    let is_taken = |name: &str| member_table.is_name_taken(name, identity.member);
+    let Some(NameChange { name, host_name }) = name_change(options, &identity, is_taken) else {
+        return identity;
+    };
     if name != identity.name {
         log::info!("renamed this board from {} to {name}", identity.name);
         if is_taken(&name) {
             log::warn!(
-                "another member is also called {name}. Commands will ask for a member ID instead of \
-                this name"
+                "another member is also called {name}. Commands will ask for a member ID instead \
+                 of this name"
             );
         }
     }
+
     let former_name = former_name_after(options, &identity, &name);
     let identity = Identity { name, host_name, former_name, ..identity };
     // The member serves even if the disk is full.
-    dir.save_identity(identity.clone()).unwrap_or_else(|error| {
+    if let Err(error) = dir.save_identity(identity.clone()) {
         log::warn!("cannot save this board's new name: {error}");
-        identity
-    })
+    }
+    identity
 }
 
 /// The old name under which the board's device keys are stored after it is renamed to `name`. After
 /// two renames without a quorum in between, the keys are still under the first name.
 fn former_name_after(options: &Options, identity: &Identity, name: &str) -> Option<String> {
-    let before = identity.former_name.as_ref().unwrap_or(&identity.name);
-    Some(before.clone()).filter(|before| options.naming.has_devices && before != name)
+    let name_in_keys = identity.former_name.as_ref().unwrap_or(&identity.name);
+    if !options.naming.has_devices || name_in_keys == name {
+        return None;
+    }
+    Some(name_in_keys.clone())
 }
 
 /// The new host name, if the board keeps its old name because it has devices.
 fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'a String> {
-    let has_changed =
-        |host: &&String| identity.host_name.as_ref().is_some_and(|before| before != *host);
-    options.naming.host_name.as_ref().filter(has_changed).filter(|_| options.naming.has_devices)
+    let host = options.naming.host_name.as_ref()?;
+    let recorded_host = identity.host_name.as_ref()?;
+
+    let is_ignored = options.naming.has_devices && host != recorded_host;
+    is_ignored.then_some(host)
 }
 
 /// The new name and `Identity::host_name`, if one of them changes.
@@ -71,32 +87,34 @@ fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'
 /// 2. A board that was named after its host follows a new host name, unless it has devices.
 /// 3. A board without a recorded host name keeps its name. If the name matches the host's,
 ///    `host_name` is recorded.
-fn new_name(
+fn name_change(
     options: &Options,
     identity: &Identity,
     is_taken: impl Fn(&str) -> bool,
-) -> Option<(String, Option<String>)> {
+) -> Option<NameChange> {
     // Options without a chosen name hold etcd's default, whatever name the member has.
     let is_chosen = !options.naming.is_default_name && options.name != DEFAULT_NAME;
     if is_chosen {
-        let changed = options.name != identity.name || identity.host_name.is_some();
-        return changed.then(|| (options.name.clone(), None));
+        if options.name == identity.name && identity.host_name.is_none() {
+            return None;
+        }
+        return Some(NameChange { name: options.name.clone(), host_name: None });
     }
+
     let host = options.naming.host_name.as_ref()?;
     // As when joining by URL, digits are appended if another board already has the name.
     let suffixed = format!("{host}-{}", options.hardware.name_suffix());
-    match &identity.host_name {
-        Some(before) if before == host || options.naming.has_devices => None,
-        Some(_) => {
-            let name = if is_taken(host) { suffixed } else { host.clone() };
-            Some((name, Some(host.clone())))
-        }
+    let is_named_after_host = identity.name == *host || identity.name == suffixed;
+
+    let name = match &identity.host_name {
+        Some(recorded) if recorded == host || options.naming.has_devices => return None,
+        Some(_) if is_taken(host) => suffixed,
+        Some(_) => host.clone(),
         // Data directories from early builds of 0.1.0 do not have this field.
-        None => {
-            let is_named_after_host = [host, &suffixed].contains(&&identity.name);
-            is_named_after_host.then(|| (identity.name.clone(), Some(host.clone())))
-        }
-    }
+        None if is_named_after_host => identity.name.clone(),
+        None => return None,
+    };
+    Some(NameChange { name, host_name: Some(host.clone()) })
 }
 
 #[cfg(test)]
@@ -107,106 +125,107 @@ mod tests {
     use crate::board::{Hardware, NamingOptions, lock_data_dir};
     use crate::startup::founding::new_identity;
 
-    #[test]
-    fn names_follow_flags_and_hosts() {
-        let identity = |name: &str, host_name: Option<&str>| Identity {
-            cluster: ClusterId(1),
-            member: NodeId(2),
-            name: name.into(),
+    fn identity(name: &str, host_name: Option<&str>) -> Identity {
+        Identity {
             host_name: host_name.map(Into::into),
-            former_name: None,
-            replaces: None,
-            incarnation: 3,
-            has_always_stamped: true,
-            converting_to: None,
-            is_forced: false,
-            founded_s: 0,
-            starts: solder_base::types::StartHistory::default(),
-        };
-        let started = |chosen: Option<&str>, host: &str| Options {
-            name: chosen.unwrap_or(host).into(),
+            ..new_identity(ClusterId(1), NodeId(2), name.into())
+        }
+    }
+
+    /// The options of a start without `--name`.
+    fn on_host(host: &str) -> Options {
+        Options {
+            name: host.into(),
             naming: NamingOptions {
-                is_default_name: chosen.is_none(),
-                host_name: chosen.is_none().then(|| host.to_owned()),
+                is_default_name: true,
+                host_name: Some(host.into()),
                 has_devices: false,
             },
             hardware: Hardware::with_id("00005081"),
             ..Options::new("")
-        };
-        let of = |options: &Options, identity: &Identity| {
-            new_name(options, identity, |name| name == "hall")
-                .map(|(name, host)| (name, host.unwrap_or_default()))
-        };
-        let is = |name: &str, host: &str| Some((name.to_owned(), host.to_owned()));
-        let by_host = identity("pi", Some("pi"));
-        assert_eq!(of(&started(None, "pi"), &by_host), None);
-        assert_eq!(of(&started(None, "shed"), &by_host), is("shed", "shed"));
-        let joined = identity("pi-5081", Some("pi"));
-        assert_eq!(
-            of(&started(None, "pi"), &joined),
-            None,
-            "the cluster made its name unlike the others'"
-        );
-        assert_eq!(of(&started(None, "shed"), &joined), is("shed", "shed"));
-        assert_eq!(
-            of(&started(None, "hall"), &by_host),
-            is("hall-5081", "hall"),
-            "another is called hall"
-        );
-        assert_eq!(of(&started(Some("shed"), "pi"), &by_host), is("shed", ""));
-        let chosen = identity("shed", None);
-        assert_eq!(of(&started(Some("shed"), "pi"), &chosen), None);
-        assert_eq!(of(&started(None, "attic"), &chosen), None, "it was chosen once");
-        assert_eq!(
-            of(&started(None, "pi"), &identity("pi", None)),
-            is("pi", "pi"),
-            "an older version"
-        );
-        assert_eq!(of(&started(None, "pi"), &identity("pi-5081", None)), is("pi-5081", "pi"));
-        assert_eq!(of(&Options::new(""), &chosen), None);
+        }
     }
+
+    fn with_name_flag(name: &str) -> Options {
+        Options { name: name.into(), ..Options::new("") }
+    }
+
+    fn with_devices(mut options: Options) -> Options {
+        options.naming.has_devices = true;
+        options
+    }
+
+    /// Decides on the name in a cluster where another member is called "hall".
+    fn decide(options: Options, identity: &Identity) -> Option<NameChange> {
+        name_change(&options, identity, |name| name == "hall")
+    }
+
+    fn change_to(name: &str, host_name: Option<&str>) -> Option<NameChange> {
+        Some(NameChange { name: name.into(), host_name: host_name.map(Into::into) })
+    }
+
+    fn current_and_former_name(identity: &Identity) -> (&str, Option<&str>) {
+        (&identity.name, identity.former_name.as_deref())
+    }
+
     #[test]
-    fn a_board_with_devices_is_renamed_by_its_operator_alone() {
-        let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let dir = lock_data_dir(dir.path()).expect("room");
-        let founded = Identity {
-            host_name: Some("hall".into()),
-            ..new_identity(ClusterId(1), NodeId(2), "hall".into())
+    fn a_default_name_follows_the_host_name() {
+        let board = identity("pi", Some("pi"));
+        assert_eq!(decide(on_host("pi"), &board), None);
+        assert_eq!(decide(on_host("shed"), &board), change_to("shed", Some("shed")));
+        assert_eq!(decide(on_host("hall"), &board), change_to("hall-5081", Some("hall")));
+
+        let suffixed = identity("pi-5081", Some("pi"));
+        assert_eq!(decide(on_host("pi"), &suffixed), None);
+        assert_eq!(decide(on_host("shed"), &suffixed), change_to("shed", Some("shed")));
+    }
+
+    #[test]
+    fn a_chosen_name_wins_and_stays() {
+        let board = identity("pi", Some("pi"));
+        assert_eq!(decide(with_name_flag("shed"), &board), change_to("shed", None));
+
+        let renamed = identity("shed", None);
+        assert_eq!(decide(with_name_flag("shed"), &renamed), None);
+        assert_eq!(decide(on_host("attic"), &renamed), None);
+        assert_eq!(decide(Options::new(""), &renamed), None);
+    }
+
+    #[test]
+    fn records_the_host_name_in_data_from_older_versions() {
+        for name in ["pi", "pi-5081"] {
+            assert_eq!(decide(on_host("pi"), &identity(name, None)), change_to(name, Some("pi")));
+        }
+    }
+
+    #[test]
+    fn only_the_operator_renames_a_board_with_devices() {
+        let scratch = tempfile::TempDir::new().expect("a temporary directory");
+        let dir = lock_data_dir(scratch.path()).expect("free space");
+        let start = |options: Options, identity: &Identity| {
+            resolve_name(&options, &dir, identity.clone(), &MemberTable::default())
         };
-        let start = |identity: Identity, chosen: Option<&str>, host: &str, has_devices| {
-            let options = Options {
-                name: chosen.unwrap_or(host).into(),
-                naming: NamingOptions {
-                    is_default_name: chosen.is_none(),
-                    host_name: chosen.is_none().then(|| host.to_owned()),
-                    has_devices,
-                },
-                ..Options::new("")
-            };
-            resolve_name(&options, &dir, identity, &MemberTable::default())
-        };
-        let names = |identity: &Identity| {
-            (identity.name.clone(), identity.former_name.clone().unwrap_or_default())
-        };
-        let is =
-            |name: &str, former_name_after: &str| (name.to_owned(), former_name_after.to_owned());
-        let kept = start(founded.clone(), None, "corridor", true);
+        let founded = identity("hall", Some("hall"));
+
+        let kept = start(with_devices(on_host("corridor")), &founded);
         assert_eq!(kept, founded);
-        assert_eq!(
-            names(&start(kept.clone(), None, "corridor", false)),
-            is("corridor", ""),
-            "the devices were removed"
-        );
-        let chosen = start(kept, Some("corridor"), "corridor", true);
-        assert_eq!(names(&chosen), is("corridor", "hall"));
-        assert_eq!(names(&start(chosen.clone(), None, "pi", true)), is("corridor", "hall"));
+
+        let without_devices = start(on_host("corridor"), &kept);
+        assert_eq!(current_and_former_name(&without_devices), ("corridor", None));
+
+        let renamed = start(with_devices(with_name_flag("corridor")), &kept);
+        assert_eq!(current_and_former_name(&renamed), ("corridor", Some("hall")));
+
+        let restarted = start(with_devices(on_host("pi")), &renamed);
+        assert_eq!(current_and_former_name(&restarted), ("corridor", Some("hall")));
+
         // The keys have not been moved yet.
-        let twice = start(chosen, Some("attic"), "pi", true);
-        assert_eq!(names(&twice), is("attic", "hall"));
-        assert_eq!(
-            dir.ensure_identity(|| unreachable!("it was written")).expect("it is good"),
-            twice
-        );
-        assert_eq!(names(&start(twice, Some("hall"), "pi", true)), is("hall", ""));
+        let renamed_twice = start(with_devices(with_name_flag("attic")), &renamed);
+        assert_eq!(current_and_former_name(&renamed_twice), ("attic", Some("hall")));
+        let saved = dir.ensure_identity(|| unreachable!("the file exists")).expect("a valid file");
+        assert_eq!(saved, renamed_twice);
+
+        let renamed_back = start(with_devices(with_name_flag("hall")), &renamed_twice);
+        assert_eq!(current_and_former_name(&renamed_back), ("hall", None));
     }
 }

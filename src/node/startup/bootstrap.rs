@@ -88,6 +88,7 @@ pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), Bootst
     if list.members.is_empty() {
         return Ok(());
     }
+
     let id = me.member;
     if list.cluster != me.cluster {
         return Err(BootstrapError::ClusterMismatch {
@@ -108,7 +109,7 @@ pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), Bootst
         });
     };
 
-    let row = row(entry)?;
+    let row = decode_row(entry)?;
     if row.has_served() {
         return Err(BootstrapError::AlreadyBootstrapped { id, name: row.name });
     }
@@ -125,50 +126,60 @@ pub fn find_own_member(
     if list.members.is_empty() {
         return Ok(None);
     }
-    let rows = list.members.iter().map(|entry| Ok((entry.id, row(entry)?)));
-    let rows = rows.collect::<Result<Vec<_>, BootstrapError>>()?;
-    let own_urls = normalize_urls(&options.peer_urls);
-    let invalid = |mismatch| BootstrapError::PeerUrls { cluster: list.cluster, mismatch };
 
-    let Some((me, my_row)) =
-        rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls)
-    else {
+    let mut rows = Vec::new();
+    for entry in &list.members {
+        rows.push((entry.id, decode_row(entry)?));
+    }
+
+    let invalid = |mismatch| BootstrapError::PeerUrls { cluster: list.cluster, mismatch };
+    let own_urls = normalize_urls(&options.peer_urls);
+    let own_entry = rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls);
+    let Some((id, row)) = own_entry else {
         return Err(invalid(PeerUrlMismatch::NotAdded {
             name: options.name.clone(),
             peer_urls: options.peer_urls.clone(),
         }));
     };
-    if my_row.has_served() {
-        return Err(BootstrapError::AlreadyBootstrapped { id: *me, name: my_row.name.clone() });
+    if row.has_served() {
+        return Err(BootstrapError::AlreadyBootstrapped { id: *id, name: row.name.clone() });
     }
-    if rows.len() != members.len() {
-        return Err(invalid(PeerUrlMismatch::MemberCount {
-            actual: rows.len(),
-            configured: members.len(),
-        }));
-    }
-    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).collect();
-    let unmatched =
-        rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)));
-    if let Some((id, row)) = unmatched {
-        return Err(invalid(PeerUrlMismatch::Unmatched {
-            id: *id,
-            peer_urls: row.peer_urls.clone(),
-        }));
-    }
-    Ok(Some(Bootstrap::Join { cluster: list.cluster, member: *me }))
+
+    check_initial_cluster(members, &rows).map_err(invalid)?;
+    Ok(Some(Bootstrap::Join { cluster: list.cluster, member: *id }))
 }
 
-fn row(entry: &ListedMember) -> Result<MemberRow, BootstrapError> {
+/// Checks that `--initial-cluster` lists exactly the members in `rows`.
+fn check_initial_cluster(
+    members: &InitialCluster,
+    rows: &[(NodeId, MemberRow)],
+) -> Result<(), PeerUrlMismatch> {
+    if rows.len() != members.len() {
+        return Err(PeerUrlMismatch::MemberCount { actual: rows.len(), configured: members.len() });
+    }
+
+    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).collect();
+    for (id, row) in rows {
+        if !configured.contains(&normalize_urls(&row.peer_urls)) {
+            return Err(PeerUrlMismatch::Unmatched { id: *id, peer_urls: row.peer_urls.clone() });
+        }
+    }
+    Ok(())
+}
+
+fn decode_row(entry: &ListedMember) -> Result<MemberRow, BootstrapError> {
     MemberRow::decode(&entry.row)
         .map_err(|error| BootstrapError::UnreadableMember { id: entry.id, error })
 }
 
 /// Normalizes URLs, so that they can be compared regardless of order and spelling.
 pub(super) fn normalize_urls(urls: &[String]) -> BTreeSet<String> {
-    let normalize =
-        |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
-    urls.iter().map(normalize).collect()
+    urls.iter()
+        .map(|url| match PeerUrl::parse(url) {
+            Ok(parsed) => parsed.to_string(),
+            Err(_) => url.clone(),
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -185,75 +196,84 @@ mod tests {
         Options { name: name.to_owned(), peer_urls, start, ..Options::new("") }
     }
 
-    /// Builds a member list. Members with uppercase names have served.
+    /// A member with an uppercase name has served.
+    fn listed_member(id: u64, name: &str) -> ListedMember {
+        let host = name.to_lowercase();
+        let peer_urls = vec![format!("http://{host}:2380/")];
+        let mut row = MemberRow { peer_urls, ..MemberRow::default() };
+
+        let has_served = name != host;
+        if has_served {
+            row.name = name.to_owned();
+            row.incarnation = 1;
+        }
+        ListedMember { id: NodeId(id), is_learner: false, row: row.encode() }
+    }
+
     fn list(cluster: ClusterId, names: &[(u64, &str)]) -> MemberList {
-        let entry = |(id, name): &(u64, &str)| {
-            let peer_urls = vec![format!("http://{}:2380/", name.to_lowercase())];
-            let has_served = name.to_lowercase() != *name;
-            let name = if has_served { (*name).to_owned() } else { String::new() };
-            let incarnation = u64::from(has_served);
-            let row = MemberRow { name, peer_urls, incarnation, ..MemberRow::default() };
-            ListedMember { id: NodeId(*id), is_learner: false, row: row.encode() }
-        };
-        let members = names.iter().map(entry).collect();
+        let members = names.iter().map(|&(id, name)| listed_member(id, name)).collect();
         MemberList { cluster, member: NodeId(1), members, removed: [NodeId(9)].into() }
     }
 
-    fn refusal<T: std::fmt::Debug>(result: Result<T, BootstrapError>) -> String {
-        let text = result.expect_err("it must not").to_string();
+    /// Returns the error message, which must be one line.
+    fn error_text<T: std::fmt::Debug>(result: Result<T, BootstrapError>) -> String {
+        let text = result.expect_err("the start is rejected").to_string();
         assert!(!text.contains('\n'), "{text}");
         text
     }
 
     #[test]
-    fn who_founds() {
+    fn a_founder_must_be_listed_and_must_not_have_served() {
         let options = options("b", Bootstrap::Static(members(&["a", "b"])));
         let me = initial_identity(&options);
-        let of = |names: &[(u64, &str)]| check_founding(&options, &list(me.cluster, names));
         let id = me.member.0;
-        assert_eq!(of(&[]), Ok(()), "the peer has no member list yet");
-        assert_eq!(of(&[(1, "A"), (id, "b")]), Ok(()), "the others were faster");
-        let text = refusal(of(&[(1, "A"), (id, "B")]));
-        assert!(
-            text.starts_with(&format!("member B ({id:x}) has already been bootstrapped")),
-            "{text}"
-        );
-        let text = refusal(of(&[(1, "A")]));
-        assert!(
-            text.starts_with(&format!("member b ({id:x}) was removed from the cluster")),
-            "{text}"
-        );
-        let text = refusal(check_founding(&options, &list(ClusterId(5), &[(1, "A")])));
+        let check = |names: &[(u64, &str)]| check_founding(&options, &list(me.cluster, names));
+
+        assert_eq!(check(&[]), Ok(()), "the peer has no member list yet");
+        assert_eq!(check(&[(1, "A"), (id, "b")]), Ok(()), "the others were faster");
+
+        let text = error_text(check(&[(1, "A"), (id, "B")]));
+        let expected = format!("member B ({id:x}) has already been bootstrapped");
+        assert!(text.starts_with(&expected), "{text}");
+
+        let text = error_text(check(&[(1, "A")]));
+        let expected = format!("member b ({id:x}) was removed from the cluster");
+        assert!(text.starts_with(&expected), "{text}");
+
+        let text = error_text(check_founding(&options, &list(ClusterId(5), &[(1, "A")])));
         assert!(text.starts_with("cluster ID mismatch: member 1 belongs to cluster 5"), "{text}");
     }
 
     #[test]
-    fn who_joins() {
+    fn a_joining_board_must_match_the_member_list() {
         let cluster = ClusterId(5);
         let options = options("c", Bootstrap::Alone);
         let configured = members(&["a", "b", "c"]);
-        let of =
+        let find =
             |names: &[(u64, &str)]| find_own_member(&options, &configured, &list(cluster, names));
-        assert_eq!(of(&[]), Ok(None));
+
+        assert_eq!(find(&[]), Ok(None));
+
         let start = Bootstrap::Join { cluster, member: NodeId(3) };
-        assert_eq!(of(&[(1, "A"), (2, "B"), (3, "c")]), Ok(Some(start)));
-        let text = refusal(of(&[(1, "A"), (2, "B")]));
+        assert_eq!(find(&[(1, "A"), (2, "B"), (3, "c")]), Ok(Some(start)));
+
+        let text = error_text(find(&[(1, "A"), (2, "B")]));
         assert!(text.contains("`solder member add c --peer-urls=http://c:2380` first"), "{text}");
-        let text = refusal(of(&[(1, "A"), (3, "c")]));
-        assert!(
-            text.contains("is unequal: the cluster has 2, but --initial-cluster lists 3"),
-            "{text}"
-        );
-        let text = refusal(of(&[(1, "A"), (2, "D"), (3, "c")]));
-        assert!(
-            text.contains("unmatched member while checking PeerURLs") && text.contains("member 2"),
-            "{text}"
-        );
-        let text = refusal(of(&[(1, "A"), (2, "B"), (3, "C")]));
+
+        let text = error_text(find(&[(1, "A"), (3, "c")]));
+        let expected = "is unequal: the cluster has 2, but --initial-cluster lists 3";
+        assert!(text.contains(expected), "{text}");
+
+        let text = error_text(find(&[(1, "A"), (2, "D"), (3, "c")]));
+        assert!(text.contains("unmatched member while checking PeerURLs"), "{text}");
+        assert!(text.contains("member 2"), "{text}");
+
+        let text = error_text(find(&[(1, "A"), (2, "B"), (3, "C")]));
         assert!(text.starts_with("member C (3) has already been bootstrapped"), "{text}");
+
         let mut newer = list(cluster, &[(1, "A")]);
         newer.members[0].row = vec![9].into();
-        let text = refusal(find_own_member(&options, &configured, &newer));
+        let text = error_text(find_own_member(&options, &configured, &newer));
         assert!(text.contains("member 1 cannot be read"), "{text}");
     }
 }

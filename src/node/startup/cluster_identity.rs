@@ -30,8 +30,11 @@ use solder_core::snapshot::SnapshotExtract;
 use crate::board::ids::derive_id;
 use crate::engine::opened::OpenedMember;
 
-/// No member has this ID.
+/// Rows of the `members` table that describe the cluster. No member has these IDs.
+pub(super) const SETTINGS_ROW: NodeId = NodeId(0);
 const IDENTITY_ROW: NodeId = NodeId(u64::MAX - 1);
+
+/// The first byte of the identity row.
 const TAG: u8 = 0xff;
 
 /// Enough for ten restores of a cluster of 100 boards, in less than 20 KiB.
@@ -92,13 +95,14 @@ pub struct ClusterSummary {
 }
 
 impl ClusterSummary {
+    /// Summarizes the rows of a `members` table. Unreadable members are left out.
     pub fn new(id: ClusterId, applied: Index, rows: &[(NodeId, Bytes)]) -> ClusterSummary {
         let mut summary = ClusterSummary { id, applied, ..ClusterSummary::default() };
         for (row_id, row) in rows {
             match *row_id {
-                NodeId(0) => {
-                    summary.restored_from =
-                        ClusterId(ClusterRow::decode(row).unwrap_or_default().follows);
+                SETTINGS_ROW => {
+                    let settings = ClusterRow::decode(row).unwrap_or_default();
+                    summary.restored_from = ClusterId(settings.follows);
                 }
                 IDENTITY_ROW => summary.row = IdentityRow::decode(row),
                 USERS_ROW => {
@@ -106,7 +110,11 @@ impl ClusterSummary {
                     let locked = AuthState { is_enabled: true, ..AuthState::default() };
                     summary.auth = AuthState::decode(row).unwrap_or(locked);
                 }
-                _ => summary.boards.extend(MemberRow::decode(row)),
+                _ => {
+                    if let Ok(board) = MemberRow::decode(row) {
+                        summary.boards.push(board);
+                    }
+                }
             }
         }
         summary
@@ -118,9 +126,14 @@ impl ClusterSummary {
 
     /// The random numbers that identify this cluster.
     pub fn identity(&self) -> BTreeSet<u64> {
-        let founder = self.row.as_ref().and_then(|row| row.founder);
-        let incarnations = self.boards.iter().map(|board| board.incarnation);
-        incarnations.chain(founder).filter(|number| *number != 0).collect()
+        let mut numbers: BTreeSet<_> = self.boards.iter().map(|board| board.incarnation).collect();
+        if let Some(founder) = self.row.as_ref().and_then(|row| row.founder) {
+            numbers.insert(founder);
+        }
+
+        // 0 stands for an unknown incarnation.
+        numbers.remove(&0);
+        numbers
     }
 
     /// Whether the cluster has its own CA, which identifies the boards by their keys.
@@ -170,7 +183,7 @@ impl ClusterSummary {
     /// Recognizes a cluster that an older version has restored, or whose members have all been
     /// replaced. A CA and the salt of a password hash are random, so they serve as evidence.
     fn continues_without_identity(&self, backup: &ClusterSummary, has_same_ca: bool) -> bool {
-        let has_same_id = [self.id, self.restored_from].contains(&backup.id);
+        let has_same_id = backup.id == self.id || backup.id == self.restored_from;
         let has_same_hash = self.auth.users.iter().any(|(name, user)| {
             let saved = backup.auth.users.get(name);
             user.password.is_some() && saved.is_some_and(|saved| saved.password == user.password)
@@ -181,7 +194,9 @@ impl ClusterSummary {
     /// The numbers of this cluster and its ancestors, each with the index up to which it is known.
     fn lineage(&self) -> BTreeMap<u64, Index> {
         let mut lineage = self.row.as_ref().map(|row| row.ancestors.clone()).unwrap_or_default();
-        lineage.extend(self.identity().into_iter().map(|number| (number, self.applied)));
+        for number in self.identity() {
+            lineage.insert(number, self.applied);
+        }
         lineage
     }
 
@@ -193,7 +208,9 @@ impl ClusterSummary {
         let mut ancestors = self.lineage();
         let mut parents = self.identity();
 
-        if let Some((data, relation @ (BackupRelation::Newer | BackupRelation::Older))) = replaced {
+        if let Some((data, relation)) = replaced
+            && relation != BackupRelation::Unrelated
+        {
             parents.extend(data.identity());
             for (number, index) in data.lineage() {
                 let known_up_to = ancestors.entry(number).or_default();

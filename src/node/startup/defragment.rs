@@ -17,14 +17,16 @@ pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
     if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
         return Err(OpenError::no_store(path, UnusableStore::Missing));
     }
+
     let dir = lock_data_dir(path)?;
     // The next server allocates its reserve again.
     let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
     let backend = Arc::new(Lmdb::open(&dir.db(), &options)?);
     let mut store = Store::open(backend.clone(), store::Options::default())?;
+
     let Some(job) = store.start_defragment() else {
         return Err(OpenError::no_store(path, UnusableStore::IncompleteForDefragment));
     };
-    let done = job.run(&*backend);
-    Ok(store.finish_defragment(done)?)
+    let result = job.run(&*backend);
+    Ok(store.finish_defragment(result)?)
 }

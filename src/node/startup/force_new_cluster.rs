@@ -46,8 +46,10 @@ const RECOVERY_BUMP: i64 = 1_000_000_000;
 pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
     let dir = lock_data_dir(&options.data_dir)?;
     let identity = dir.ensure_identity(|| initial_identity(options))?;
+
     let identity = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
-    convert(options, &dir, identity, Some(tokens)).map(drop)
+    convert(options, &dir, identity, Some(tokens))?;
+    Ok(())
 }
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes an
@@ -61,24 +63,27 @@ pub(super) fn maybe_convert(
     dir: &DataDir,
     identity: Identity,
 ) -> Result<Identity, OpenError> {
+    if identity.converting_to.is_some() {
+        return convert(options, dir, identity, None);
+    }
+
     // A setting that was left in the config file or the environment acts only once. Otherwise each
     // restart would evict the other boards.
-    let already_applied = options.recovery.is_force_persistent && identity.is_forced;
-    if identity.converting_to.is_some() {
-        convert(options, dir, identity, None)
-    } else if options.recovery.force_new_cluster
-        && !already_applied
-        && let Some(converting) = begin_conversion(options, dir, identity.clone())?
-    {
-        convert(options, dir, converting, None)
-    } else if identity.is_forced != options.recovery.is_force_persistent {
-        // The board must start even if its disk is full.
-        let updated =
-            Identity { is_forced: options.recovery.is_force_persistent, ..identity.clone() };
-        Ok(dir.save_identity(updated).unwrap_or(identity))
-    } else {
-        Ok(identity)
+    let is_persistent = options.recovery.is_force_persistent;
+    let already_applied = is_persistent && identity.is_forced;
+    if options.recovery.force_new_cluster && !already_applied {
+        let converting = begin_conversion(options, dir, identity.clone())?;
+        if let Some(converting) = converting {
+            return convert(options, dir, converting, None);
+        }
     }
+
+    if identity.is_forced == is_persistent {
+        return Ok(identity);
+    }
+    let updated = Identity { is_forced: is_persistent, ..identity.clone() };
+    // The board must start even if its disk is full.
+    Ok(dir.save_identity(updated).unwrap_or(identity))
 }
 
 /// Performs the conversion. For `solder recover`, `tokens` names the access tokens to keep.
@@ -91,6 +96,7 @@ fn convert(
 ) -> Result<Identity, OpenError> {
     let cluster = identity.converting_to.expect("the conversion has started");
     let (backend, mut store) = open_store(options, dir)?;
+
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
         let entries = read_wal(options, dir, &identity, &store)?;
@@ -99,39 +105,66 @@ fn convert(
         store.force_new_cluster(cluster, identity.member, bump)?;
     }
 
-    let mut commands = carry_over_tokens(&store, identity.cluster, tokens)?;
-    if commands.iter().any(|command| matches!(command, Command::Put(_))) {
-        log::warn!(
-            "--force-new-cluster: access tokens stay valid. A recently revoked token may be back: check `solder access list`"
-        );
-    }
-    if let Some(devices) = options.recovery.device_keys {
-        commands.extend(drop_device_commands(&store, devices)?);
-    }
+    let commands = cleanup_commands(options, &store, identity.cluster, tokens)?;
+    let entries = entries_after(store.applied(), &commands);
+    apply(&mut store, &*backend, entries)?;
 
-    // Raft is not running, so the commands are applied directly, as entries that follow the last
-    // applied one.
-    let EntryId { term, index } = store.applied();
-    let entries = commands.iter().zip(index.0 + 1..).map(|(command, index)| Entry {
-        id: EntryId { term, index: Index(index) },
-        payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
-    });
-    apply(&mut store, &*backend, entries.collect())?;
     create_wal(options, dir, identity.member, &store)?;
     let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
-    log::warn!(
-        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, \
-         revision {}. Join the old cluster's boards again with empty data directories, using {}",
-        store.applied().index,
-        store.revision(),
-        if uses_board_keys {
-            "a new URL from `solder invite`. Older URLs are no longer valid"
-        } else {
-            "`solder member add`"
-        }
-    );
+    log_conversion(cluster, &store, uses_board_keys);
+
     let is_forced = options.recovery.is_force_persistent;
     dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
+}
+
+/// The commands that move access tokens to the new cluster, and delete invitations and pending
+/// device commands.
+fn cleanup_commands(
+    options: &Options,
+    store: &Store,
+    old_cluster: ClusterId,
+    tokens: Option<&[String]>,
+) -> Result<Vec<Command>, SnapshotError> {
+    let mut commands = carry_over_tokens(store, old_cluster, tokens)?;
+    let keeps_tokens = commands.iter().any(|command| matches!(command, Command::Put(_)));
+    if keeps_tokens {
+        log::warn!(
+            "--force-new-cluster: access tokens stay valid. A recently revoked token may be back: \
+             check `solder access list`"
+        );
+    }
+
+    if let Some(devices) = options.recovery.device_keys {
+        commands.extend(drop_device_commands(store, devices)?);
+    }
+    Ok(commands)
+}
+
+/// Wraps commands in entries that follow `last`. Raft is not running, so they are applied directly.
+fn entries_after(last: EntryId, commands: &[Command]) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for (command, index) in commands.iter().zip(last.index.0 + 1..) {
+        entries.push(Entry {
+            id: EntryId { term: last.term, index: Index(index) },
+            payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
+        });
+    }
+    entries
+}
+
+fn log_conversion(cluster: ClusterId, store: &Store, uses_board_keys: bool) {
+    let join_method = if uses_board_keys {
+        "a new URL from `solder invite`. Older URLs are no longer valid"
+    } else {
+        "`solder member add`"
+    };
+    log::warn!(
+        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index \
+         {}, revision {}. Join the old cluster's boards again with empty data directories, using \
+         {join_method}",
+        store.applied().index,
+        store.revision(),
+    );
 }
 
 /// Deletes device commands that no board has acknowledged, so that nothing switches on long after
@@ -166,6 +199,7 @@ fn begin_conversion(
 ) -> Result<Option<Identity>, OpenError> {
     let (_, store) = open_store(options, dir)?;
     let entries = read_wal(options, dir, &identity, &store)?;
+
     if is_alone(store.membership(), &entries, identity.member) {
         log::info!(
             "--force-new-cluster has nothing to do: this board is the only member of its cluster"
@@ -173,33 +207,38 @@ fn begin_conversion(
         ensure_ca(dir, &store, identity.member)?;
         return Ok(None);
     }
+
     let last = entries.last().map_or(store.applied(), |entry| entry.id);
     log::warn!(
-        "--force-new-cluster: this board's data ends at term {}, index {}. {} entries are not yet in the \
-         database, which is at revision {}. Applying these entries and removing the other members",
+        "--force-new-cluster: this board's data ends at term {}, index {}. {} entries are not yet \
+         in the database, which is at revision {}. Applying these entries and removing the other \
+         members",
         last.term,
         last.index,
         entries.len(),
         store.revision()
     );
-    dir.save_identity(Identity { converting_to: Some(ClusterId(random_id())), ..identity })
-        .map(Some)
+
+    let converting = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
+    Ok(Some(dir.save_identity(converting)?))
 }
 
 /// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must
 /// be able to join even if all voters with the key are lost. Returns whether the cluster uses keys.
 fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
     let member_table = MemberTable::new(&store.members()?);
-    if member_table.row(me).is_none_or(|row| row.key.is_empty()) {
+    let has_key = member_table.row(me).is_some_and(|row| !row.key.is_empty());
+    if !has_key {
         return Ok(false);
     }
     let Some(mut tls) = TlsIdentity::open(&dir.tls_dir())? else {
         return Ok(false);
     };
+
     if !tls.has_ca_key() {
         log::warn!(
-            "--force-new-cluster: creating a new CA, because this board does not have the old cluster's CA \
-             key. Browsers and curl must trust the new CA"
+            "--force-new-cluster: creating a new CA, because this board does not have the old \
+             cluster's CA key. Browsers and curl must trust the new CA"
         );
     }
     tls.refound_cluster()?;
@@ -209,13 +248,15 @@ fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError
 /// Returns whether `me` is the only member, and none of the unapplied `entries` changes the
 /// membership.
 fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
-    let changes = |entry: &Entry| matches!(entry.payload, Payload::Membership { .. });
-    members.members().eq([me]) && !entries.iter().any(changes)
+    let has_pending_change =
+        entries.iter().any(|entry| matches!(entry.payload, Payload::Membership { .. }));
+    members.members().eq([me]) && !has_pending_change
 }
 
 fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), OpenError> {
     let backend = Arc::new(Lmdb::open(&dir.db(), &options.storage.lmdb)?);
     let store = Store::open(backend.clone(), options.storage.store)?;
+
     if !store.is_initialised() || store.membership().is_unknown() {
         return Err(OpenError::no_store(dir.path(), UnusableStore::EmptyForNewCluster));
     }
@@ -249,6 +290,7 @@ fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Resul
             flush(store, backend)?;
         }
     }
+
     while store.has_pending() {
         flush(store, backend)?;
     }
@@ -265,18 +307,22 @@ fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
     Ok(())
 }
 
+/// Replaces the WAL with an empty WAL that begins after the store's last entry.
 fn create_wal(
     options: &Options,
     dir: &DataDir,
     member: NodeId,
     store: &Store,
 ) -> Result<(), OpenError> {
-    let (path, cluster) = (dir.wal(), store.cluster());
+    let path = dir.wal();
     if_exists(fs::remove_dir_all(&path))
         .map_err(|error| OpenError::io(&path, "cannot be removed", error))?;
     sync_directory(dir.path())
         .map_err(|error| OpenError::io(dir.path(), "cannot be synced", error))?;
-    let wal = options.wal(cluster, member);
+
+    let wal_options = options.wal(store.cluster(), member);
     let disk = open_disk(&path)?;
-    Ok(snapshot::create_wal(disk, wal, store.membership(), store.applied(), fastrand::Rng::new())?)
+    let rng = fastrand::Rng::new();
+    snapshot::create_wal(disk, wal_options, store.membership(), store.applied(), rng)?;
+    Ok(())
 }

@@ -6,8 +6,7 @@
 //!   token.
 //! - `Join`: the cluster has assigned the ids, and the membership arrives from the leader.
 //!
-//! A *row* is a record in the store's member table. The row of `NodeId(0)` holds the cluster's
-//! settings.
+//! A *row* is a record in the store's member table. `SETTINGS_ROW` holds the cluster's settings.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,7 @@ use solder_base::types::{
 };
 use solder_core::store::{Store, StoreError};
 
-use super::cluster_identity::IdentityRow;
+use super::cluster_identity::{IdentityRow, SETTINGS_ROW};
 use crate::board::data_dir::random_id;
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
@@ -34,17 +33,19 @@ pub(super) fn init_store(
     store: &mut Store,
 ) -> Result<(), StoreError> {
     let initial = initial_identity(options);
-    if (initial.cluster, initial.member) != (identity.cluster, identity.member) {
+    if initial.cluster != identity.cluster || initial.member != identity.member {
         return store.init(identity.cluster, Membership::default());
     }
 
     let (membership, mut rows) = initial_membership(options);
-    if membership.members().eq([identity.member]) {
+    let is_only_founder = membership.members().eq([identity.member]);
+    if is_only_founder {
         rows.push(IdentityRow::founded_by(identity.incarnation).encode());
     }
     store.init_with(identity.cluster, membership, &rows)
 }
 
+/// The membership and the encoded rows that a new store starts with.
 pub(super) fn initial_membership(options: &Options) -> (Membership, Vec<(NodeId, Bytes)>) {
     let founders = match &options.start {
         Bootstrap::Join { .. } => Vec::new(),
@@ -52,8 +53,10 @@ pub(super) fn initial_membership(options: &Options) -> (Membership, Vec<(NodeId,
         Bootstrap::Static(members) => founders(members, &options.cluster_token),
         Bootstrap::Discovery(formation) => return discovery_membership(options, formation),
     };
+
     let membership = Membership::from_voters(founders.iter().map(|(id, _)| *id));
-    (membership, founders.iter().map(|(id, row)| (*id, row.encode())).collect())
+    let rows = founders.iter().map(|(id, row)| (*id, row.encode())).collect();
+    (membership, rows)
 }
 
 fn sole_member(options: &Options) -> InitialCluster {
@@ -78,8 +81,9 @@ pub(super) fn initial_identity(options: &Options) -> Identity {
 /// Derives the ids from the founder's key, so that they are unique and do not change on a second
 /// attempt.
 fn discovery_identity(formation: &Formation, name: String) -> Identity {
-    let id = |what: &[u8]| derive_id([what, &formation.key[..], formation.token.as_bytes()]);
-    let (cluster, member) = (ClusterId(id(b"cluster")), NodeId(id(b"member")));
+    let token = formation.token.as_bytes();
+    let cluster = ClusterId(derive_id([b"cluster".as_slice(), &formation.key[..], token]));
+    let member = NodeId(derive_id([b"member".as_slice(), &formation.key[..], token]));
     new_identity(cluster, member, name)
 }
 
@@ -111,8 +115,10 @@ fn discovery_membership(
     };
     // The token that the other boards must present is stored once this member leads. From then on
     // they count as missing.
-    let cluster = ClusterRow { forming: Forming::NotReady, ..autopilot_row(options) };
-    (Membership::from_voters([id]), vec![(NodeId(0), cluster.encode()), (id, me.encode())])
+    let settings = ClusterRow { forming: Forming::NotReady, ..autopilot_row(options) };
+
+    let rows = vec![(SETTINGS_ROW, settings.encode()), (id, me.encode())];
+    (Membership::from_voters([id]), rows)
 }
 
 /// The initial membership and rows of a cluster that is restored with the CA of cluster
@@ -124,8 +130,9 @@ pub(super) fn restored_membership(
     old_cluster: ClusterId,
 ) -> (Membership, Vec<(NodeId, Bytes)>) {
     let me = MemberRow { peer_urls: options.peer_urls.clone(), ..MemberRow::default() };
-    let cluster = ClusterRow { follows: old_cluster.0, ..autopilot_row(options) };
-    let rows = vec![(NodeId(0), cluster.encode()), (id, me.encode())];
+    let settings = ClusterRow { follows: old_cluster.0, ..autopilot_row(options) };
+
+    let rows = vec![(SETTINGS_ROW, settings.encode()), (id, me.encode())];
     (Membership::from_voters([id]), rows)
 }
 
@@ -138,18 +145,24 @@ fn autopilot_row(options: &Options) -> ClusterRow {
 }
 
 fn static_identity(members: &InitialCluster, token: &str, name: String) -> Identity {
-    let member = derive_member_id(members.get(&name).map_or(&[][..], Vec::as_slice), token);
-    let ids: Vec<[u8; 8]> =
+    let own_urls = members.get(&name).map(Vec::as_slice).unwrap_or_default();
+    let member = derive_member_id(own_urls, token);
+
+    let founder_ids: Vec<[u8; 8]> =
         founders(members, token).iter().map(|(id, _)| id.0.to_be_bytes()).collect();
-    let cluster = ClusterId(derive_id(ids.iter().map(|id| &id[..])));
+    let cluster = ClusterId(derive_id(founder_ids.iter().map(|id| &id[..])));
+
     new_identity(cluster, member, name)
 }
 
 /// The founding members, in the order of their ids.
 fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
-    let row = |urls: &Vec<String>| MemberRow { peer_urls: urls.clone(), ..MemberRow::default() };
-    let mut founders: Vec<_> =
-        members.values().map(|urls| (derive_member_id(urls, token), row(urls))).collect();
+    let mut founders = Vec::new();
+    for urls in members.values() {
+        let row = MemberRow { peer_urls: urls.clone(), ..MemberRow::default() };
+        founders.push((derive_member_id(urls, token), row));
+    }
+
     founders.sort_by_key(|(id, _)| *id);
     founders
 }
@@ -165,7 +178,8 @@ pub(super) fn configured_names(options: &Options) -> Vec<(NodeId, String)> {
 /// Derives a founder's id from the same inputs as etcd: its peer URLs and the cluster token. The
 /// cluster id is in turn derived from the member ids.
 fn derive_member_id(peer_urls: &[String], token: &str) -> NodeId {
-    let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    urls.sort();
-    NodeId(derive_id(urls.iter().map(|url| url.as_bytes()).chain([token.as_bytes()])))
+    let mut parts: Vec<&[u8]> = peer_urls.iter().map(String::as_bytes).collect();
+    parts.sort();
+    parts.push(token.as_bytes());
+    NodeId(derive_id(parts))
 }

@@ -1,10 +1,9 @@
 //! What a restored cluster inherits from its predecessor: access tokens, invitations, and the CA
 //! that makes them valid.
 //!
-//! ```text
-//!   from the old data directory    the current tokens: a token revoked since the backup stays revoked
-//!   from a snapshot with its CA    the tokens at the time of the snapshot
-//! ```
+//! - The old data directory provides the current tokens, so a token that was revoked since the
+//!   backup stays revoked.
+//! - A snapshot with its CA provides the tokens at the time of the snapshot.
 //!
 //! `--force-new-cluster` and `solder recover` use `carry_over_tokens` instead, which keeps access
 //! tokens but no invitations.
@@ -14,16 +13,18 @@
 //! rewriting that field. Token names that start with `~` are Solder's own: the boards' tokens, and
 //! the browser secrets that belong to an operator's token.
 
+use std::mem;
 use std::path::Path;
 
 use serde_json::Value;
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
+    is_private,
 };
 use solder_core::snapshot::{self, InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
 use solder_core::store::Store;
 
-use super::cluster_identity::ClusterSummary;
+use super::cluster_identity::{ClusterSummary, SETTINGS_ROW};
 use crate::access::BOARD_PREFIX;
 use crate::auth::BROWSER_PREFIX;
 use crate::threads::token_feed::ACCESS_PREFIX;
@@ -46,34 +47,29 @@ pub struct Predecessor {
 }
 
 impl InheritedTokens {
-    pub fn from_snapshot(summary: &SnapshotExtract) -> InheritedTokens {
-        let rows =
-            summary.keys.values().filter(|record| solder_base::types::is_private(&record.key));
-        let rows = rows.map(|row| InternalKey {
-            key: row.key.clone(),
-            value: row.value.clone(),
-            lease: row.lease,
+    pub fn from_snapshot(snapshot: &SnapshotExtract) -> InheritedTokens {
+        let private_records = snapshot.keys.values().filter(|record| is_private(&record.key));
+        let rows = private_records.map(|record| InternalKey {
+            key: record.key.clone(),
+            value: record.value.clone(),
+            lease: record.lease,
         });
-        let cluster_ids = [summary.head.cluster, restored_from(&summary.members)];
-        InheritedTokens::issued_by(
-            InternalKeys::new(rows.collect(), summary.leases.clone()),
-            cluster_ids,
-        )
+        let keys = InternalKeys::new(rows.collect(), snapshot.leases.clone());
+
+        let cluster_ids = [snapshot.head.cluster, restored_from(&snapshot.members)];
+        InheritedTokens::issued_by(keys, &cluster_ids)
     }
 
     /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of
     /// other clusters were copied along with their data and are invalid. The records of which
     /// boards used an invitation are dropped too, because the boards must join again.
-    fn issued_by<const N: usize>(
-        mut keys: InternalKeys,
-        cluster_ids: [ClusterId; N],
-    ) -> InheritedTokens {
-        let cluster_ids = cluster_ids.map(|cluster| cluster.to_string());
+    fn issued_by(mut keys: InternalKeys, cluster_ids: &[ClusterId]) -> InheritedTokens {
+        let cluster_ids: Vec<String> = cluster_ids.iter().map(ToString::to_string).collect();
+
         keys.rows.retain(|row| {
-            let is_token = [ACCESS_PREFIX, INVITATION_PREFIX]
-                .iter()
-                .any(|start| row.key.starts_with(start.as_bytes()));
-            is_token
+            let is_inheritable = row.key.starts_with(ACCESS_PREFIX.as_bytes())
+                || row.key.starts_with(INVITATION_PREFIX.as_bytes());
+            is_inheritable
                 && issuing_cluster(&row.value).is_some_and(|cluster| cluster_ids.contains(&cluster))
         });
         InheritedTokens { keys }
@@ -81,25 +77,28 @@ impl InheritedTokens {
 
     /// The names of the access tokens that operators have created.
     pub fn token_names(&self) -> Vec<String> {
-        let names = self.keys.rows.iter().filter_map(|row| token_name(row));
+        let names = self.keys.rows.iter().filter_map(token_name);
         names.filter(|name| !name.starts_with(BOARD_PREFIX)).map(str::to_owned).collect()
     }
 
     /// The ids of invitations.
     pub fn invitations(&self) -> Vec<String> {
-        let ids = self.keys.rows.iter().filter_map(|row| name_after_prefix(INVITATION_PREFIX, row));
-        ids.map(str::to_owned).collect()
+        self.keys.rows.iter().filter_map(invitation_id).map(str::to_owned).collect()
     }
 
     /// Keeps only the named access tokens. All others are dropped, including those of the old
     /// cluster's boards.
     pub fn retain_tokens(&mut self, names: &[String]) {
-        let is_kept = |name: &str| {
-            names.iter().any(|kept| kept == name.strip_prefix(BROWSER_PREFIX).unwrap_or(name))
-        };
-        let rows = std::mem::take(&mut self.keys.rows);
-        let rows = rows.into_iter().filter(|row| token_name(row).is_none_or(is_kept)).collect();
-        self.keys = InternalKeys::new(rows, std::mem::take(&mut self.keys.leases));
+        let mut keys = mem::take(&mut self.keys);
+        keys.rows.retain(|row| {
+            let Some(name) = token_name(row) else { return true };
+            // A browser secret is kept if its token is.
+            let token = name.strip_prefix(BROWSER_PREFIX).unwrap_or(name);
+            names.iter().any(|kept| kept == token)
+        });
+
+        // The constructor drops the leases that no key uses anymore.
+        self.keys = InternalKeys::new(keys.rows, keys.leases);
     }
 
     /// Copies the named access tokens from `source`, unless a token already has that name.
@@ -114,7 +113,7 @@ impl InheritedTokens {
 
         self.keys.rows.retain(|row| added.keys.rows.iter().all(|new| new.key != row.key));
         self.keys.rows.extend(added.keys.rows);
-        self.keys.rows.sort_by(|one, other| one.key.cmp(&other.key));
+        self.keys.rows.sort_by(|left, right| left.key.cmp(&right.key));
         self.keys.leases.extend(added.keys.leases);
     }
 
@@ -143,23 +142,31 @@ pub(super) fn carry_over_tokens(
 ) -> Result<Vec<Command>, SnapshotError> {
     let all = InternalKeys::from_store(store)?;
     let cluster_ids = [old, restored_from(&store.members()?), store.cluster()];
-    let mut inherited = InheritedTokens::issued_by(all.clone(), cluster_ids);
-    inherited.retain_tokens(&kept.map_or_else(|| inherited.token_names(), <[_]>::to_vec));
-    let kept_rows = inherited.reassigned_to(store.cluster()).rows;
-    let kept_value = |key: &Bytes| {
-        let row = kept_rows.iter().find(|row| row.key == *key && token_name(row).is_some());
-        row.map(|row| row.value.clone())
+
+    let mut inherited = InheritedTokens::issued_by(all.clone(), &cluster_ids);
+    let kept_names = match kept {
+        Some(names) => names.to_vec(),
+        None => inherited.token_names(),
     };
-    let change = |InternalKey { key, lease, .. }| match kept_value(&key) {
-        Some(value) => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),
-        None => Command::DeleteRange(DeleteRangeRequest {
-            range: KeyRange::single(key),
-            prev_kv: false,
-        }),
-    };
-    let is_token_or_invitation =
-        |row: &InternalKey| token_name(row).or(name_after_prefix(INVITATION_PREFIX, row)).is_some();
-    Ok(all.rows.into_iter().filter(is_token_or_invitation).map(change).collect())
+    inherited.retain_tokens(&kept_names);
+    let mut kept_tokens = inherited.reassigned_to(store.cluster()).rows;
+    kept_tokens.retain(|row| token_name(row).is_some());
+
+    let mut commands = Vec::new();
+    for row in all.rows {
+        if let Some(token) = kept_tokens.iter().find(|token| token.key == row.key) {
+            commands.push(Command::Put(PutRequest {
+                key: row.key,
+                value: token.value.clone(),
+                lease: row.lease,
+                ..PutRequest::default()
+            }));
+        } else if token_name(&row).is_some() || invitation_id(&row).is_some() {
+            let range = KeyRange::single(row.key);
+            commands.push(Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+        }
+    }
+    Ok(commands)
 }
 
 impl Predecessor {
@@ -169,17 +176,17 @@ impl Predecessor {
 
         // The mark is set while the store holds only part of a copy from another member. The users
         // are still readable then, as they are if the WAL is damaged.
-        let is_complete = store.receive_mark().is_none()
-            && snapshot::replay(&mut store, &data_dir.join("wal")).is_ok();
+        let is_complete = match store.receive_mark() {
+            Some(_) => false,
+            None => snapshot::replay(&mut store, &data_dir.join("wal")).is_ok(),
+        };
         let cluster =
             ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
 
         let keys = InternalKeys::from_store(&store);
         let is_damaged = !is_complete || keys.is_err();
-        let inherited = InheritedTokens::issued_by(
-            keys.unwrap_or_default(),
-            [cluster.id, cluster.restored_from],
-        );
+        let cluster_ids = [cluster.id, cluster.restored_from];
+        let inherited = InheritedTokens::issued_by(keys.unwrap_or_default(), &cluster_ids);
         Ok(Some(Predecessor { cluster, inherited, is_damaged }))
     }
 }
@@ -188,19 +195,27 @@ fn token_name(row: &InternalKey) -> Option<&str> {
     name_after_prefix(ACCESS_PREFIX, row)
 }
 
+fn invitation_id(row: &InternalKey) -> Option<&str> {
+    name_after_prefix(INVITATION_PREFIX, row)
+}
+
 fn name_after_prefix<'a>(prefix: &str, row: &'a InternalKey) -> Option<&'a str> {
     str::from_utf8(row.key.strip_prefix(prefix.as_bytes())?).ok()
 }
 
 fn issuing_cluster(value: &[u8]) -> Option<String> {
-    Some(serde_json::from_slice::<Value>(value).ok()?.get("cluster")?.as_str()?.to_owned())
+    let json: Value = serde_json::from_slice(value).ok()?;
+    json.get("cluster")?.as_str().map(str::to_owned)
 }
 
-/// The cluster that this one was restored from, or 0. It is stored in the row of `NodeId(0)`, the
-/// cluster's settings.
+/// The cluster that this cluster was restored from, or 0.
 fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
-    let row = members.iter().find(|(id, _)| *id == NodeId(0));
-    ClusterId(row.and_then(|(_, row)| ClusterRow::decode(row).ok()).map_or(0, |row| row.follows))
+    if let Some((_, row)) = members.iter().find(|(id, _)| *id == SETTINGS_ROW)
+        && let Ok(settings) = ClusterRow::decode(row)
+    {
+        return ClusterId(settings.follows);
+    }
+    ClusterId(0)
 }
 
 #[cfg(test)]
@@ -214,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_named_accesses_are_taken_over() {
+    fn inherits_only_the_named_tokens_of_its_own_cluster() {
         let rows = vec![
             row("/_solder/access/phone", r#"{"hash":"00","cluster":"7"}"#),
             row("/_solder/access/~browser.phone", r#"{"hash":"01","cluster":"7"}"#),
@@ -225,13 +240,14 @@ mod tests {
             row("/_solder/join/x", r#"{"public":"06","cluster":"7"}"#),
             row("/_solder/joined/x/key", "1f"),
         ];
-        let mut inherited = InheritedTokens::issued_by(
-            InternalKeys::new(rows, Vec::new()),
-            [ClusterId(7), ClusterId(0)],
-        );
+        let keys = InternalKeys::new(rows, Vec::new());
+
+        let mut inherited = InheritedTokens::issued_by(keys, &[ClusterId(7), ClusterId(0)]);
         assert_eq!(inherited.token_names(), ["phone", "laptop"]);
+
         inherited.retain_tokens(&["phone".to_owned()]);
         let keys = inherited.reassigned_to(ClusterId(9));
+
         let kept: Vec<String> =
             keys.rows.iter().map(|row| String::from_utf8_lossy(&row.key).into_owned()).collect();
         assert_eq!(

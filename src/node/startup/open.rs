@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use solder_base::logging;
-use solder_base::types::{ClusterId, MemberRow, NodeId};
+use solder_base::types::{ClusterId, MemberRow, NodeId, ProcessStart};
 use solder_core::lease;
 use solder_core::replica::{Replica, boot};
 use solder_core::store::{Backend, Lmdb, Store};
@@ -42,7 +42,8 @@ impl DataDir {
     /// before `open`. Blocks. The directory must contain a member.
     pub fn force_new_cluster(&self, options: &Options) -> Result<(), OpenError> {
         let identity = self.ensure_identity(|| initial_identity(options))?;
-        maybe_convert(options, self, identity).map(drop)
+        maybe_convert(options, self, identity)?;
+        Ok(())
     }
 
     /// Loads the member's state. Blocks.
@@ -62,6 +63,7 @@ fn load_identity(options: &Options, dir: &DataDir) -> Result<Identity, OpenError
     if options.recovery.force_new_cluster && !has_data(dir.path()) {
         return Err(OpenError::no_store(dir.path(), UnusableStore::MissingForNewCluster));
     }
+
     let identity = dir.ensure_identity(|| initial_identity(options))?;
     maybe_convert(options, dir, identity)
 }
@@ -89,34 +91,28 @@ fn assemble<D: Disk + Send + 'static>(
     disk: D,
 ) -> Result<OpenedMember, OpenError> {
     let mut rng = fastrand::Rng::new();
-    let Identity { cluster, member, .. } = identity;
-    let mut store = Store::open(backend.clone(), options.storage.store)?;
-    if !store.is_initialised() {
-        init_store(&options, &identity, &mut store)?;
-    }
-    if store.cluster() != cluster {
-        return Err(OpenError::ClusterMismatch {
-            path: dir.db(),
-            found: store.cluster(),
-            expected: cluster,
-        });
-    }
-    let mut member_table = MemberTable::new(&store.members()?);
-    member_table.set_configured_names(configured_names(&options));
-    logging::set_member_names(member_table.names());
-    check_level(member_table.cluster.level)?;
+    let member = identity.member;
+    let store = open_store(&options, &dir, &identity, backend.clone())?;
+    let mut member_table = load_member_table(&options, &store)?;
+
     let identity = board_name::resolve_name(&options, &dir, identity, &member_table);
-    apply_stored_identity(&mut options, &identity, member_table.row(member));
+    options.name.clone_from(&identity.name);
+    if let Some(row) = member_table.row(member) {
+        warn_if_peer_urls_are_ignored(&options, member, row);
+    }
+
     let (wal, mut boot) = open_wal(&options, &identity, &store, disk, &mut rng)?;
     let identity = dir.record_start(identity);
     boot.restored.starts.clone_from(&identity.starts);
-    boot.restored.entries.iter().for_each(|entry| member_table.on_appended(entry));
-    let members = store.membership().clone();
+    for entry in &boot.restored.entries {
+        member_table.on_appended(entry);
+    }
+
     let replica = Replica::new(replica_options(&options, member), boot, rng.fork());
-    let wal = wal_runner(wal, members);
+    let wal = wal_runner(wal, store.membership().clone());
     let ttl_min_s = lease::ttl_min_s(options.timing.election);
     let leases = Leases::new(lease::Options { ttl_min_s, ..options.limits.lease }, &store)?;
-    let board_tls = None;
+
     Ok(OpenedMember {
         options,
         identity,
@@ -126,28 +122,60 @@ fn assemble<D: Disk + Send + 'static>(
         leases,
         backend,
         wal,
-        board_tls,
+        board_tls: None,
         dir,
     })
 }
 
+/// Opens the store, initializes it at the first start, and checks that it belongs to the cluster.
+fn open_store(
+    options: &Options,
+    dir: &DataDir,
+    identity: &Identity,
+    backend: Arc<dyn Backend>,
+) -> Result<Store, OpenError> {
+    let mut store = Store::open(backend, options.storage.store)?;
+    if !store.is_initialised() {
+        init_store(options, identity, &mut store)?;
+    }
+
+    if store.cluster() != identity.cluster {
+        return Err(OpenError::ClusterMismatch {
+            path: dir.db(),
+            found: store.cluster(),
+            expected: identity.cluster,
+        });
+    }
+    Ok(store)
+}
+
+/// Reads the members and gives their names to the logger. Fails if the cluster's feature level is
+/// too new.
+fn load_member_table(options: &Options, store: &Store) -> Result<MemberTable, OpenError> {
+    let mut member_table = MemberTable::new(&store.members()?);
+    member_table.set_configured_names(configured_names(options));
+    logging::set_member_names(member_table.names());
+
+    check_level(member_table.cluster.level)?;
+    Ok(member_table)
+}
+
 /// The peer URLs were stored when the directory was made. As in etcd, later settings are ignored,
 /// with a warning.
-fn apply_stored_identity(options: &mut Options, identity: &Identity, row: Option<&MemberRow>) {
-    options.name.clone_from(&identity.name);
-    let stored = row.map_or(&[][..], |row| &row.peer_urls);
-    let is_configured = options.peer_urls != [DEFAULT_PEER_URL];
-    if is_configured
-        && !stored.is_empty()
-        && normalize_urls(stored) != normalize_urls(&options.peer_urls)
-    {
-        let (configured, id) = (options.peer_urls.join(","), identity.member);
-        log::warn!(
-            "--initial-advertise-peer-urls={configured} is ignored, because the cluster has {} for this \
-             member. To change the peer URLs, run `solder member update {id} --peer-urls={configured}`",
-            stored.join(",")
-        );
+fn warn_if_peer_urls_are_ignored(options: &Options, id: NodeId, row: &MemberRow) {
+    let is_default = options.peer_urls == [DEFAULT_PEER_URL];
+    let is_unchanged = normalize_urls(&row.peer_urls) == normalize_urls(&options.peer_urls);
+    if is_default || is_unchanged || row.peer_urls.is_empty() {
+        return;
     }
+
+    let configured = options.peer_urls.join(",");
+    let stored = row.peer_urls.join(",");
+    log::warn!(
+        "--initial-advertise-peer-urls={configured} is ignored, because the cluster has {stored} \
+         for this member. To change the peer URLs, run `solder member update {id} \
+         --peer-urls={configured}`"
+    );
 }
 
 /// Opens the WAL and reconciles it with the store. Returns the WAL and the state that the replica
@@ -166,11 +194,14 @@ pub(super) fn open_wal<D: Disk>(
         members: store.membership(),
     };
     let (mut wal, recovered) = Wal::open(disk, wal_options, checkpoint, rng.fork())?;
-    recovered
-        .warning
-        .iter()
-        .for_each(|torn| log::warn!("{torn}. The batch was being written when the power failed"));
-    recovered.repaired.iter().for_each(|header| log::warn!("{header}"));
+
+    if let Some(torn) = &recovered.warning {
+        log::warn!("{torn}. The batch was being written when the power failed");
+    }
+    for header in &recovered.repaired {
+        log::warn!("{header}");
+    }
+
     let Recovered { hard_state, start, entries, committed, .. } = recovered;
     let log = boot::RecoveredLog { hard_state, start, entries, committed };
     let boot = boot::reconcile(store, log)?;
@@ -203,7 +234,7 @@ impl OpenedMember {
     }
 
     /// The mark that identifies this start of the process to peers.
-    pub fn start_mark(&self) -> solder_base::types::ProcessStart {
+    pub fn start_mark(&self) -> ProcessStart {
         self.identity.starts.last()
     }
 }

@@ -7,13 +7,14 @@
 use std::io;
 use std::path::Path;
 
-use solder_base::types::{AuthState, Bytes, ClusterId, NodeId};
+use solder_base::types::{AuthState, Bytes, ClusterId, Membership, NodeId};
 use solder_core::snapshot::{self, RestoreOptions, RestoreReport, SnapshotError};
 
 use super::cluster_identity::{BackupRelation, ClusterSummary, IdentityRow};
 use super::founding::{initial_identity, initial_membership, new_identity, restored_membership};
 use super::inherited::InheritedTokens;
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
+use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
 use crate::board::options::{Bootstrap, Options};
 use crate::peer::{CaBackup, IdentityError, TlsIdentity};
@@ -54,67 +55,112 @@ pub fn restore(
     if config.ca.is_some() && !is_alone {
         return Err(SnapshotError::NoStore {
             path: options.data_dir.clone(),
-            what: "--with-authority cannot be used with --initial-cluster. Remove --initial-cluster: this \
-                board starts alone, and the other boards join with an invite URL",
+            what: "--with-authority cannot be used with --initial-cluster. Remove \
+                   --initial-cluster: this board starts alone, and the other boards join with an \
+                   invite URL",
         });
     }
 
-    // A lost CA is replaced immediately. Without a CA, the board would not listen for peers, and
-    // neither side would notice if the old cluster is still running.
-    let related = config.replaced.filter(|(_, relation)| *relation != BackupRelation::Unrelated);
-    let had_ca = backup.has_ca() || related.is_some_and(|(data, _)| data.has_ca());
-    let has_ca =
-        config.ca.is_some() || (had_ca && is_alone && options.membership.peer_network.is_some());
+    let has_ca = config.ca.is_some() || (is_alone && needs_new_ca(backup, options, config));
+    let changed_users = config.auth.filter(|auth| **auth != backup.auth).map(AuthState::encode);
+    let plan = RestorePlan { backup, options, config, is_alone, has_ca, changed_users };
+    let identity = plan.create_identity();
+    let restore = plan.into_restore_options(&identity);
 
-    // IDs derived from the settings could equal the old cluster's IDs, and the old members would
-    // then accept this member's certificate.
-    let mut identity = if has_ca {
-        new_identity(ClusterId(random_id()), NodeId(random_id()), options.name.clone())
-    } else {
-        initial_identity(options)
-    };
-    let users = config.auth.filter(|auth| **auth != backup.auth).map(AuthState::encode);
-    if !is_alone {
-        identity.cluster = static_cluster_id(identity.cluster, users.as_ref(), config.inherited);
-    }
-
-    let ca_cluster = config.ca.map(CaBackup::cluster);
-    let (membership, mut members) = if has_ca {
-        restored_membership(options, identity.member, ca_cluster.unwrap_or_default())
-    } else {
-        initial_membership(options)
-    };
-    let identity_row = IdentityRow {
-        founder: is_alone.then_some(identity.incarnation),
-        ancestors: backup.ancestors_after_restore(config.replaced),
-        backup: Some(backup.fingerprint()),
-        undecided_tokens: config.undecided_tokens.to_vec(),
-    };
-    members.push(identity_row.encode());
-
-    let restore = RestoreOptions {
-        cluster: identity.cluster,
-        membership,
-        members,
-        member: identity.member,
-        bump_revision: config.bump_revision,
-        mark_compacted: config.mark_compacted,
-        skip_hash_check: config.skip_hash_check,
-        source_cluster: has_ca.then_some(ca_cluster.unwrap_or(backup.id)),
-        internal_keys: config.inherited.map(|inherited| inherited.reassigned_to(identity.cluster)),
-        users,
-        lmdb: options.storage.lmdb.clone(),
-        wal_segment_bytes: options.storage.wal_segment_bytes,
-    };
     snapshot::restore(snapshot, &options.data_dir, &restore, fastrand::Rng::new(), |dir| {
-        let created = lock_data_dir(dir).and_then(|made| made.ensure_identity(|| identity));
-        created.map_err(io::Error::other)?;
-
+        write_identity(dir, identity)?;
         if has_ca {
             create_keys(&tls_dir(dir), config.ca).map_err(io::Error::other)?;
         }
         Ok(())
     })
+}
+
+/// A lost CA is replaced immediately. Without a CA, the board would not listen for peers, and
+/// neither side would notice if the old cluster is still running.
+fn needs_new_ca(backup: &ClusterSummary, options: &Options, config: RestoreConfig<'_>) -> bool {
+    let related_data_has_ca = config
+        .replaced
+        .is_some_and(|(data, relation)| relation != BackupRelation::Unrelated && data.has_ca());
+    let had_ca = backup.has_ca() || related_data_has_ca;
+    had_ca && options.membership.peer_network.is_some()
+}
+
+/// Everything that determines the new cluster.
+struct RestorePlan<'a> {
+    backup: &'a ClusterSummary,
+    options: &'a Options,
+    config: RestoreConfig<'a>,
+    /// This board is the only member that is restored.
+    is_alone: bool,
+    /// The new cluster has a CA, either kept or new.
+    has_ca: bool,
+    /// The encoded users and roles, if they differ from those in the snapshot.
+    changed_users: Option<Bytes>,
+}
+
+impl RestorePlan<'_> {
+    fn create_identity(&self) -> Identity {
+        // IDs derived from the settings could equal the old cluster's IDs, and the old members
+        // would then accept this member's certificate.
+        let mut identity = if self.has_ca {
+            new_identity(ClusterId(random_id()), NodeId(random_id()), self.options.name.clone())
+        } else {
+            initial_identity(self.options)
+        };
+
+        if !self.is_alone {
+            let users = self.changed_users.as_ref();
+            identity.cluster = static_cluster_id(identity.cluster, users, self.config.inherited);
+        }
+        identity
+    }
+
+    /// The new cluster's membership, and the rows of its member table.
+    fn membership(&self, identity: &Identity) -> (Membership, Vec<(NodeId, Bytes)>) {
+        let (membership, mut rows) = if self.has_ca {
+            let ca_cluster = self.config.ca.map(CaBackup::cluster).unwrap_or_default();
+            restored_membership(self.options, identity.member, ca_cluster)
+        } else {
+            initial_membership(self.options)
+        };
+
+        let identity_row = IdentityRow {
+            founder: self.is_alone.then_some(identity.incarnation),
+            ancestors: self.backup.ancestors_after_restore(self.config.replaced),
+            backup: Some(self.backup.fingerprint()),
+            undecided_tokens: self.config.undecided_tokens.to_vec(),
+        };
+        rows.push(identity_row.encode());
+        (membership, rows)
+    }
+
+    fn into_restore_options(self, identity: &Identity) -> RestoreOptions {
+        let config = self.config;
+        let (membership, members) = self.membership(identity);
+        let source_cluster = config.ca.map_or(self.backup.id, CaBackup::cluster);
+
+        RestoreOptions {
+            cluster: identity.cluster,
+            membership,
+            members,
+            member: identity.member,
+            bump_revision: config.bump_revision,
+            mark_compacted: config.mark_compacted,
+            skip_hash_check: config.skip_hash_check,
+            source_cluster: self.has_ca.then_some(source_cluster),
+            internal_keys: config.inherited.map(|tokens| tokens.reassigned_to(identity.cluster)),
+            users: self.changed_users,
+            lmdb: self.options.storage.lmdb.clone(),
+            wal_segment_bytes: self.options.storage.wal_segment_bytes,
+        }
+    }
+}
+
+fn write_identity(path: &Path, identity: Identity) -> io::Result<()> {
+    let dir = lock_data_dir(path).map_err(io::Error::other)?;
+    dir.ensure_identity(|| identity).map_err(io::Error::other)?;
+    Ok(())
 }
 
 /// Creates the board's key and certificate. Also creates a CA unless `ca` is given.
@@ -140,6 +186,15 @@ fn static_cluster_id(
     }
 
     let derived = derived.0.to_be_bytes();
-    let additions = tokens.iter().flat_map(|token| [&token.key, &token.value]).chain(users);
-    ClusterId(derive_id(additions.map(|bytes| &bytes[..]).chain([&derived[..]])))
+    let mut parts: Vec<&[u8]> = Vec::new();
+    for token in &tokens {
+        parts.push(&token.key);
+        parts.push(&token.value);
+    }
+    if let Some(users) = users {
+        parts.push(users);
+    }
+    parts.push(&derived);
+
+    ClusterId(derive_id(parts))
 }

@@ -26,11 +26,14 @@ use solder_core::store::{ReadError, RevRecord, SliceLimits, Store};
 
 use super::cluster_identity::ClusterSummary;
 use crate::board::DeviceKeys;
-use crate::board::data_dir::member_name;
+use crate::board::data_dir::{is_known_file, member_name};
 
 /// Prefixes of the client-visible keys that Solder writes for discovery tokens.
 const DISCOVERY_TOKENS: &[u8] = b"/_etcd/tokens/";
 const REGISTRY: &[u8] = b"/_etcd/registry/";
+
+/// Part of a registry key, between the token and the board's id.
+const MEMBERS_SEGMENT: &[u8] = b"/members/";
 
 /// `services/web/kitchen` is written by the board kitchen.
 const SERVICES: &[u8] = b"services/";
@@ -39,6 +42,7 @@ const SERVICES: &[u8] = b"services/";
 /// services, or will expire before the board has joined.
 const SHORT_TTL_S: i64 = 60;
 
+/// The history is read in slices, to bound memory use.
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
 
 /// The revision of a new store. Clients' changes have later ones.
@@ -60,16 +64,20 @@ pub fn find_store_use(
     devices: &dyn DeviceKeys,
 ) -> Result<Option<StoreUse>, SnapshotError> {
     if let Some(file) = foreign_file(data_dir) {
-        return Ok(Some(StoreUse::Standalone(format!(
-            "the directory contains other files ({file})"
-        ))));
+        let evidence = format!("the directory contains other files ({file})");
+        return Ok(Some(StoreUse::Standalone(evidence)));
     }
-    // Power failed during the first start.
-    let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
-    let own = OwnKeyFilter { token, board: &member_name(data_dir).unwrap_or_default(), devices };
+
+    let Some(mut store) = snapshot::open_read_only(data_dir)? else {
+        // Power failed during the first start.
+        return Ok(None);
+    };
+    let board = member_name(data_dir).unwrap_or_default();
+    let own = OwnKeyFilter { token, board: &board, devices };
     if let Some(found) = use_in_store(&store, own)? {
         return Ok(Some(found));
     }
+
     // The WAL can have changes that are not in the database yet.
     let is_complete = snapshot::replay(&mut store, &data_dir.join("wal"))?;
     if let Some(found) = use_in_store(&store, own)? {
@@ -82,15 +90,17 @@ pub fn find_store_use(
 
     // Users and roles create no revisions, so the history does not show them.
     let auth = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?).auth;
-    let has_auth = auth.is_enabled || !auth.users.is_empty() || !auth.roles.is_empty();
-    Ok(has_auth.then(|| StoreUse::Standalone("it has users or roles".into())))
+    if auth.is_enabled || !auth.users.is_empty() || !auth.roles.is_empty() {
+        return Ok(Some(StoreUse::Standalone("it has users or roles".into())));
+    }
+    Ok(None)
 }
 
 /// A file in the directory that Solder did not make.
 fn foreign_file(data_dir: &Path) -> Option<String> {
     let files = fs::read_dir(data_dir).ok()?.filter_map(Result::ok);
     let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
-    names.find(|name| !crate::board::data_dir::is_known_file(name))
+    names.find(|name| !is_known_file(name))
 }
 
 /// Identifies the keys that belong to this board and its discovery token.
@@ -102,23 +112,32 @@ struct OwnKeyFilter<'a> {
     devices: &'a dyn DeviceKeys,
 }
 
-/// Checks the membership, the leases and the history, in that order. A store that is receiving a
-/// copy from another member (`receive_mark`) has other members. A long lease counts here only if it
-/// has no keys, because the history check judges a lease with keys by those keys.
+/// Checks the membership, the leases and the history, in that order.
 fn use_in_store(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<StoreUse>, ReadError> {
     let members = store.membership();
-    if store.receive_mark().is_some()
-        || members.members().count() != 1
-        || !members.removed.is_empty()
-    {
+    let was_always_alone = members.members().count() == 1 && members.removed.is_empty();
+    let is_copying_from_peer = store.receive_mark().is_some();
+    if is_copying_from_peer || !was_always_alone {
         return Ok(Some(StoreUse::OtherMembers));
     }
-    let long_leases = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > SHORT_TTL_S);
-    let first_key_of_each = long_leases.map(|(id, _)| store.lease_keys(id, None, 1));
-    if first_key_of_each.collect::<Result<Vec<_>, _>>()?.iter().any(Vec::is_empty) {
+
+    if count_client_leases(store)? > 0 {
         return Ok(Some(StoreUse::Standalone("a client holds a lease".into())));
     }
-    Ok(use_in_history(store, own)?.map(StoreUse::Standalone))
+
+    let evidence = use_in_history(store, own)?;
+    Ok(evidence.map(StoreUse::Standalone))
+}
+
+/// Counts the long leases without keys. The history check judges other leases by their keys.
+fn count_client_leases(store: &Store) -> Result<usize, ReadError> {
+    let mut count = 0;
+    for (id, lease) in store.leases()? {
+        if lease.ttl_s > SHORT_TTL_S && store.lease_keys(id, None, 1)?.is_empty() {
+            count += 1;
+        }
+    }
+    Ok(count)
 }
 
 /// Searches the history for a change made by a client, and describes it as a sentence fragment.
@@ -126,6 +145,7 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
     let (_, mut cursor) = store.export()?;
     let mut own_revisions = BTreeSet::from([INITIAL_REVISION]);
     let mut last_acknowledgement = None;
+
     loop {
         let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
@@ -139,9 +159,8 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
                 .acknowledgement_of(&record.key)
                 .is_some_and(|key| last_acknowledgement == Some((key, record.rev.main)));
 
-            if !is_own_switch && let Some(found) = use_in_record(record, own) {
-                let keys = format!("{found} (revision {})", store.revision());
-                return Ok(Some(keys));
+            if !is_own_switch && let Some(evidence) = use_in_record(record, own) {
+                return Ok(Some(format!("{evidence} (revision {})", store.revision())));
             }
             own_revisions.extend([record.rev.main, record.create]);
         }
@@ -149,15 +168,14 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
             break;
         }
     }
-    let is_own = |revision: i64| own_revisions.contains(&Revision(revision));
-    let all_own = (INITIAL_REVISION.0..=store.revision().0).all(is_own);
-    let compacted = || {
-        format!(
-            "it may have held client keys before it was compacted (revision {})",
-            store.revision()
-        )
-    };
-    Ok((!all_own).then(compacted))
+
+    let latest = store.revision();
+    let all_revisions_are_own =
+        (INITIAL_REVISION.0..=latest.0).all(|revision| own_revisions.contains(&Revision(revision)));
+    if all_revisions_are_own {
+        return Ok(None);
+    }
+    Ok(Some(format!("it may have held client keys before it was compacted (revision {latest})")))
 }
 
 /// Describes the use that this record proves, or returns `None` for Solder's own keys. A key in the
@@ -168,26 +186,29 @@ fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
     if is_private(key) || key.starts_with(DISCOVERY_TOKENS) || is_self_description(key, own) {
         return None;
     }
+
     let Some(suffix) = key.strip_prefix(REGISTRY) else {
         return Some("clients have written keys".into());
     };
+
     if !own.token.is_empty() && suffix.starts_with(own.token.as_bytes()) {
         return Some("this board hosts that discovery URL for other boards".into());
     }
     let is_registration = suffix.windows(MEMBERS_SEGMENT.len()).any(|part| part == MEMBERS_SEGMENT);
-    is_registration.then(|| "other boards use this board as their discovery service".into())
+    if is_registration {
+        return Some("other boards use this board as their discovery service".into());
+    }
+    None
 }
 
 /// Returns whether this board writes the key automatically, to describe its devices or services.
 fn is_self_description(key: &[u8], own: OwnKeyFilter<'_>) -> bool {
-    match key.strip_prefix(SERVICES) {
-        Some(suffix) => suffix.rsplit(|byte| *byte == b'/').next() == Some(own.board.as_bytes()),
-        None => own.devices.is_written_by(key, own.board),
-    }
+    let Some(service) = key.strip_prefix(SERVICES) else {
+        return own.devices.is_written_by(key, own.board);
+    };
+    let last_segment = service.rsplit(|byte| *byte == b'/').next();
+    last_segment == Some(own.board.as_bytes())
 }
-
-/// Part of a registry key, between the token and the board's id.
-const MEMBERS_SEGMENT: &[u8] = b"/members/";
 
 #[cfg(test)]
 mod tests {
@@ -221,33 +242,36 @@ mod tests {
         }
     }
 
-    #[test]
-    fn whose_keys_they_are() {
-        let found = |key: &str| {
-            let record = RevRecord {
-                rev: KeyRev::new(2, 0),
-                key: key.into(),
-                value: Bytes::default(),
-                create: Revision(2),
-                version: 1,
-                lease: LeaseId::NONE,
-                tombstone: false,
-            };
-            use_in_record(
-                &record,
-                OwnKeyFilter { token: "0123", board: "hall", devices: &OneKeyPerBoard },
-            )
+    fn evidence_of_use(key: &str) -> Option<String> {
+        let record = RevRecord {
+            rev: KeyRev::new(2, 0),
+            key: key.into(),
+            value: Bytes::default(),
+            create: Revision(2),
+            version: 1,
+            lease: LeaseId::NONE,
+            tombstone: false,
         };
-        for own in [
+        let own = OwnKeyFilter { token: "0123", board: "hall", devices: &OneKeyPerBoard };
+        use_in_record(&record, own)
+    }
+
+    #[test]
+    fn ignores_keys_that_solder_writes() {
+        for key in [
             "/_solder/join/89ab",
             "/_etcd/tokens/4567",
             "/_etcd/registry/4567/_config/size",
             "devices/hall",
             "services/web/hall",
         ] {
-            assert_eq!(found(own), None, "{own}");
+            assert_eq!(evidence_of_use(key), None, "{key}");
         }
-        for (used, word) in [
+    }
+
+    #[test]
+    fn reports_keys_that_clients_or_other_boards_need() {
+        for (key, expected) in [
             ("a", "clients"),
             ("devices/attic", "clients"),
             ("services/web/nas", "clients"),
@@ -256,7 +280,8 @@ mod tests {
             ("/_etcd/registry/4567/members/1", "other boards"),
             ("/_etcd/registry/0123/_config/size", "hosts that discovery URL"),
         ] {
-            assert!(found(used).expect("it counts").contains(word), "{used}");
+            let evidence = evidence_of_use(key).expect("the key counts as use");
+            assert!(evidence.contains(expected), "{key}");
         }
     }
 }

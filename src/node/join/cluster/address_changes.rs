@@ -1,19 +1,21 @@
 //! Handles address changes, for example by DHCP. A member is identified by its key, so it can
 //! publish its new URLs itself.
 //!
-//! ```text
-//!   this board's address changed    --> propose UpdateMember; URLs that an operator has set since are kept
-//!   no contact with a leader        --> query the hosts of the join URL, the members' old URLs and names, and the
-//!                                       hosts found by mDNS; if a member proves its key, use that address from now
-//!                                       on. Addresses and names are tried in parallel, because DNS may be down too
-//!     this board has just joined
-//!     and knows no other member     --> also connect to the members in the response, which may not find this board
-//!     a member reports that this
-//!     board was removed             --> exit
-//!     still no leader               --> log a rate-limited warning
-//! ```
+//! When this board's address changes, it proposes `UpdateMember`. Otherwise, URLs that an operator
+//! has set are kept.
+//!
+//! While the board has no contact with a leader, it *searches*: it queries the hosts of the join
+//! URL, the members' old URLs and names, and the hosts found by mDNS. Addresses and names are tried
+//! in parallel, because DNS may be down too.
+//!
+//! - If a member proves its key, the board uses that address from now on.
+//! - A board that has just joined and knows no other member also connects to the members in the
+//!   response, which may not find this board.
+//! - If a member reports that this board was removed, the board exits.
+//! - If there is still no leader, the board logs a rate-limited warning.
 
 use std::net::{IpAddr, SocketAddr};
+use std::slice;
 use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
@@ -69,6 +71,7 @@ impl Joining {
     pub(super) async fn publish_addresses(&self) {
         let mut outage = None;
         let mut previous = None;
+
         loop {
             Timer::after(CHECK_INTERVAL).await;
             let Some(network) = &self.engine.options().membership.peer_network else { continue };
@@ -80,7 +83,8 @@ impl Joining {
                 outage = None;
                 self.publish_if_moved(network, &mut previous).await;
             } else {
-                self.search_and_warn(network, outage.get_or_insert_with(LeaderOutage::new)).await;
+                let outage = outage.get_or_insert_with(LeaderOutage::new);
+                self.search_and_warn(network, outage).await;
             }
         }
     }
@@ -96,17 +100,16 @@ impl Joining {
         let Some(known) = self.engine.member_row(me) else {
             return;
         };
+
         let urls = network.urls(address);
         if !should_publish(previous.as_deref(), &urls, &known.peer_urls) {
             *previous = Some(urls);
             return;
         }
+
         let url_list = urls.join(",");
-        match self
-            .engine
-            .propose(&Command::UpdateMember { member: me, peer_urls: urls.clone() })
-            .await
-        {
+        let update = Command::UpdateMember { member: me, peer_urls: urls.clone() };
+        match self.engine.propose(&update).await {
             Ok(_) => {
                 let old_list = known.peer_urls.join(",");
                 log::info!("this board's peer URLs have changed from {old_list} to {url_list}");
@@ -119,29 +122,39 @@ impl Joining {
     }
 
     async fn search_and_warn(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
-        if outage.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
+        let is_search_due = outage.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL);
+        if is_search_due {
             outage.searched_at = Some(Instant::now());
             self.search(network).await;
         }
-        let (knows_no_members, waited) = (self.knows_no_members(), outage.since.elapsed());
-        if !self.engine.has_leader()
-            && outage.warnings.try_acquire_for(knows_no_members, Instant::now()).is_some()
-        {
-            let urls = self.candidates(network).into_iter().take(LOGGED_URLS_MAX);
-            let urls: Vec<String> = urls.map(|url| url.to_string()).collect();
-            log::warn!(
-                "{} for {} s, trying {}. Check that those members are running and reachable. If this board \
-                 has been removed, clear its whole data directory and start it with a URL from `solder \
-                 invite` on a member",
-                if knows_no_members {
-                    "this board was admitted to the cluster, but no member has connected to it"
-                } else {
-                    "this board has had no contact with a leader"
-                },
-                waited.as_secs(),
-                urls.join(", ")
-            );
+
+        if !self.engine.has_leader() {
+            self.warn_about_outage(network, outage);
         }
+    }
+
+    fn warn_about_outage(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
+        let knows_no_members = self.knows_no_members();
+        let permit = outage.warnings.try_acquire_for(knows_no_members, Instant::now());
+        if permit.is_none() {
+            return;
+        }
+
+        let problem = if knows_no_members {
+            "this board was admitted to the cluster, but no member has connected to it"
+        } else {
+            "this board has had no contact with a leader"
+        };
+        let candidates = self.candidates(network);
+        let urls: Vec<_> =
+            candidates.iter().take(LOGGED_URLS_MAX).map(PeerUrl::to_string).collect();
+        log::warn!(
+            "{problem} for {} s, trying {}. Check that those members are running and reachable. If \
+             this board has been removed, clear its whole data directory and start it with a URL \
+             from `solder invite` on a member",
+            outage.since.elapsed().as_secs(),
+            urls.join(", ")
+        );
     }
 
     /// Whether this board has joined but does not know any other member yet.
@@ -155,42 +168,43 @@ impl Joining {
         let tls = Tls::Board(self.engine.tls_dir());
         let client = match MemberListClient::new(Some(tls), SystemTime::now) {
             Ok(client) => client,
-            Err(why) => return log::warn!("cannot search for members: {why}"),
+            Err(error) => {
+                log::warn!("cannot search for members: {error}");
+                return;
+            }
         };
+
+        let (names, addresses): (Vec<_>, _) =
+            self.candidates(network).into_iter().partition(|url| is_host_name(&url.host));
+        let by_address = self.query_urls(&client, addresses);
+        let by_mdns = async {
+            let urls = browse_mdns().await;
+            self.query_urls(&client, urls).await;
+        };
+        let by_name =
+            join_all(names.into_iter().take(NAMES_MAX).map(|url| self.query_host(&client, url)));
+
         // Run the searches in parallel. Each can take long if the members or a DNS server are no
         // longer at their addresses.
-        let (named, known): (Vec<_>, _) =
-            self.candidates(network).into_iter().partition(|url| is_host_name(&url.host));
-        let by_mdns = async { self.query_urls(&client, browse_mdns().await).await };
-        let by_name =
-            join_all(named.into_iter().take(NAMES_MAX).map(|url| self.query_host(&client, url)));
-        let searched =
-            async { drop(zip(zip(self.query_urls(&client, known), by_mdns), by_name).await) };
-        let found = self.engine.wait_until(|| self.engine.has_leader());
-        within(SEARCH_TIMEOUT, or(searched, found)).await;
+        let all_searches = async {
+            zip(zip(by_address, by_mdns), by_name).await;
+        };
+        let leader_found = self.engine.wait_until(|| self.engine.has_leader());
+        within(SEARCH_TIMEOUT, or(all_searches, leader_found)).await;
     }
 
     /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS,
     /// because the system resolver may depend on an unreachable DNS server.
     async fn query_host(&self, client: &MemberListClient, url: PeerUrl) {
         let by_system = async {
-            match client.resolve(&url).await {
-                Ok(found) => {
-                    self.query_urls(client, found.into_iter().map(PeerUrl::from_address).collect())
-                        .await
-                }
-                Err(why) => log::debug!("searching for members: {why}"),
-            }
+            let urls = resolve_by_system(client, &url).await;
+            self.query_urls(client, urls).await;
         };
         let by_mdns = async {
-            if url.host.ends_with(".local") {
-                let found = mdns::resolve(&url.host, &mdns_source_addresses()).await;
-                let found = found.into_iter().filter(is_advertisable);
-                let urls =
-                    found.map(|address| PeerUrl::from_address(SocketAddr::new(address, url.port)));
-                self.query_urls(client, urls.collect()).await;
-            }
+            let urls = resolve_by_mdns(&url).await;
+            self.query_urls(client, urls).await;
         };
+
         zip(by_system, by_mdns).await;
     }
 
@@ -209,7 +223,8 @@ impl Joining {
             if self.engine.has_leader() {
                 return;
             }
-            match client.fetch(std::slice::from_ref(&url), QUERY_TIMEOUT).await {
+
+            match client.fetch(slice::from_ref(&url), QUERY_TIMEOUT).await {
                 Ok(list) if list.member == me => {}
                 // Connect to find out whether that member was recovered into a new cluster. A
                 // learner would not connect otherwise.
@@ -219,11 +234,12 @@ impl Joining {
                     }
                 }
                 Ok(list) if list.removed.contains(&me) => {
-                    return self.engine.exit_as_removed(list.member);
+                    self.engine.exit_as_removed(list.member);
+                    return;
                 }
                 Ok(list) if self.knows_no_members() => self.engine.set_initial_members(list, url),
                 Ok(list) => self.engine.add_url_hint(list.member, url),
-                Err(why) => log::debug!("searching for members: {why}"),
+                Err(error) => log::debug!("searching for members: {error}"),
             }
         }
     }
@@ -232,26 +248,52 @@ impl Joining {
     /// moved), and the members' names. A member's name is its host name unless the operator chose
     /// another. Voters come before learners, because one of them is the leader.
     fn candidates(&self, network: &PeerNetwork) -> Vec<PeerUrl> {
-        let mut found = network.hints.clone();
-        let mut infos: Vec<_> = self.membership().others().collect();
-        infos.sort_by_key(|info| info.is_learner);
-        for info in infos {
-            let urls = || info.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok());
-            let port = urls().map(|url| url.port).next().unwrap_or(network.port());
-            found.extend(urls());
-            found.extend(urls_for_name(&info.name, port));
+        let mut members: Vec<_> = self.membership().others().collect();
+        members.sort_by_key(|member| member.is_learner);
+
+        let mut candidates = network.hints.clone();
+        for member in members {
+            let urls: Vec<_> =
+                member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect();
+            let port = urls.first().map_or(network.port(), |url| url.port);
+            candidates.extend(urls);
+            candidates.extend(urls_for_name(&member.name, port));
         }
-        found
+        candidates
     }
+}
+
+async fn resolve_by_system(client: &MemberListClient, url: &PeerUrl) -> Vec<PeerUrl> {
+    match client.resolve(url).await {
+        Ok(addresses) => addresses.into_iter().map(PeerUrl::from_address).collect(),
+        Err(error) => {
+            log::debug!("searching for members: {error}");
+            Vec::new()
+        }
+    }
+}
+
+async fn resolve_by_mdns(url: &PeerUrl) -> Vec<PeerUrl> {
+    if !url.host.ends_with(".local") {
+        return Vec::new();
+    }
+
+    let addresses = mdns::resolve(&url.host, &mdns_source_addresses()).await;
+    addresses
+        .into_iter()
+        .filter(is_advertisable)
+        .map(|address| PeerUrl::from_address(SocketAddr::new(address, url.port)))
+        .collect()
 }
 
 /// The hosts in this network that claim by mDNS to be members.
 async fn browse_mdns() -> Vec<PeerUrl> {
-    let from = mdns_source_addresses();
-    if from.is_empty() {
+    let sources = mdns_source_addresses();
+    if sources.is_empty() {
         return Vec::new();
     }
-    let found = mdns::browse(&from).await.unwrap_or_else(|error| {
+
+    let found = mdns::browse(&sources).await.unwrap_or_else(|error| {
         log::debug!("cannot search the local network by mDNS: {error}");
         Vec::new()
     });
@@ -291,13 +333,12 @@ mod tests {
         let publishes = |previous: Option<&str>, now: &str, known: &str| {
             should_publish(previous.map(urls).as_deref(), &urls(now), &urls(known))
         };
+
         assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.1"), "it has moved");
-        assert!(
-            publishes(Some("10.0.0.1"), "10.0.0.2", "kitchen"),
-            "it has moved, whatever was said before"
-        );
+        assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "kitchen"), "a move overrides any URL");
         assert!(!publishes(Some("10.0.0.1"), "10.0.0.1", "10.0.0.9"), "an operator set the URL");
         assert!(!publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.2"), "it is known");
+
         assert!(publishes(None, "10.0.0.2", "10.0.0.1"), "it has moved while it was off");
         assert!(!publishes(None, "10.0.0.2", "kitchen.local"), "only an operator sets host names");
         assert!(publishes(None, "10.0.0.2", "localhost"), "that is a default");

@@ -37,9 +37,18 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The most URLs of a board, for peers and for clients each.
 const URLS_MAX: usize = 8;
 
+/// Limits on other fields of a request, which end up in the member's row.
+const SUFFIX_BYTES_MAX: usize = 8;
+const HARDWARE_ID_BYTES_MAX: usize = 32;
+
+/// How many hexadecimal digits of its key hash make a board's name unique, shortest first.
+const KEY_SUFFIX_DIGITS: [usize; 3] = [4, 8, 16];
+
 /// Handles join requests for `peer`. Holds a weak reference, because the engine owns this object
 /// indirectly.
-struct Admissions(Weak<Joining>);
+struct Admissions {
+    joining: Weak<Joining>,
+}
 
 impl JoinHandler for Admissions {
     fn verifier(
@@ -64,8 +73,10 @@ impl JoinHandler for Admissions {
 
 impl Admissions {
     fn joining(&self) -> Result<Rc<Joining>, AdmissionError> {
-        let joining = self.0.upgrade().filter(|joining| !joining.engine.is_stopping());
-        joining.ok_or(AdmissionError::Stopping)
+        match self.joining.upgrade() {
+            Some(joining) if !joining.engine.is_stopping() => Ok(joining),
+            _ => Err(AdmissionError::Stopping),
+        }
     }
 
     /// Retries until the token lookup has a definite result. The caller must apply a timeout.
@@ -80,6 +91,7 @@ impl Admissions {
                 Ok(None) => return Err(AdmissionError::UnknownToken(token)),
                 Err(error) => log::debug!("cannot look up the token {token} now: {error}"),
             }
+
             Timer::after(RETRY_DELAY).await;
         }
     }
@@ -87,7 +99,7 @@ impl Admissions {
 
 impl Joining {
     pub(super) fn accept_join_requests(self: &Rc<Joining>) {
-        let handler = Rc::new(Admissions(Rc::downgrade(self)));
+        let handler = Rc::new(Admissions { joining: Rc::downgrade(self) });
         // If the peer layer is not running, no requests can arrive, so the error is ignored.
         let _ = self.engine.with_peers(|peers| peers.set_join_handler(handler));
     }
@@ -96,6 +108,7 @@ impl Joining {
         if !self.certificates.has_ca_key() {
             return self.redirect_to_voters();
         }
+
         match self.try_admit(token, request).await {
             Ok((id, name)) => self.welcome(id, name, request).await,
             Err(error) => {
@@ -109,8 +122,9 @@ impl Joining {
 
     /// Redirects the board to the voters, because only they have the CA key.
     fn redirect_to_voters(&self) -> JoinResponse {
-        let infos = self.membership().others().filter(|info| !info.is_learner);
-        let urls: Vec<String> = infos.flat_map(|info| info.peer_urls).collect();
+        let voters = self.membership().others().filter(|member| !member.is_learner);
+        let urls: Vec<String> = voters.flat_map(|voter| voter.peer_urls).collect();
+
         if urls.is_empty() {
             AdmissionError::Certificate(CertificateError::CannotIssue).to_response()
         } else {
@@ -135,52 +149,70 @@ impl Joining {
     ) -> Result<(NodeId, String), AdmissionError> {
         validate_request(request)?;
         let key = Bytes::from(&sha256(&request.public_key));
-        let membership = self.membership();
+
         self.engine.read_barrier().await?;
         if let Some((id, row)) = self.member_with_key(&key) {
-            return if row.has_served() {
-                Err(AdmissionError::KeyInUse(id))
-            } else {
-                Ok((id, row.name))
-            };
+            if row.has_served() {
+                return Err(AdmissionError::KeyInUse(id));
+            }
+            return Ok((id, row.name));
         }
-        // A version that does not support the cluster's log entries would fail as a member.
-        let level = membership.cluster_level();
-        if request.level < level {
-            return Err(AdmissionError::BoardTooOld { level, supported: request.level });
-        }
-        // A default name gets a suffix if it is taken, so it is never rejected.
-        if candidate_names(request, &key).iter().all(|name| self.is_name_taken(name, request)) {
-            return Err(AdmissionError::NameTaken(request.name.clone()));
-        }
+
         // Check this before counting a use of the token, so that a rejected board does not consume
         // one.
-        if !membership.has_learner_slot() {
-            return Err(AdmissionError::TooManyLearners);
-        }
-        let (role, id) =
-            self.use_token(token, &hex(&key), membership.new_id(&request.peer_urls)).await?;
+        self.check_can_add(request, &key)?;
+
+        let membership = self.membership();
+        let key_hex = hex(&key);
+        let new_id = membership.new_id(&request.peer_urls);
+        let (role, id) = self.use_token(token, &key_hex, new_id).await?;
         if membership.was_removed(id) {
             return Err(AdmissionError::Removed(id));
         }
+
         let row = MemberRow {
             peer_urls: request.peer_urls.clone(),
-            key: key.clone(),
+            key,
             board: request.board.clone(),
             is_replica: role == JoinRole::Replica,
             since_s: membership.role_timestamp(),
             ..MemberRow::default()
         };
         membership.wait_founder_settings().await?;
-        let added = self.add_learner(id, row, request).await;
-        if added.as_ref().is_err_and(AdmissionError::is_permanent)
-            && let Err(error) = self.undo_token_use(token, &hex(&key), id).await
-        {
-            log::warn!("cannot undo a use of token {token} after a failed join: {error}");
+
+        match self.add_learner(id, row, request).await {
+            Ok(name) => {
+                log::info!("admitted {name} as member {id}, at {}", request.peer_urls.join(","));
+                Ok((id, name))
+            }
+            Err(rejection) if rejection.is_permanent() => {
+                if let Err(error) = self.undo_token_use(token, &key_hex, id).await {
+                    log::warn!("cannot undo a use of token {token} after a failed join: {error}");
+                }
+                Err(rejection)
+            }
+            Err(error) => Err(error),
         }
-        let name = added?;
-        log::info!("admitted {name} as member {id}, at {}", request.peer_urls.join(","));
-        Ok((id, name))
+    }
+
+    /// Checks the board's feature level, and that a name and a learner slot are free.
+    fn check_can_add(&self, request: &JoinRequest, key: &Bytes) -> Result<(), AdmissionError> {
+        // A version that does not support the cluster's log entries would fail as a member.
+        let level = self.membership().cluster_level();
+        if request.level < level {
+            return Err(AdmissionError::BoardTooOld { level, supported: request.level });
+        }
+
+        // A default name gets a suffix if it is taken, so it is never rejected.
+        let names = candidate_names(request, key);
+        if names.iter().all(|name| self.is_name_taken(name, request)) {
+            return Err(AdmissionError::NameTaken(request.name.clone()));
+        }
+
+        if !self.membership().has_learner_slot() {
+            return Err(AdmissionError::TooManyLearners);
+        }
+        Ok(())
     }
 
     /// Adds the board under the first candidate name that the leader accepts. The leader also knows
@@ -195,11 +227,13 @@ impl Joining {
             if self.is_name_taken(&name, request) {
                 continue;
             }
+
             let row = MemberRow { name: name.clone(), ..row.clone() };
             let change = MembershipChange::AddLearner(id);
             match self.membership().change_members(change, row.encode()).await {
+                Ok(()) => return Ok(name),
                 Err(Error::NameTaken) => {}
-                changed => return changed.map(|()| name).map_err(AdmissionError::from),
+                Err(error) => return Err(error.into()),
             }
         }
         Err(AdmissionError::NameTaken(request.name.clone()))
@@ -207,9 +241,14 @@ impl Joining {
 
     fn member_with_key(&self, key: &Bytes) -> Option<(NodeId, MemberRow)> {
         let table = self.engine.member_table();
-        let membership = self.engine.membership();
-        let mut rows = membership.members().filter_map(|id| Some((id, table.latest_row(id)?)));
-        rows.find(|(_, row)| row.key == *key).map(|(id, row)| (id, row.clone()))
+        for id in self.engine.membership().members() {
+            if let Some(row) = table.latest_row(id)
+                && row.key == *key
+            {
+                return Some((id, row.clone()));
+            }
+        }
+        None
     }
 
     /// Whether a member has this name. A board that lost its data may reuse the name of its former
@@ -217,14 +256,18 @@ impl Joining {
     fn is_name_taken(&self, name: &str, request: &JoinRequest) -> bool {
         let reachable = self.engine.reachable_peers();
         let me = self.engine.id();
-        self.engine.membership().members().any(|id| {
-            self.engine.member_table().latest_row(id).is_some_and(|row| {
-                let is_same_board =
-                    !row.board.is_empty() && row.board == request.board && row.has_served();
-                let may_reuse_name = is_same_board && id != me && !reachable.contains(&id);
-                row.name == name && !may_reuse_name
-            })
-        })
+        let table = self.engine.member_table();
+
+        for id in self.engine.membership().members() {
+            let Some(row) = table.latest_row(id) else { continue };
+            let is_same_board =
+                !row.board.is_empty() && row.board == request.board && row.has_served();
+            let may_reuse_name = is_same_board && id != me && !reachable.contains(&id);
+            if row.name == name && !may_reuse_name {
+                return true;
+            }
+        }
+        false
     }
 
     /// Signs the board's certificate and builds the response.
@@ -257,32 +300,45 @@ impl Joining {
 /// increasingly long suffixes.
 fn candidate_names(request: &JoinRequest, key: &Bytes) -> Vec<String> {
     let name = &request.name;
+    let mut names = vec![name.clone()];
     if !request.is_default_name {
-        return vec![name.clone()];
+        return names;
     }
-    let hex = hex(key);
-    let suffixes = [4, 8, 16].map(|digits| hex[..digits.min(hex.len())].to_owned());
-    let suffixes =
-        [request.suffix.clone()].into_iter().chain(suffixes).filter(|suffix| !suffix.is_empty());
-    [name.clone()].into_iter().chain(suffixes.map(|suffix| format!("{name}-{suffix}"))).collect()
+
+    let key_hex = hex(key);
+    let mut suffixes = vec![request.suffix.as_str()];
+    for digits in KEY_SUFFIX_DIGITS {
+        suffixes.push(&key_hex[..digits.min(key_hex.len())]);
+    }
+
+    for suffix in suffixes {
+        if !suffix.is_empty() {
+            names.push(format!("{name}-{suffix}"));
+        }
+    }
+    names
 }
 
 /// Validates the request. A board that knows the secret may still send invalid data.
 fn validate_request(request: &JoinRequest) -> Result<(), AdmissionError> {
-    let is_valid_name =
-        |text: &str| !text.is_empty() && !text.chars().any(|c| ",=/".contains(c) || c.is_control());
-    if !is_valid_name(&request.name) || request.name.len() > NAME_BYTES_MAX {
-        return Err(AdmissionError::InvalidName(request.name.clone()));
+    let name = &request.name;
+    let has_forbidden_char = name.chars().any(|c| ",=/".contains(c) || c.is_control());
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || has_forbidden_char {
+        return Err(AdmissionError::InvalidName(name.clone()));
     }
+
     let suffix = &request.suffix;
-    if suffix.len() > 8 || !suffix.chars().all(|c| c.is_ascii_alphanumeric()) {
+    if suffix.len() > SUFFIX_BYTES_MAX || !suffix.chars().all(|c| c.is_ascii_alphanumeric()) {
         return Err(AdmissionError::InvalidSuffix(suffix.clone()));
     }
-    let is_url = |url: &String| PeerUrl::parse(url).is_ok_and(|url| url.is_tls);
-    if !(1..=URLS_MAX).contains(&request.peer_urls.len()) || !request.peer_urls.iter().all(is_url) {
-        return Err(AdmissionError::InvalidPeerUrls(request.peer_urls.clone()));
+
+    let urls = &request.peer_urls;
+    let is_tls_url = |url: &String| PeerUrl::parse(url).is_ok_and(|url| url.is_tls);
+    if urls.is_empty() || urls.len() > URLS_MAX || !urls.iter().all(is_tls_url) {
+        return Err(AdmissionError::InvalidPeerUrls(urls.clone()));
     }
-    if request.board.len() > 32 {
+
+    if request.board.len() > HARDWARE_ID_BYTES_MAX {
         return Err(AdmissionError::InvalidHardwareId);
     }
     Ok(())

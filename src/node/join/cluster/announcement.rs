@@ -21,24 +21,27 @@ impl Joining {
         }
     }
 
+    /// Waits until this board starts (`true`) or stops (`false`) being able to admit an invited
+    /// board.
     async fn wait_inviting(&self, expected: bool) {
-        let mut read_at = None;
+        let mut checked_revision = None;
+        // Until the store has been read, assume that nothing has changed.
         let mut has_invitation = !expected;
+
         loop {
             Timer::after(CHECK_INTERVAL).await;
 
             let me = self.engine.id();
             let can_admit = self.certificates.has_ca() && self.engine.is_voter(me);
-            let revision = Some(self.engine.revision());
-            if can_admit
-                && read_at != revision
-                && let Ok(found) = self.has_open_token().await
-            {
-                has_invitation = found;
-                read_at = revision;
+            let revision = self.engine.revision();
+            let needs_read = can_admit && checked_revision != Some(revision);
+            if needs_read && let Ok(has_open_token) = self.has_open_token().await {
+                has_invitation = has_open_token;
+                checked_revision = Some(revision);
             }
 
-            if (can_admit && has_invitation) == expected {
+            let is_inviting = can_admit && has_invitation;
+            if is_inviting == expected {
                 return;
             }
         }

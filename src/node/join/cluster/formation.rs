@@ -57,6 +57,7 @@ impl Joining {
         if !self.is_token_pending() {
             return Ok(());
         }
+
         if self.token(&formation.token).await?.is_none() {
             let ttl_s = self.engine.options().membership.founding_ttl_s;
             // Propose this internally. Client commands wait for the other boards, which need this
@@ -85,7 +86,8 @@ impl Joining {
     /// changed.
     async fn renew_discovery_tokens(&self) -> Result<(), Error> {
         for stored in self.tokens().await? {
-            if stored.id.len() == DISCOVERY_ID_BYTES && !stored.lease.is_none() {
+            let is_discovery_token = stored.id.len() == DISCOVERY_ID_BYTES;
+            if is_discovery_token && !stored.lease.is_none() {
                 self.engine.renew_lease(stored.lease).await?;
             }
         }
@@ -95,14 +97,19 @@ impl Joining {
     /// While boards are missing, the leader renews the token and logs a warning now and then. Does
     /// nothing once the cluster is founded, and never returns.
     pub(super) async fn wait_for_boards(&self) {
-        let ttl =
-            Duration::from_secs(self.engine.options().membership.founding_ttl_s.unsigned_abs());
+        // Even a short-lived token is renewed several times before it would expire.
+        let ttl_s = self.engine.options().membership.founding_ttl_s.unsigned_abs();
+        let quarter_ttl = Duration::from_secs(ttl_s) / 4;
+        let check_interval = CHECK_INTERVAL.min(quarter_ttl);
+        let renew_interval = RENEW_INTERVAL.min(quarter_ttl);
+
         let mut warnings = RateLimit::backing_off().not_before(Instant::now() + WARN_AFTER);
-        let mut renewed_at = None::<Instant>;
+        let mut renewed_at: Option<Instant> = None;
 
         while !self.engine.is_formed() {
-            Timer::after(CHECK_INTERVAL.min(ttl / 4)).await;
+            Timer::after(check_interval).await;
             let Some((missing, size)) = self.missing_boards() else { continue };
+
             if warnings.try_acquire_for(missing, Instant::now()).is_some() {
                 log::warn!(
                     "waiting for {missing} more of {size} boards. Writes are blocked until they \
@@ -112,13 +119,15 @@ impl Joining {
                     size - missing
                 );
             }
-            if renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL.min(ttl / 4)) {
+
+            if renewed_at.is_none_or(|at| at.elapsed() >= renew_interval) {
                 renewed_at = Some(Instant::now());
                 if let Err(error) = self.renew_discovery_tokens().await {
                     log::debug!("cannot renew the cluster's discovery token: {error}");
                 }
             }
         }
+
         future::pending().await
     }
 }

@@ -10,7 +10,7 @@
 //! *Autopilot* is the leader's automatic choice of voters. The *feature level* is the protocol
 //! level that all members support.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use smol::lock::MutexGuardArc;
@@ -33,6 +33,12 @@ const ADDRESSES_MAX: usize = 3;
 
 /// How long to wait after startup until member rows can be written.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A placeholder address for when the URLs do not depend on the address. It is never published.
+const PLACEHOLDER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// An invitation's ID has 16 hexadecimal digits.
+const ID_BYTES: usize = 8;
 
 /// The parameters of a new invitation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,25 +78,24 @@ impl Joining {
         if self.tokens().await?.len() >= TOKENS_MAX {
             return Err(InviteError::TooManyInvitations);
         }
+
         let (lease, ttl_s) = self.engine.grant_internal_lease(options.ttl_s).await?;
-        let id = format!("{:016x}", u128::from_be_bytes(random_secret()) >> 64);
-        let secret: [u8; 16] = random_secret();
-        let (role, uses) = (options.role, options.uses);
-        let token = JoinToken { role, uses, ..JoinToken::from_secret(secret) };
+        let id = hex(&random_secret()[..ID_BYTES]);
+        let secret = random_secret();
+        let token =
+            JoinToken { role: options.role, uses: options.uses, ..JoinToken::from_secret(secret) };
         self.store_token(&id, &token, lease).await?;
+
         let path = format!("/join/{id}#{}.{}", hex(secret), self.certificates.ca_fingerprint()?);
         let url = format!("https://{}{path}", self.hosts().join(","));
-        let is_announced = self
-            .engine
-            .options()
-            .membership
-            .peer_network
-            .as_ref()
-            .is_some_and(|network| network.is_announced);
-        let mdns_url = is_announced.then(|| format!("mdns://{path}"));
+        let mdns_url = match &self.engine.options().membership.peer_network {
+            Some(network) if network.is_announced => Some(format!("mdns://{path}")),
+            _ => None,
+        };
         Ok(NewInvitation { url, id, ttl_s, mdns_url })
     }
 
+    /// Lists the invitations in the order of their IDs.
     pub async fn invitations(&self) -> Result<Vec<InvitationInfo>, Error> {
         let mut infos = Vec::new();
         for stored in self.tokens().await? {
@@ -108,20 +113,19 @@ impl Joining {
     /// without a redirect. A board's second address may be a forwarded port, which is all that a
     /// remote board can reach.
     fn hosts(&self) -> Vec<String> {
-        let mut infos = self.membership().local_members();
-        infos.sort_by_key(|info| (info.id != self.engine.id(), info.is_learner));
-        let is_alone = infos.len() == 1;
+        let me = self.engine.id();
+        let mut members = self.membership().local_members();
+        members.sort_by_key(|member| (member.id != me, member.is_learner));
+        let is_alone = members.len() == 1;
+
         let mut hosts = Vec::new();
-        for info in infos.into_iter().take(BOARDS_MAX) {
-            let urls = if info.id == self.engine.id() {
-                self.current_urls(info.peer_urls, is_alone)
+        for member in members.into_iter().take(BOARDS_MAX) {
+            let urls = if member.id == me {
+                self.current_urls(member.peer_urls, is_alone)
             } else {
-                info.peer_urls
+                member.peer_urls
             };
-            let urls =
-                urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).filter(|url| url.is_tls);
-            let urls = urls.map(|url| url.to_string().trim_start_matches("https://").to_owned());
-            hosts.extend(urls.take(ADDRESSES_MAX));
+            hosts.extend(urls.iter().filter_map(|url| tls_host(url)).take(ADDRESSES_MAX));
         }
         distinct(hosts.into_iter())
     }
@@ -131,22 +135,21 @@ impl Joining {
     /// boards will be on. The `published` URLs are kept if an operator chose them, by a flag or as
     /// a host name, or if the board has no address now.
     fn current_urls(&self, published: Vec<String>, is_alone: bool) -> Vec<String> {
-        let is_fixed = |network: &PeerNetwork| {
-            network.has_fixed_urls() || published.iter().any(|url| has_host_name(url))
+        let Some(network) = &self.engine.options().membership.peer_network else {
+            return published;
         };
-        let network = self
-            .engine
-            .options()
-            .membership
-            .peer_network
-            .as_ref()
-            .filter(|network| !is_fixed(network));
-        let Some(network) = network else { return published };
-        let addresses = if is_alone {
-            addresses()
-        } else {
-            self.membership().own_address().into_iter().collect()
-        };
+        if network.has_fixed_urls() || published.iter().any(|url| has_host_name(url)) {
+            return published;
+        }
+
+        if !is_alone {
+            return match self.membership().own_address() {
+                Some(address) => network.urls(address),
+                None => published,
+            };
+        }
+
+        let addresses = addresses();
         if addresses.is_empty() {
             return published;
         }
@@ -165,26 +168,33 @@ impl Joining {
     pub(crate) async fn enable_joining(&self) -> Result<(), InviteError> {
         let key_guard = self.certificates.lock_keys().await;
         let peer_urls = self.own_urls()?;
+
         // After startup, wait until the cluster's feature level is known. The level does not rise
         // while members run older versions, so the timeout is short.
         let has_level =
             self.engine.wait_until(|| self.engine.cluster_settings().level >= AUTOPILOT_LEVEL);
         within(LEVEL_TIMEOUT, has_level).await;
-        let has_ca = self.certificates.has_ca();
-        if !has_ca {
+
+        let needs_ca = !self.certificates.has_ca();
+        if needs_ca {
             self.check_can_create_ca()?;
             self.create_ca(key_guard).await?;
         }
+
         let me = self.engine.id();
         let row = self.engine.member_row(me).unwrap_or_default();
         let has_autopilot = self.engine.cluster_settings().voters_max != 0;
         let key = self.certificates.key_hash().unwrap_or_default();
         if row.key != key {
-            self.engine.propose(&self.certificates.identify_command(key)).await?;
+            let identify = self.certificates.identify_command(key);
+            self.engine.propose(&identify).await?;
         }
-        if !has_ca || !row.peer_urls.iter().all(|url| url.starts_with("https:")) {
+
+        let has_tls_urls = row.peer_urls.iter().all(|url| url.starts_with("https:"));
+        if needs_ca || !has_tls_urls {
             self.engine.propose(&Command::UpdateMember { member: me, peer_urls }).await?;
         }
+
         if !has_autopilot {
             let change = self.engine.options().membership.join_autopilot.change();
             self.engine.propose(&Command::Autopilot(change)).await?;
@@ -225,15 +235,18 @@ impl Joining {
     /// is safe because a standalone board has no peers.
     async fn rebind(&self) -> Result<Vec<PeerListener>, InviteError> {
         let network = self.peer_network()?;
-        self.engine.with_peers(|peers| peers.close_listeners())?.await;
+        let closed = self.engine.with_peers(|peers| peers.close_listeners())?;
+        closed.await;
 
-        let listeners = bind_all(&network.listen);
-        if listeners.is_err()
-            && let Err(error) = self.restore_listeners(&network)
-        {
-            log::warn!("no longer listening for peers: {error}");
+        match bind_all(&network.listen) {
+            Ok(listeners) => Ok(listeners),
+            Err(bind_error) => {
+                if let Err(error) = self.restore_listeners(&network) {
+                    log::warn!("no longer listening for peers: {error}");
+                }
+                Err(InviteError::Listen(bind_error))
+            }
         }
-        listeners.map_err(InviteError::Listen)
     }
 
     /// Listens as a standalone board again. The error is only logged.
@@ -249,10 +262,13 @@ impl Joining {
         if self.certificates.key_hash().is_none() {
             self.check_can_create_ca()?;
         }
+
         let network = self.peer_network()?;
-        let placeholder = network.has_fixed_urls().then_some(PLACEHOLDER_ADDRESS);
-        let address = primary_address().or(placeholder).ok_or(InviteError::NoAddress)?;
-        Ok(network.urls(address))
+        match primary_address() {
+            Some(address) => Ok(network.urls(address)),
+            None if network.has_fixed_urls() => Ok(network.urls(PLACEHOLDER_ADDRESS)),
+            None => Err(InviteError::NoAddress),
+        }
     }
 }
 
@@ -260,5 +276,11 @@ fn bind_all(urls: &[PeerUrl]) -> Result<Vec<PeerListener>, ListenError> {
     urls.iter().map(PeerListener::bind).collect()
 }
 
-/// A placeholder address for when the URLs do not depend on the address. It is never published.
-const PLACEHOLDER_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+/// Returns the `HOST:PORT` of a valid `https` peer URL.
+fn tls_host(url: &str) -> Option<String> {
+    let url = PeerUrl::parse(url).ok()?;
+    if !url.is_tls {
+        return None;
+    }
+    Some(url.to_string().trim_start_matches("https://").to_owned())
+}

@@ -3,10 +3,10 @@
 //!
 //! ```text
 //!   no data --joins--> a member named attic, or attic-4455 if attic exists
-//!                        |
-//!                        +-- no other member is named attic -----------> takes the name
-//!                        +-- attic has been unreachable long enough ---> removes attic, then takes the name
-//!                        '-- the leader can reach attic ---------------> keeps its own name and logs a warning
+//!     |
+//!     +-- no other member is named attic -----------> takes the name
+//!     +-- attic has been unreachable long enough ---> removes attic, then takes the name
+//!     '-- the leader can reach attic ---------------> keeps its own name and logs a warning
 //! ```
 //!
 //! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member
@@ -48,12 +48,11 @@ struct LastContact {
 
 /// What a pending replacement does next.
 enum ReplacementStep {
+    /// Check again later. Holds a description of what the board is waiting for.
     Wait(String),
     /// The name is free, or autopilot will free it. `was_free` means that no member had it when
     /// this board joined.
-    TakeName {
-        was_free: bool,
-    },
+    TakeName { was_free: bool },
     /// The board keeps its current name, for this reason.
     KeepName(String),
 }
@@ -71,6 +70,7 @@ impl Joining {
         if let Some(name) = self.pending_replacement() {
             log::info!("this board joined as {} to replace {name}", self.engine.name());
         }
+
         while let Some(name) = self.pending_replacement() {
             match self.next_step(&name, &mut last).await {
                 Ok(ReplacementStep::TakeName { was_free }) => self.take_name(&name, was_free).await,
@@ -78,8 +78,8 @@ impl Joining {
                 Ok(ReplacementStep::Wait(reason)) => self.wait(&report_progress, &reason).await,
                 Err(error) => {
                     last = LastContact::new(Contact::Pending);
-                    self.wait(&report_progress, &format!("cannot replace {name} yet: {error}"))
-                        .await;
+                    let reason = format!("cannot replace {name} yet: {error}");
+                    self.wait(&report_progress, &reason).await;
                 }
             }
         }
@@ -107,75 +107,95 @@ impl Joining {
             // The other member is this board from before it lost its data. Autopilot removes it.
             return Ok(ReplacementStep::TakeName { was_free: false });
         }
+
         let roles = self.membership().roles().await?;
         // The list of roles is empty if autopilot is off.
         if roles.is_empty() {
-            let reason = "this cluster's voters are managed manually, so members are not removed automatically";
+            let reason = "this cluster's voters are managed manually, so members are not removed \
+                          automatically";
             return Ok(ReplacementStep::KeepName(reason.to_owned()));
         }
+
         let reported = roles.iter().find(|role| role.id == other.id);
         last.update(reported.map_or(Contact::Pending, |role| role.contact));
+        self.act_on_contact(name, other.id, last).await
+    }
+
+    /// Removes the old member, gives up or waits, depending on how long the leader has or has not
+    /// reached that member.
+    async fn act_on_contact(
+        &self,
+        name: &str,
+        id: NodeId,
+        last: &LastContact,
+    ) -> Result<ReplacementStep, Error> {
         let unchanged_for = last.since.elapsed();
         let offline_min = match self.engine.cluster_settings().replace_after_s {
             0 => OFFLINE_MIN,
             seconds => Duration::from_secs(seconds.into()).min(OFFLINE_MIN),
         };
-        Ok(match last.contact {
+
+        let wait_reason = match last.contact {
             Contact::Unreachable if unchanged_for >= offline_min => {
-                let id = other.id;
                 self.membership().remove(id).await?;
                 log::info!("removed {name} (ID {id}). This board replaces it and takes its name");
-                ReplacementStep::TakeName { was_free: false }
+                return Ok(ReplacementStep::TakeName { was_free: false });
             }
-            Contact::Unreachable => ReplacementStep::Wait(format!(
-                "{name} is offline. This board will replace it in {}",
-                span(offline_min.saturating_sub(unchanged_for) + Duration::from_secs(1))
-            )),
             Contact::Reachable if unchanged_for >= ONLINE_MIN => {
-                ReplacementStep::KeepName(format!("{name} is running and the leader can reach it"))
+                let reason = format!("{name} is running and the leader can reach it");
+                return Ok(ReplacementStep::KeepName(reason));
             }
-            Contact::Reachable => ReplacementStep::Wait(format!(
-                "cannot replace {name} while the leader can still reach it"
-            )),
-            Contact::Pending => ReplacementStep::Wait(format!(
-                "the newly elected leader is still checking whether {name} is offline"
-            )),
-        })
+            Contact::Unreachable => {
+                // Round up, so that the countdown never shows zero.
+                let remaining = offline_min.saturating_sub(unchanged_for) + Duration::from_secs(1);
+                format!("{name} is offline. This board will replace it in {}", span(remaining))
+            }
+            Contact::Reachable => {
+                format!("cannot replace {name} while the leader can still reach it")
+            }
+            Contact::Pending => {
+                format!("the newly elected leader is still checking whether {name} is offline")
+            }
+        };
+        Ok(ReplacementStep::Wait(wait_reason))
     }
 
     /// Whether member `id` has the same hardware fingerprint as this board. An empty fingerprint
     /// matches none.
     fn is_same_board(&self, id: NodeId) -> bool {
         let table = self.engine.member_table();
-        let board = |id| table.row(id).map(|row| &row.board).filter(|board| !board.is_empty());
-        board(id).is_some_and(|other| board(self.engine.id()) == Some(other))
+        let Some(other) = table.row(id) else { return false };
+        let Some(own) = table.row(self.engine.id()) else { return false };
+        !own.board.is_empty() && own.board == other.board
     }
 
     /// Ends the replacement: saves the new name on disk, and publishes it in the member table.
     /// Warns if `was_free`, because then no member was replaced.
     async fn take_name(&self, name: &str, was_free: bool) {
         let written = self.engine.update_identity(|identity| {
+            identity.name = name.to_owned();
             // The operator chose this name, so it no longer follows the host name.
-            (identity.name, identity.host_name, identity.replaces) = (name.to_owned(), None, None);
+            identity.host_name = None;
+            identity.replaces = None;
         });
         if let Err(error) = written {
             log::warn!("cannot save this board's new name: {error}");
         }
+
         if was_free {
             // An older `solder join` matches "no member was called {name}".
             let details = format!(
-                "no member was called {name}, so --replace had nothing to replace. This board is now \
-                 named {name}"
+                "no member was called {name}, so --replace had nothing to replace. This board is \
+                 now named {name}"
             );
             self.health.warn(NOT_REPLACED.with(details, ""));
         }
+
         self.engine.publish_name(name.to_owned());
         let me = self.engine.id();
-        let is_published = self
-            .engine
-            .wait_until(|| self.engine.member_row(me).is_some_and(|row| row.name == name));
-        // Without a leader it is published later.
-        within(self.engine.request_timeout(), is_published).await;
+        let is_published = || self.engine.member_row(me).is_some_and(|row| row.name == name);
+        // Without a leader, the name is published later.
+        within(self.engine.request_timeout(), self.engine.wait_until(is_published)).await;
     }
 
     /// Abandons the replacement, and raises a health warning with the reason.
@@ -186,13 +206,16 @@ impl Joining {
                  replacement at its next start"
             );
         }
+
         let own_name = self.engine.name();
         // An older `solder join` matches "{name} is not replaced".
         let details = format!(
-            "{name} is not replaced: {reason}. This board joined as an additional member named {own_name}"
+            "{name} is not replaced: {reason}. This board joined as an additional member named \
+             {own_name}"
         );
         let fix = format!(
-            "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this board with --name={name}"
+            "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this \
+             board with --name={name}"
         );
         self.health.warn(NOT_REPLACED.with(details, fix));
     }

@@ -4,7 +4,8 @@
 //! ```text
 //!   /_solder/join/ID            {"public":"..","role":"auto","uses":0,"used":2,"cluster":".."}
 //!                               attached to a lease, which is its lifetime
-//!   /_solder/joined/ID/KEY      the member ID assigned to the board with that key; attached to the same lease
+//!   /_solder/joined/ID/KEY      the member ID assigned to the board with that key
+//!                               attached to the same lease
 //! ```
 //!
 //! Tokens are ordinary keys, so every member has them and a transaction can count their uses. They
@@ -99,18 +100,18 @@ impl JoinToken {
         }
     }
 
+    fn is_used_up(&self) -> bool {
+        self.uses > 0 && self.used >= self.uses
+    }
+
     fn has_secret(&self) -> bool {
         matches!(self.verifier(), Some(JoinVerifier::Secret(_)))
     }
 
     /// Returns the token with its secret replaced by the derived public key.
     fn without_secret(self) -> JoinToken {
-        match self.verifier() {
-            Some(verifier) => {
-                JoinToken { secret: String::new(), public: hex(verifier.public_key()), ..self }
-            }
-            None => self,
-        }
+        let Some(verifier) = self.verifier() else { return self };
+        JoinToken { secret: String::new(), public: hex(verifier.public_key()), ..self }
     }
 
     fn encode(&self) -> Bytes {
@@ -126,17 +127,17 @@ impl Joining {
         token: &JoinToken,
         lease: LeaseId,
     ) -> Result<(), Error> {
-        let key = token_key(id);
-        let absent = compare(&key, CompareValue::Create(Revision(0)));
-        let mut token =
-            JoinToken { cluster: self.engine.identity().cluster.to_string(), ..token.clone() };
+        let mut token = token.clone();
+        token.cluster = self.engine.identity().cluster.to_string();
         if self.membership().cluster_level() >= PUBLIC_KEY_LEVEL {
             token = token.without_secret();
         }
-        self.engine
-            .internal_txn(vec![absent], vec![put(key, token.encode(), lease)])
-            .await
-            .map(drop)
+
+        let key = token_key(id);
+        let absent = compare(&key, CompareValue::Create(Revision(0)));
+        let create = put(key, token.encode(), lease);
+        self.engine.internal_txn(vec![absent], vec![create]).await?;
+        Ok(())
     }
 
     pub(super) async fn token(&self, id: &str) -> Result<Option<StoredToken>, Error> {
@@ -155,20 +156,21 @@ impl Joining {
         let rows = self.engine.read_hidden(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await?;
         let mut tokens =
             rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
-        Ok(tokens.any(|token| self.is_ours(&token) && (token.uses == 0 || token.used < token.uses)))
+        Ok(tokens.any(|token| self.is_ours(&token) && !token.is_used_up()))
     }
 
     async fn read_tokens(&self, range: KeyRange) -> Result<Vec<StoredToken>, Error> {
-        let reader = self
-            .engine
-            .range_with_hidden(RangeRequest { range, ..RangeRequest::default() })
-            .await?;
-        // Keys that do not hold a token are skipped.
+        let request = RangeRequest { range, ..RangeRequest::default() };
+        let reader = self.engine.range_with_hidden(request).await?;
+
+        // Keys that do not hold a token of this cluster are skipped.
         let tokens = reader.filter_map(|row| {
-            let id =
-                str::from_utf8(row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?).ok()?.to_owned();
-            let token =
-                serde_json::from_slice(row.value).ok().filter(|token| self.is_ours(token))?;
+            let id = row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?;
+            let id = str::from_utf8(id).ok()?.to_owned();
+            let token: JoinToken = serde_json::from_slice(row.value).ok()?;
+            if !self.is_ours(&token) {
+                return None;
+            }
             Some(StoredToken { id, token, lease: row.lease, mod_revision: row.rev.main })
         });
         tokens.await
@@ -178,22 +180,25 @@ impl Joining {
     /// contain the secrets until the next compaction.
     async fn strip_secrets(&self) -> Result<(), Error> {
         for StoredToken { id, token, lease, mod_revision } in self.tokens().await? {
-            if token.has_secret() {
-                let key = token_key(&id);
-                let unchanged = compare(&key, CompareValue::Mod(mod_revision));
-                let update = put(key, token.without_secret().encode(), lease);
-                match self.engine.internal_txn(vec![unchanged], vec![update]).await {
-                    // If the token was used concurrently, the next pass retries it.
-                    Ok(_) | Err(Error::LeaseNotFound) => {}
-                    Err(error) => return Err(error),
-                }
+            if !token.has_secret() {
+                continue;
+            }
+
+            let key = token_key(&id);
+            let unchanged = compare(&key, CompareValue::Mod(mod_revision));
+            let update = put(key, token.without_secret().encode(), lease);
+            match self.engine.internal_txn(vec![unchanged], vec![update]).await {
+                // If the token was used concurrently, the next pass retries it.
+                Ok(_) | Err(Error::LeaseNotFound) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
     async fn has_secrets(&self) -> Result<bool, Error> {
-        Ok(self.tokens().await?.iter().any(|stored| stored.token.has_secret()))
+        let tokens = self.tokens().await?;
+        Ok(tokens.iter().any(|stored| stored.token.has_secret()))
     }
 
     /// Whether the token belongs to this cluster, or to the cluster from whose data this one was
@@ -206,18 +211,17 @@ impl Joining {
     /// does not exist.
     pub async fn revoke_invitation(&self, id: &str) -> Result<bool, Error> {
         let Some(stored) = self.token(id).await? else { return Ok(false) };
+
         if !stored.lease.is_none() {
             // Propose this internally, because client commands wait while a cluster is being
             // founded.
-            match self
-                .engine
-                .propose(&Command::LeaseRevoke { id: stored.lease, only_in: None })
-                .await
-            {
+            let revoke = Command::LeaseRevoke { id: stored.lease, only_in: None };
+            match self.engine.propose(&revoke).await {
                 Ok(_) | Err(Error::LeaseNotFound) => {}
                 Err(error) => return Err(error),
             }
         }
+
         let uses = KeyRange::prefix(use_key(id, "").as_bytes());
         self.engine.internal_write(vec![delete_key(&token_key(id)), delete(uses)]).await?;
         Ok(true)
@@ -232,22 +236,25 @@ impl Joining {
         key_hash: &str,
         id: NodeId,
     ) -> Result<(JoinRole, NodeId), AdmissionError> {
-        let used = use_key(token, key_hash);
+        let record_key = use_key(token, key_hash);
+
         for _ in 0..ATTEMPTS_MAX {
-            let stored = self
-                .token(token)
-                .await?
-                .ok_or_else(|| AdmissionError::UnknownToken(token.to_owned()))?;
-            let (role, uses_max, count) = (stored.token.role, stored.token.uses, stored.token.used);
-            if let Some(before) = self.recorded_member(&used).await? {
-                return Ok((role, before));
+            let Some(stored) = self.token(token).await? else {
+                return Err(AdmissionError::UnknownToken(token.to_owned()));
+            };
+            let role = stored.token.role;
+            if let Some(earlier_id) = self.recorded_member(&record_key).await? {
+                return Ok((role, earlier_id));
             }
-            if uses_max > 0 && count >= uses_max {
+            if stored.token.is_used_up() {
                 return Err(AdmissionError::TokenUsedUp(token.to_owned()));
             }
-            let use_op = put(used.clone(), id.to_string().into_bytes().into(), stored.lease);
-            match self.set_use_count(stored, count.saturating_add(1), use_op).await {
+
+            let count = stored.token.used.saturating_add(1);
+            let record = put(record_key.clone(), id.to_string().into_bytes().into(), stored.lease);
+            match self.set_use_count(stored, count, record).await {
                 Ok(true) => return Ok((role, id)),
+                // The token has changed since it was read, so retry.
                 Ok(false) => {}
                 // The token has just expired or been revoked.
                 Err(Error::LeaseNotFound) => {
@@ -268,14 +275,16 @@ impl Joining {
         key_hash: &str,
         id: NodeId,
     ) -> Result<(), Error> {
-        let used = use_key(token, key_hash);
+        let record_key = use_key(token, key_hash);
+
         for _ in 0..ATTEMPTS_MAX {
             let Some(stored) = self.token(token).await? else { return Ok(()) };
-            if self.recorded_member(&used).await? != Some(id) {
+            if self.recorded_member(&record_key).await? != Some(id) {
                 return Ok(());
             }
+
             let count = stored.token.used.saturating_sub(1);
-            match self.set_use_count(stored, count, delete_key(&used)).await {
+            match self.set_use_count(stored, count, delete_key(&record_key)).await {
                 Ok(false) => {}
                 // The token expired at this moment, and its uses with it.
                 Ok(true) | Err(Error::LeaseNotFound) => return Ok(()),
@@ -305,11 +314,7 @@ impl Joining {
             RangeRequest { range: KeyRange::single(key.as_bytes()), ..RangeRequest::default() };
         let mut reader = self.engine.range_with_hidden(request).await?;
         let slice = reader.next().await?;
-        let id = slice
-            .rows
-            .iter()
-            .find_map(|row| u64::from_str_radix(str::from_utf8(row.value).ok()?, 16).ok());
-        Ok(id.map(NodeId))
+        Ok(slice.rows.iter().find_map(|row| parse_member_id(row.value)))
     }
 
     /// Background task that replaces stored secrets with public keys once no member needs them. It
@@ -317,9 +322,14 @@ impl Joining {
     pub(super) async fn strip_secrets_as_leader(&self) {
         let is_due =
             || self.engine.is_leader() && self.engine.cluster_settings().level >= PUBLIC_KEY_LEVEL;
+
         loop {
             self.engine.wait_on_ticks(is_due).await;
-            while is_due() && !matches!(self.has_secrets().await, Ok(false)) {
+
+            while is_due() {
+                if let Ok(false) = self.has_secrets().await {
+                    break;
+                }
                 if let Err(error) = self.strip_secrets().await {
                     log::debug!(
                         "cannot replace the stored invitation secrets with public keys yet: {error}"
@@ -327,6 +337,7 @@ impl Joining {
                     Timer::after(RETRY_DELAY).await;
                 }
             }
+
             self.engine.wait_on_ticks(|| !self.engine.is_leader()).await;
         }
     }
@@ -340,6 +351,11 @@ fn use_key(id: &str, key_hash: &str) -> String {
     format!("{USE_PREFIX}{id}/{key_hash}")
 }
 
+fn parse_member_id(value: &[u8]) -> Option<NodeId> {
+    let text = str::from_utf8(value).ok()?;
+    u64::from_str_radix(text, 16).ok().map(NodeId)
+}
+
 #[cfg(test)]
 mod tests {
     use std::rc::Rc;
@@ -350,6 +366,7 @@ mod tests {
     use super::*;
     use crate::board::options::Options;
     use crate::member::Member;
+    use crate::startup::open;
 
     /// Starts a member, waits until it is ready, and runs `test`.
     fn with_member<F: Future<Output = ()>>(
@@ -358,67 +375,75 @@ mod tests {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let mut options = Options::new(dir.path());
         options.storage.wal_segment_bytes = 2 << 20;
-        let (member, life) = crate::startup::open(options).expect("it opens").start(None);
+        let (member, running) = open(options).expect("the member opens").start(None);
+
         let executor = Rc::new(LocalExecutor::new());
         let test = test(member.clone(), executor.clone());
-        let tested = async {
+        let run_member = async { panic!("the member stopped: {:?}", running.await) };
+        let run_test = async {
             member.ready().await;
             test.await;
         };
-        async_io::block_on(
-            executor.run(future::or(async { panic!("it ended: {:?}", life.await) }, tested)),
-        );
+
+        async_io::block_on(executor.run(future::or(run_member, run_test)));
+    }
+
+    async fn use_count(joining: &Joining, id: &str) -> u32 {
+        let stored = joining.token(id).await.expect("the read succeeds");
+        stored.expect("the token exists").token.used
+    }
+
+    async fn hidden_key_count(joining: &Joining) -> usize {
+        let range = KeyRange::prefix(b"/_solder/");
+        let request = RangeRequest { range, ..RangeRequest::default() };
+        let mut reader = joining.engine.range_with_hidden(request).await.expect("a reader");
+        reader.next().await.expect("a slice").rows.iter().count()
     }
 
     /// All boards read the same use count before the first use is committed.
     #[test]
     fn concurrent_uses_are_counted() {
         with_member(|member, executor| async move {
+            let joining = member.joining();
             let token =
                 JoinToken { role: JoinRole::Replica, uses: 2, ..JoinToken::from_secret([0; 16]) };
-            member.joining().store_token("t", &token, LeaseId::NONE).await.expect("it is kept");
-            let uses = (1..=8).map(|board| {
+            joining.store_token("t", &token, LeaseId::NONE).await.expect("the write succeeds");
+
+            let mut attempts = Vec::new();
+            for board in 1..=8 {
                 let member = member.clone();
-                executor.spawn(async move {
+                attempts.push(executor.spawn(async move {
                     member.joining().use_token("t", &board.to_string(), NodeId(board)).await
-                })
-            });
-            let uses: Vec<_> = uses.collect();
+                }));
+            }
+
             let mut admitted = Vec::new();
-            for used in uses {
-                match used.await {
-                    Ok((role, id)) => admitted.push((role, id)),
-                    Err(error) => {
-                        let is_used_up = matches!(error, AdmissionError::TokenUsedUp(_));
-                        assert!(is_used_up, "{error:?}");
-                    }
+            for attempt in attempts {
+                match attempt.await {
+                    Ok((_, id)) => admitted.push(id),
+                    Err(AdmissionError::TokenUsedUp(_)) => {}
+                    Err(error) => panic!("{error:?}"),
                 }
             }
             assert_eq!(admitted.len(), 2, "{admitted:?}");
+
             // A board that was admitted stays a member, under the id by which its use was counted.
-            let (_, first) = admitted[0];
-            let again = member.joining().use_token("t", &first.0.to_string(), NodeId(99)).await;
-            assert_eq!(again.ok(), Some((JoinRole::Replica, first)));
-            let used = async || {
-                member
-                    .joining()
-                    .token("t")
-                    .await
-                    .expect("it reads")
-                    .expect("it is there")
-                    .token
-                    .used
-            };
-            assert_eq!(used().await, 2);
-            // A refused board gives its use back, once, and only its own.
+            let first = admitted[0];
             let key = first.0.to_string();
+            let again = joining.use_token("t", &key, NodeId(99)).await;
+            assert_eq!(again.ok(), Some((JoinRole::Replica, first)));
+            assert_eq!(use_count(joining, "t").await, 2);
+
+            // A rejected board gives its use back, once, and only its own.
             for id in [NodeId(99), first, first] {
-                member.joining().undo_token_use("t", &key, id).await.expect("it is written");
+                joining.undo_token_use("t", &key, id).await.expect("the write succeeds");
             }
-            assert_eq!(used().await, 1);
-            let other = member.joining().use_token("t", "other", NodeId(50)).await;
+            assert_eq!(use_count(joining, "t").await, 1);
+
+            let other = joining.use_token("t", "other", NodeId(50)).await;
             assert_eq!(other.ok(), Some((JoinRole::Replica, NodeId(50))));
-            let unknown_token = member.joining().use_token("u", "1", NodeId(1)).await;
+
+            let unknown_token = joining.use_token("u", "1", NodeId(1)).await;
             let is_unknown =
                 matches!(&unknown_token, Err(AdmissionError::UnknownToken(id)) if id == "u");
             assert!(is_unknown, "{unknown_token:?}");
@@ -429,22 +454,16 @@ mod tests {
     #[test]
     fn revoking_leaves_no_keys() {
         with_member(|member, _| async move {
+            let joining = member.joining();
             let token = JoinToken::from_secret([7; 16]);
-            member.joining().store_token("t", &token, LeaseId::NONE).await.expect("it is kept");
-            member.joining().use_token("t", "key", NodeId(5)).await.expect("it is good");
-            let keys = async || {
-                let range = KeyRange::prefix(b"/_solder/");
-                let request = RangeRequest { range, ..RangeRequest::default() };
-                let mut reader =
-                    member.joining().engine.range_with_hidden(request).await.expect("it reads");
-                reader.next().await.expect("a slice").rows.iter().count()
-            };
-            assert_eq!(keys().await, 2);
-            assert_eq!(member.joining().revoke_invitation("t").await, Ok(true));
-            assert_eq!(
-                (keys().await, member.joining().revoke_invitation("t").await),
-                (0, Ok(false))
-            );
+            joining.store_token("t", &token, LeaseId::NONE).await.expect("the write succeeds");
+            joining.use_token("t", "key", NodeId(5)).await.expect("the token is valid");
+            assert_eq!(hidden_key_count(joining).await, 2);
+
+            assert_eq!(joining.revoke_invitation("t").await, Ok(true));
+
+            assert_eq!(hidden_key_count(joining).await, 0);
+            assert_eq!(joining.revoke_invitation("t").await, Ok(false));
         });
     }
 
@@ -452,33 +471,41 @@ mod tests {
     #[test]
     fn secrets_are_replaced_once_no_member_needs_them() {
         with_member(|member, _| async move {
-            let engine = &member.joining().engine;
+            let joining = member.joining();
+            let engine = &joining.engine;
             let cluster = engine.identity().cluster.to_string();
             let token = JoinToken { cluster, ..JoinToken::from_secret([7; 16]) };
             let old = put(token_key("old"), token.encode(), LeaseId::NONE);
             assert_eq!(engine.internal_txn(Vec::new(), vec![old]).await, Ok(true));
+
             engine.wait_until(|| engine.cluster_settings().level >= PUBLIC_KEY_LEVEL).await;
-            member.joining().store_token("new", &token, LeaseId::NONE).await.expect("it is kept");
-            member.joining().strip_secrets().await.expect("they are written");
-            let tokens = member.joining().tokens().await.expect("they are read");
+            joining.store_token("new", &token, LeaseId::NONE).await.expect("the write succeeds");
+            joining.strip_secrets().await.expect("the write succeeds");
+
+            let tokens = joining.tokens().await.expect("the read succeeds");
             let known: Vec<_> =
                 tokens.iter().map(|stored| (&*stored.id, stored.token.verifier())).collect();
             let public = Some(JoinVerifier::PublicKey(JoinVerifier::Secret([7; 16]).public_key()));
             assert_eq!(known, [("new", public), ("old", public)]);
-            assert_eq!(member.joining().has_secrets().await, Ok(false));
+            assert_eq!(joining.has_secrets().await, Ok(false));
         });
     }
 
     #[test]
-    fn stored_format() {
+    fn the_stored_format_is_stable() {
         let secret = [0x0f; 16];
         let token =
             JoinToken { uses: 3, used: 1, cluster: "c".into(), ..JoinToken::from_secret(secret) };
-        let text =
-            br#"{"secret":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","role":"auto","uses":3,"used":1,"cluster":"c"}"#;
+        let text = concat!(
+            r#"{"secret":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","#,
+            r#""role":"auto","uses":3,"used":1,"cluster":"c"}"#,
+        )
+        .as_bytes();
+
         assert_eq!(token.encode()[..], text[..], "the format of older versions");
         assert_eq!(token.verifier(), Some(JoinVerifier::Secret(secret)));
         assert_eq!(serde_json::from_slice::<JoinToken>(text).ok(), Some(token.clone()));
+
         let stripped = token.without_secret();
         let stored = String::from_utf8(stripped.encode().to_vec()).expect("text");
         assert!(stored.starts_with(r#"{"public":""#) && !stored.contains("0f0f0f0f"), "{stored}");

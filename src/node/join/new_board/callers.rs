@@ -29,24 +29,21 @@ pub(super) struct CallerListener {
 impl CallerListener {
     /// Binds the peer listen addresses. Skips any address whose port is in use.
     pub(super) fn bind(network: &PeerNetwork) -> CallerListener {
-        let bind = |url: &PeerUrl| {
-            let bound = url.host.parse().map_err(io::Error::other).and_then(|host| {
-                let listener = listen(SocketAddr::new(host, url.port))?;
-                listener.set_nonblocking(true)?;
-                Ok(listener)
-            });
-            bound
-                .inspect_err(|error| log::debug!("cannot listen for members at {url}: {error}"))
-                .ok()
-        };
-        let listeners = network.listen.iter().filter_map(bind).collect();
+        let mut listeners = Vec::new();
+        for url in &network.listen {
+            match listen_nonblocking(url) {
+                Ok(listener) => listeners.push(listener),
+                Err(error) => log::debug!("cannot listen for members at {url}: {error}"),
+            }
+        }
+
         CallerListener { listeners, port: network.port(), addresses: Vec::new() }
     }
 
     /// Tells whether this URL leads to this board.
     pub(super) fn is_own(&self, url: &PeerUrl) -> bool {
         let is_bound = !self.listeners.is_empty() && url.port == self.port;
-        is_bound && url.host.parse().is_ok_and(|address: IpAddr| is_own_address(address))
+        is_bound && url.host.parse().is_ok_and(is_own_address)
     }
 
     /// Accepts and closes pending connections, and returns all callers so far as candidates.
@@ -61,10 +58,18 @@ impl CallerListener {
                 }
             }
         }
+
         let urls =
             self.addresses.iter().map(|ip| PeerUrl::from_address(SocketAddr::new(*ip, self.port)));
         urls.map(Candidate::guessed).collect()
     }
+}
+
+fn listen_nonblocking(url: &PeerUrl) -> io::Result<TcpListener> {
+    let host = url.host.parse().map_err(io::Error::other)?;
+    let listener = listen(SocketAddr::new(host, url.port))?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
 }
 
 #[cfg(test)]
@@ -89,12 +94,15 @@ mod tests {
             .and_then(|free| free.local_addr())
             .expect("a free port");
         let url = format!("https://{free}");
+
         let mut callers = CallerListener::bind(&network(&url));
         assert!(callers.is_own(&PeerUrl::parse(&url).expect("a URL")));
         assert!(!callers.is_own(&PeerUrl::parse("https://192.0.2.1:2380").expect("a URL")));
-        let _call = TcpStream::connect(free).expect("it is heard");
+
+        let _connection = TcpStream::connect(free).expect("the port is open");
         assert_eq!(callers.candidates(), []);
-        let taken = CallerListener::bind(&network(&url));
-        assert!(!taken.is_own(&PeerUrl::parse(&url).expect("a URL")), "another listens there");
+
+        let second = CallerListener::bind(&network(&url));
+        assert!(!second.is_own(&PeerUrl::parse(&url).expect("a URL")), "the port is in use");
     }
 }

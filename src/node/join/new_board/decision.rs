@@ -1,5 +1,8 @@
 //! Decides a joining board's next step from the registrations that a discovery service lists.
 //!
+//! A *token* identifies one planned cluster at the service, and has one slot for each expected
+//! board. The join URL holds the token and a secret.
+//!
 //! - One token creates one cluster, and only the board that registered first founds it.
 //!   Registrations never change, so all boards reach the same decision at any time.
 //! - A founder that has lost its data does not found the cluster again, because others may have
@@ -11,9 +14,6 @@
 //!
 //! This module does no I/O. `tests/joining/simulation` runs it against the service's own logic,
 //! with injected faults.
-//!
-//! A *token* identifies one planned cluster at the service, and has one slot for each expected
-//! board. The join URL holds the token and a secret.
 
 use super::registration_id::verify_id;
 use super::url::SECRET_BYTES;
@@ -46,7 +46,12 @@ impl Registrations {
     /// registrations, one is enough. With them, it takes a majority of the expected size and at
     /// least two, so that two groups with different secrets do not both found a cluster.
     pub(super) fn required_to_found(&self) -> usize {
-        if self.foreign.is_empty() { 1 } else { (self.size as usize / 2 + 1).max(2) }
+        if self.foreign.is_empty() {
+            return 1;
+        }
+
+        let majority = self.size as usize / 2 + 1;
+        majority.max(2)
     }
 }
 
@@ -61,13 +66,10 @@ pub struct RegisteredBoard {
 impl RegisteredBoard {
     /// Parses a registration: `NAME=URL,NAME=URL`. URLs that are not valid are left out.
     pub fn parse(id: String, value: &str) -> RegisteredBoard {
-        let pairs = || value.split(',').filter_map(|pair| pair.split_once('='));
-        let name = pairs().map(|(name, _)| name).next().unwrap_or_default().to_owned();
-        RegisteredBoard {
-            id,
-            name,
-            urls: pairs().filter_map(|(_, url)| PeerUrl::parse(url).ok()).collect(),
-        }
+        let pairs: Vec<_> = value.split(',').filter_map(|pair| pair.split_once('=')).collect();
+        let name = pairs.first().map_or("", |&(name, _)| name);
+        let urls = pairs.iter().filter_map(|(_, url)| PeerUrl::parse(url).ok()).collect();
+        RegisteredBoard { id, name: name.to_owned(), urls }
     }
 
     pub(super) fn has_any_url(&self, urls: &[String]) -> bool {
@@ -107,89 +109,101 @@ pub fn next_step<'r>(
 ) -> JoinStep<'r> {
     let Registrations { size, boards, .. } = registrations;
     let is_registered = boards.iter().any(|board| board.id == id);
-    let is_too_few = boards.len() < registrations.required_to_found();
-    match boards.first() {
-        _ if !is_registered && boards.len() < *size as usize => JoinStep::Register,
-        Some(first) if first.id == id && has_certificate => JoinStep::AlreadyFounded,
-        Some(first) if first.id == id && is_too_few => JoinStep::WaitForMore,
-        Some(first) if first.id == id => JoinStep::FoundCluster(first),
-        _ => JoinStep::Join(boards.iter().filter(|board| board.id != id).collect()),
+    let has_free_slot = boards.len() < *size as usize;
+    if !is_registered && has_free_slot {
+        return JoinStep::Register;
     }
+
+    if let Some(first) = boards.first()
+        && first.id == id
+    {
+        if has_certificate {
+            return JoinStep::AlreadyFounded;
+        }
+        if boards.len() < registrations.required_to_found() {
+            return JoinStep::WaitForMore;
+        }
+        return JoinStep::FoundCluster(first);
+    }
+
+    JoinStep::Join(boards.iter().filter(|board| board.id != id).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::join::registration_id;
 
     fn registered(size: u32, ids: &[&str]) -> Registrations {
         let board = |id: &&str| RegisteredBoard::parse((*id).into(), "b=https://10.0.0.1:2380");
         Registrations { size, boards: ids.iter().map(board).collect(), foreign: Vec::new() }
     }
 
-    #[test]
-    fn steps_without_foreign_registrations() {
-        let at =
-            |size, ids: &[&str], has_cert| match next_step(&registered(size, ids), "b", has_cert) {
-                JoinStep::Register => "registers".to_owned(),
-                JoinStep::FoundCluster(_) => "founds".to_owned(),
-                JoinStep::AlreadyFounded => "has founded".to_owned(),
-                JoinStep::WaitForMore => panic!("there are no foreign registrations"),
-                JoinStep::Join(boards) => {
-                    format!(
-                        "asks {}",
-                        boards.iter().map(|board| board.id.as_str()).collect::<String>()
-                    )
-                }
-            };
-        assert_eq!(at(3, &[], false), "registers");
-        assert_eq!(at(3, &["a", "c"], false), "registers");
-        assert_eq!(at(3, &["b"], false), "founds");
-        assert_eq!(at(3, &["b", "a", "c"], false), "founds");
-        assert_eq!(at(3, &["b", "a"], true), "has founded");
-        assert_eq!(at(3, &["a", "b"], false), "asks a");
-        // Too late to form the cluster with them, but they can still admit this board.
-        assert_eq!(at(3, &["a", "c", "d"], false), "asks acd");
+    /// Describes the next step of the board "b".
+    fn describe_step(registrations: &Registrations, has_certificate: bool) -> String {
+        match next_step(registrations, "b", has_certificate) {
+            JoinStep::Register => "registers".to_owned(),
+            JoinStep::FoundCluster(_) => "founds".to_owned(),
+            JoinStep::AlreadyFounded => "has founded".to_owned(),
+            JoinStep::WaitForMore => "waits".to_owned(),
+            JoinStep::Join(boards) => {
+                let ids: String = boards.iter().map(|board| board.id.as_str()).collect();
+                format!("asks {ids}")
+            }
+        }
     }
 
     #[test]
-    fn steps_with_foreign_registrations() {
+    fn the_first_board_founds_the_cluster_and_the_others_join() {
+        let step =
+            |ids: &[&str], has_certificate| describe_step(&registered(3, ids), has_certificate);
+
+        assert_eq!(step(&[], false), "registers");
+        assert_eq!(step(&["a", "c"], false), "registers");
+        assert_eq!(step(&["b"], false), "founds");
+        assert_eq!(step(&["b", "a", "c"], false), "founds");
+        assert_eq!(step(&["b", "a"], true), "has founded");
+        assert_eq!(step(&["a", "b"], false), "asks a");
+        // Too late to form the cluster with them, but they can still admit this board.
+        assert_eq!(step(&["a", "c", "d"], false), "asks acd");
+    }
+
+    #[test]
+    fn foreign_registrations_make_the_founder_wait_for_a_majority() {
         let step = |size, ids: &[&str], has_certificate| {
             let foreign = registered(size, &["x"]).boards;
             let registrations = Registrations { foreign, ..registered(size, ids) };
-            match next_step(&registrations, "b", has_certificate) {
-                JoinStep::FoundCluster(_) => "founds",
-                JoinStep::WaitForMore => "waits",
-                JoinStep::AlreadyFounded => "has founded",
-                JoinStep::Register => "registers",
-                JoinStep::Join(_) => "asks",
-            }
+            describe_step(&registrations, has_certificate)
         };
+
         // Foreign registrations do not use up slots.
         assert_eq!(step(1, &[], false), "registers");
         assert_eq!(step(3, &["a", "c"], false), "registers");
-        for (size, ids, what) in [
+
+        for (size, ids, expected) in [
             (1, &["b"][..], "waits"),
             (2, &["b"], "waits"),
             (2, &["b", "a"], "founds"),
             (3, &["b", "a"], "founds"),
             (5, &["b", "a"], "waits"),
             (5, &["b", "a", "c"], "founds"),
-            (5, &["a", "b", "c"], "asks"),
+            (5, &["a", "b", "c"], "asks ac"),
         ] {
-            assert_eq!(step(size, ids, false), what, "{size}: {ids:?}");
+            assert_eq!(step(size, ids, false), expected, "{size}: {ids:?}");
         }
         assert_eq!(step(5, &["b", "a"], true), "has founded");
     }
 
     #[test]
     fn a_registration_without_the_secret_is_foreign() {
-        let (secret, token) = ([7; SECRET_BYTES], "0123");
-        let value = "b=https://10.0.0.1:2380";
-        let own = crate::join::registration_id(&secret, token, &[1; 32]);
-        let others = crate::join::registration_id(&[8; SECRET_BYTES], token, &[1; 32]);
-        let listed =
-            ["8e9e05c52164694d", &others, &own].map(|id| RegisteredBoard::parse(id.into(), value));
+        let secret = [7; SECRET_BYTES];
+        let token = "0123";
+        let own = registration_id(&secret, token, &[1; 32]);
+        let with_other_secret = registration_id(&[8; SECRET_BYTES], token, &[1; 32]);
+        let listed = registered(3, &["8e9e05c52164694d", &with_other_secret, &own]).boards;
+
         let registrations = Registrations::new(3, listed, &secret, token);
+
         assert_eq!(registrations.boards.iter().map(|board| &*board.id).collect::<Vec<_>>(), [&own]);
         assert_eq!(registrations.foreign.len(), 2);
     }

@@ -10,6 +10,7 @@
 //! a `JoinFailure` ends the join for good, and `AttemptResult::Retry` leads to another attempt.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::ControlFlow;
 
 use super::decision::next_step;
 use super::discovery_client::{DiscoveryClient, DiscoveryError};
@@ -61,73 +62,101 @@ impl JoinState<'_> {
         &mut self,
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, JoinFailure> {
-        let id = registration_id(
-            &self.options.url.secret,
-            &self.options.url.token,
-            &identity.key_hash(),
-        );
+        let url = self.options.url;
+        let id = registration_id(&url.secret, &url.token, &identity.key_hash());
+        let has_certificate = identity.has_certificate();
+
         let mut registrations = match self.service().registrations().await {
             Ok(registrations) => registrations,
             Err(error) => return self.join_without_service(error, &[], identity).await,
         };
-        let has_certificate = identity.has_certificate();
         if next_step(&registrations, &id, has_certificate) == JoinStep::Register {
-            let Some(urls) = self.urls_for_service().await else {
-                return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
-            };
-            let rejection = match self.register(&registrations, &id, &urls).await? {
-                Ok(()) => None,
-                Err(error) if error.is_permanent() => Some(error),
-                Err(error) => return self.join_without_service(error, &[], identity).await,
-            };
-            registrations = match self.service().registrations().await {
-                Ok(registrations) => registrations,
-                Err(error) => return self.join_without_service(error, &[], identity).await,
-            };
-            match rejection {
-                // A rejection matters only if the token still has a free slot. If other boards
-                // filled it first, they can admit this board.
-                Some(error)
-                    if next_step(&registrations, &id, has_certificate) == JoinStep::Register =>
-                {
-                    return self
-                        .join_without_service(error, &registrations.foreign, identity)
-                        .await;
-                }
-                Some(error) => log::debug!("{error}"),
-                None => log::info!(
-                    "registered with the discovery service: {} of {} boards",
-                    registrations.boards.len().min(registrations.size as usize),
-                    registrations.size
-                ),
+            match self.register_and_reread(&registrations, &id, identity).await? {
+                ControlFlow::Continue(updated) => registrations = updated,
+                ControlFlow::Break(result) => return Ok(result),
             }
         }
+
         self.verify_own(&registrations, &id).await?;
+
         match next_step(&registrations, &id, has_certificate) {
             JoinStep::FoundCluster(me) => {
                 self.found_cluster(me, registrations.size, identity).map(AttemptResult::Done)
             }
             JoinStep::AlreadyFounded => Err(JoinFailure::AlreadyFounded),
-            JoinStep::WaitForMore => Ok(AttemptResult::Retry(
-                WaitReason::ForeignRegistrations,
-                explain_foreign(&registrations),
-            )),
-            JoinStep::Join(others) => {
-                let others: Vec<RegisteredBoard> = others.into_iter().cloned().collect();
-                match self.join_candidates(self.candidates(&others), identity).await? {
-                    AttemptResult::Retry(_, message) => {
-                        let message =
-                            format!("{message}{}", foreign_note(registrations.foreign.len()));
-                        Ok(self.explain_wait(registrations.boards.first(), message).await)
-                    }
-                    done => Ok(done),
-                }
+            JoinStep::WaitForMore => {
+                let message = explain_foreign(&registrations);
+                Ok(AttemptResult::Retry(WaitReason::ForeignRegistrations, message))
             }
-            JoinStep::Register => Ok(AttemptResult::Retry(
-                WaitReason::Service,
-                "the discovery service has lost this board's registration".into(),
-            )),
+            JoinStep::Join(others) => self.join_registered(&registrations, others, identity).await,
+            JoinStep::Register => {
+                let message = "the discovery service has lost this board's registration";
+                Ok(AttemptResult::Retry(WaitReason::Service, message.into()))
+            }
         }
+    }
+
+    /// Registers this board, and continues with the updated registrations. If the board has no
+    /// address or the service fails, breaks with the result of the whole attempt.
+    async fn register_and_reread(
+        &mut self,
+        registrations: &Registrations,
+        id: &str,
+        identity: &mut TlsIdentity,
+    ) -> Result<ControlFlow<AttemptResult, Registrations>, JoinFailure> {
+        let Some(urls) = self.urls_for_service().await else {
+            let retry = AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into());
+            return Ok(ControlFlow::Break(retry));
+        };
+
+        let rejection = match self.register(registrations, id, &urls).await? {
+            Ok(()) => None,
+            Err(error) if error.is_permanent() => Some(error),
+            Err(error) => {
+                let result = self.join_without_service(error, &[], identity).await?;
+                return Ok(ControlFlow::Break(result));
+            }
+        };
+
+        let updated = match self.service().registrations().await {
+            Ok(updated) => updated,
+            Err(error) => {
+                let result = self.join_without_service(error, &[], identity).await?;
+                return Ok(ControlFlow::Break(result));
+            }
+        };
+
+        // A rejection matters only if the token still has a free slot. If other boards filled it
+        // first, they can admit this board.
+        let step = next_step(&updated, id, identity.has_certificate());
+        match rejection {
+            Some(error) if step == JoinStep::Register => {
+                let result = self.join_without_service(error, &updated.foreign, identity).await?;
+                return Ok(ControlFlow::Break(result));
+            }
+            Some(error) => log::debug!("{error}"),
+            None => log::info!(
+                "registered with the discovery service: {} of {} boards",
+                updated.boards.len().min(updated.size as usize),
+                updated.size
+            ),
+        }
+        Ok(ControlFlow::Continue(updated))
+    }
+
+    /// Asks the other registered boards to admit this board.
+    async fn join_registered(
+        &self,
+        registrations: &Registrations,
+        others: Vec<&RegisteredBoard>,
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, JoinFailure> {
+        let others: Vec<RegisteredBoard> = others.into_iter().cloned().collect();
+        let result = self.join_candidates(self.candidates(&others), identity).await?;
+        let AttemptResult::Retry(_, message) = result else { return Ok(result) };
+
+        let message = format!("{message}{}", foreign_note(registrations.foreign.len()));
+        Ok(self.explain_wait(registrations.boards.first(), message).await)
     }
 
     fn service(&self) -> &DiscoveryClient<'_> {
@@ -146,10 +175,12 @@ impl JoinState<'_> {
     ) -> Result<Result<(), DiscoveryError>, JoinFailure> {
         let was_registered = self.origin.has_registered(&self.options.url.token);
         self.save_registration(registrations, id)?;
+
         let is_new = match self.service().register(id, self.options.name, urls).await {
             Ok(is_new) => is_new,
             Err(error) => return Ok(Err(error)),
         };
+
         if !is_new && !was_registered {
             self.origin.clear_registration(self.options.key_dir)?;
         }
@@ -178,26 +209,36 @@ impl JoinState<'_> {
         let Some(own) = registrations.boards.iter().find(|board| board.id == id) else {
             return Ok(());
         };
-        let is_ours = self.origin.has_registered(&self.options.url.token)
-            || self.urls_for_service().await.is_some_and(|urls| own.has_any_url(&urls));
-        if is_ours {
-            return self.save_registration(registrations, id);
+
+        let is_ours =
+            self.origin.has_registered(&self.options.url.token) || self.has_our_address(own).await;
+        if !is_ours {
+            let url = own.urls.first().cloned();
+            return Err(JoinFailure::ClonedKey { name: own.name.clone(), url });
         }
-        Err(JoinFailure::ClonedKey { name: own.name.clone(), url: own.urls.first().cloned() })
+        self.save_registration(registrations, id)
+    }
+
+    async fn has_our_address(&self, board: &RegisteredBoard) -> bool {
+        self.urls_for_service().await.is_some_and(|urls| board.has_any_url(&urls))
     }
 
     /// Returns candidate URLs for the registered boards: the URLs that they registered (which may
     /// be stale), the hosts of the discovery URL, and their host names. Guessing is safe, because a
     /// candidate must prove that it knows the secret.
     fn candidates(&self, others: &[RegisteredBoard]) -> Vec<Candidate> {
-        let urls = others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
-        let hosts = self.options.url.member_hosts();
-        let by_name = others.iter().flat_map(|board| {
-            let port = board.urls.iter().find(|url| url.is_tls).map(|url| url.port);
-            port.map_or_else(Vec::new, |port| urls_for_name(&board.name, port))
-        });
-        let guessed = hosts.into_iter().chain(by_name).map(Candidate::guessed);
-        urls.cloned().map(Candidate::given).chain(guessed).collect()
+        let registered = others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
+        let mut candidates: Vec<_> = registered.cloned().map(Candidate::given).collect();
+
+        let mut guesses = self.options.url.member_hosts();
+        for board in others {
+            if let Some(url) = board.urls.iter().find(|url| url.is_tls) {
+                guesses.extend(urls_for_name(&board.name, url.port));
+            }
+        }
+
+        candidates.extend(guesses.into_iter().map(Candidate::guessed));
+        candidates
     }
 
     /// Tries to join after the service failed, using the boards that it listed earlier and the
@@ -243,21 +284,21 @@ impl JoinState<'_> {
         let Some(founder) = founder else {
             return AttemptResult::Retry(WaitReason::Members, message);
         };
+
         let name = &founder.name;
-        let has_our_address =
-            self.urls_for_service().await.is_some_and(|urls| founder.has_any_url(&urls));
-        let text = if has_our_address {
+        let text = if self.has_our_address(founder).await {
             format!(
-                "cannot reach any member: {message}. {name} registered first, so it must create the cluster, \
-                 but it registered with this board's address and a different key. If this board has lost its \
-                 data and the cluster has no other member, the token is unusable. In that case, run `solder \
-                 discovery new` and use the new token on all boards"
+                "cannot reach any member: {message}. {name} registered first, so it must create \
+                 the cluster, but it registered with this board's address and a different key. If \
+                 this board has lost its data and the cluster has no other member, the token is \
+                 unusable. In that case, run `solder discovery new` and use the new token on all \
+                 boards"
             )
         } else {
             format!(
-                "waiting for board {name}, which creates this cluster, or for another member to admit this \
-                 board: {message}. Switch {name} on. If its data is lost, run `solder discovery new` and use \
-                 the new token on all boards"
+                "waiting for board {name}, which creates this cluster, or for another member to \
+                 admit this board: {message}. Switch {name} on. If its data is lost, run `solder \
+                 discovery new` and use the new token on all boards"
             )
         };
         AttemptResult::Retry(WaitReason::Founder, text)
@@ -270,11 +311,17 @@ impl JoinState<'_> {
         for host in self.service().hosts {
             let addresses = host.resolve().await.unwrap_or_default();
             let local_ip = addresses.iter().find_map(|address| source_address_for(address.ip()));
-            if let Some(ip) = local_ip.filter(|ip| !ip.is_loopback()).or_else(primary_address) {
+            let outward_ip = local_ip.filter(|ip| !ip.is_loopback()).or_else(primary_address);
+            if let Some(ip) = outward_ip {
                 return Some(network.urls(ip));
             }
         }
-        network.has_fixed_urls().then(|| network.urls(IpAddr::V4(Ipv4Addr::LOCALHOST)))
+
+        // Configured URLs do not depend on the address, so loopback serves as a placeholder.
+        if network.has_fixed_urls() {
+            return Some(network.urls(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        }
+        None
     }
 
     /// This board registered first, so it founds the cluster.
@@ -291,12 +338,14 @@ impl JoinState<'_> {
             key: identity.key_hash(),
             hardware_id: options.hardware.fingerprint(options.network.port()),
         };
-        FounderState { formation: formation.clone(), secret: options.url.secret }
-            .save(options.key_dir)?;
+
+        let state = FounderState { formation, secret: options.url.secret };
+        state.save(options.key_dir)?;
         identity.found_cluster()?;
+
         let peer_urls = me.urls.iter().map(ToString::to_string).collect();
         log::info!("this board is creating the cluster, which waits for {size} boards");
-        let start = Bootstrap::Discovery(formation);
+        let start = Bootstrap::Discovery(state.formation);
         Ok(JoinOutcome { name: options.name.into(), peer_urls, start, hints: Vec::new() })
     }
 }
@@ -307,8 +356,8 @@ fn foreign_note(foreign_count: usize) -> String {
     match foreign_count {
         0 => String::new(),
         count => format!(
-            ". Also, {count} other boards have registered with this token, either with a different secret or \
-             as etcd members"
+            ". Also, {count} other boards have registered with this token, either with a different \
+             secret or as etcd members"
         ),
     }
 }
@@ -317,17 +366,21 @@ fn foreign_note(foreign_count: usize) -> String {
 /// with its secret.
 fn explain_foreign(registrations: &Registrations) -> String {
     let Registrations { size, boards, foreign } = registrations;
-    let advice = match registrations.required_to_found() {
-        needed if needed <= *size as usize => format!(
-            "this board will create the cluster once {needed} boards have registered with its URL ({} so \
-             far)",
+    let needed = registrations.required_to_found();
+    let advice = if needed <= *size as usize {
+        format!(
+            "this board will create the cluster once {needed} boards have registered with its URL \
+             ({} so far)",
             boards.len()
-        ),
-        _ => "create a new token with `solder discovery new`".to_owned(),
+        )
+    } else {
+        "create a new token with `solder discovery new`".to_owned()
     };
+
     format!(
-        "{} other boards have registered with this token, either with a different secret or as etcd members. \
-         If they belong to this cluster, start this board with their complete URL. Otherwise, {advice}",
+        "{} other boards have registered with this token, either with a different secret or as \
+         etcd members. If they belong to this cluster, start this board with their complete URL. \
+         Otherwise, {advice}",
         foreign.len()
     )
 }

@@ -4,10 +4,13 @@
 //! ```text
 //!   GET /TOKEN/_config/size   how many boards form the cluster
 //!   GET /TOKEN                the registered boards, with their registration order
-//!   PUT /TOKEN/ID             name=https://10.0.0.1:2380: registers this board, once; see `registration_id`
+//!   PUT /TOKEN/ID             registers this board, once, as name=https://10.0.0.1:2380
 //! ```
+//!
+//! The token identifies one planned cluster. For the ID, see `registration_id`.
 
 use std::cell::Cell;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -20,11 +23,14 @@ use crate::join::{JoinUrl, RegisteredBoard, Registrations};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The cluster sizes that etcd's protocol allows and Solder's service creates.
-const SIZES: std::ops::RangeInclusive<u32> = 1..=9;
+const SIZES: RangeInclusive<u32> = 1..=9;
 
 /// Error codes of etcd's v2 API.
 const KEY_NOT_FOUND: u32 = 100;
 const NODE_EXISTS: u32 = 105;
+
+/// The code of a response whose body is not an etcd error.
+const NO_ERROR_CODE: u32 = 0;
 
 /// A client for one discovery token. Any of the hosts may serve the token.
 pub(super) struct DiscoveryClient<'a> {
@@ -39,7 +45,8 @@ pub(super) struct DiscoveryClient<'a> {
 pub(super) enum DiscoveryError {
     /// `reasons` has one line for each host that failed.
     #[error(
-        "cannot reach the discovery service: {}. Check that its host is running and on this network",
+        "cannot reach the discovery service: {}. Check that its host is running and on this \
+         network",
         reasons.join("; ")
     )]
     Unreachable { reasons: Vec<String> },
@@ -57,7 +64,8 @@ pub(super) enum DiscoveryError {
     )]
     UnknownToken { hosts: String, token: String },
     #[error(
-        "{hosts} is not a discovery service (it returned status {status}). Check the --discovery URL"
+        "{hosts} is not a discovery service (it returned status {status}). Check the --discovery \
+         URL"
     )]
     NotAService { hosts: String, status: u16 },
     /// Any other error of etcd's v2 API.
@@ -77,6 +85,7 @@ struct NodeResponse {
     node: EtcdNode,
 }
 
+/// A key or a directory in etcd's v2 API.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct EtcdNode {
@@ -104,12 +113,16 @@ impl<'a> DiscoveryClient<'a> {
 
     pub(super) async fn registrations(&self) -> Result<Registrations, DiscoveryError> {
         let size = self.size().await?;
-        let node = self.parse_node(&self.request("GET", "", "").await?)?;
-        Ok(Registrations::new(size, sorted_registrations(node), &self.url.secret, &self.url.token))
+
+        let response = self.request("GET", "", "").await?;
+        let listed = sorted_registrations(self.parse_node(&response)?);
+        Ok(Registrations::new(size, listed, &self.url.secret, &self.url.token))
     }
 
     async fn size(&self) -> Result<u32, DiscoveryError> {
-        let text = self.parse_node(&self.request("GET", "/_config/size", "").await?)?.value;
+        let response = self.request("GET", "/_config/size", "").await?;
+        let text = self.parse_node(&response)?.value;
+
         match text.parse() {
             Ok(size) if SIZES.contains(&size) => Ok(size),
             _ => Err(DiscoveryError::InvalidSize { token: self.url.token.clone(), size: text }),
@@ -123,8 +136,9 @@ impl<'a> DiscoveryClient<'a> {
         name: &str,
         urls: &[String],
     ) -> Result<bool, DiscoveryError> {
-        let value: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
-        let body = format!("value={}", percent_encode(&value.join(","), b""));
+        let pairs: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
+        let body = format!("value={}", percent_encode(&pairs.join(","), b""));
+
         let response = self.request("PUT", &format!("/{id}?prevExist=false"), &body).await?;
         match self.parse_node(&response) {
             Ok(_) => Ok(true),
@@ -152,9 +166,12 @@ impl<'a> DiscoveryClient<'a> {
             content_type: "application/x-www-form-urlencoded",
             body,
         };
-        let (mut errors, mut unknown_token) = (Vec::new(), None);
-        let (first, count) = (self.last_host.get(), self.hosts.len());
-        for index in (first..first + count).map(|index| index % count) {
+
+        let mut errors = Vec::new();
+        let mut unknown_token = None;
+        let first = self.last_host.get();
+        for offset in 0..self.hosts.len() {
+            let index = (first + offset) % self.hosts.len();
             let host = &self.hosts[index];
             match send_plain(host, http_request, REQUEST_TIMEOUT).await {
                 Ok(response) if response.status >= 500 => {
@@ -164,7 +181,9 @@ impl<'a> DiscoveryClient<'a> {
                     // Prefer "unknown token" to the response of a host that is not a discovery
                     // service: it is more informative.
                     let is_preferred = parse_error(&response).code == KEY_NOT_FOUND;
-                    unknown_token = unknown_token.filter(|_| !is_preferred).or(Some(response));
+                    if is_preferred || unknown_token.is_none() {
+                        unknown_token = Some(response);
+                    }
                 }
                 Ok(response) => {
                     self.last_host.set(index);
@@ -173,9 +192,12 @@ impl<'a> DiscoveryClient<'a> {
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        // An unreachable host may know the token, so the error is not permanent.
-        let response = unknown_token.filter(|_| errors.is_empty());
-        response.ok_or(DiscoveryError::Unreachable { reasons: errors })
+
+        match unknown_token {
+            Some(response) if errors.is_empty() => Ok(response),
+            // An unreachable host may know the token, so the error is not permanent.
+            _ => Err(DiscoveryError::Unreachable { reasons: errors }),
+        }
     }
 
     /// Returns the node of a successful response. Turns any other response into a permanent error.
@@ -185,11 +207,12 @@ impl<'a> DiscoveryClient<'a> {
         {
             return Ok(parsed.node);
         }
+
         let ErrorResponse { code, message, cause } = parse_error(response);
         let hosts = self.hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         Err(match code {
             KEY_NOT_FOUND => DiscoveryError::UnknownToken { hosts, token: self.url.token.clone() },
-            0 => DiscoveryError::NotAService { hosts, status: response.status },
+            NO_ERROR_CODE => DiscoveryError::NotAService { hosts, status: response.status },
             code => DiscoveryError::Rejected { hosts, code, message, cause },
         })
     }
@@ -199,11 +222,11 @@ impl<'a> DiscoveryClient<'a> {
 fn is_token_unknown(response: &PlainAnswer) -> bool {
     match response.status {
         200 | 201 => serde_json::from_slice::<NodeResponse>(&response.body).is_err(),
-        _ => matches!(parse_error(response).code, 0 | KEY_NOT_FOUND),
+        _ => matches!(parse_error(response).code, NO_ERROR_CODE | KEY_NOT_FOUND),
     }
 }
 
-/// Parses an etcd error. If the body is not one, the code is 0.
+/// Parses an etcd error. Any other body results in `NO_ERROR_CODE`.
 fn parse_error(response: &PlainAnswer) -> ErrorResponse {
     serde_json::from_slice(&response.body).unwrap_or_default()
 }
@@ -218,7 +241,10 @@ fn sorted_registrations(token: EtcdNode) -> Vec<RegisteredBoard> {
 
 /// `None` if the node is not a board.
 fn parse_registration(node: &EtcdNode) -> Option<RegisteredBoard> {
-    let id = node.key.rsplit('/').next().filter(|id| *id != "_config" && !id.is_empty())?;
+    let id = node.key.rsplit('/').next()?;
+    if id.is_empty() || id == "_config" {
+        return None;
+    }
     Some(RegisteredBoard::parse(id.to_owned(), &node.value))
 }
 
@@ -237,17 +263,19 @@ mod tests {
     fn host(response: Option<(&'static str, &'static str)>) -> Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it listens");
-        let head = |(status, body): (&str, &str)| {
-            format!(
+        let text = match response {
+            Some((status, body)) => format!(
                 "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
                 body.len()
-            )
+            ),
+            None => String::new(),
         };
-        let text = response.map(head).unwrap_or_default();
+
         thread::spawn(move || {
             for socket in listener.incoming() {
                 let mut reader = BufReader::new(socket.expect("a connection"));
                 let mut line = String::new();
+                // Skip the request up to the empty line.
                 while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
                     line.clear();
                 }
@@ -271,19 +299,23 @@ mod tests {
             let url = JoinUrl::parse(&format!("http://h/{TOKEN}")).expect("a URL");
             async_io::block_on(DiscoveryClient::new(hosts, &url).size())
         };
+
         for other in [&unknown, &page, &missing, &dead] {
             assert_eq!(size(&[other.clone(), knows.clone()]), Ok(3), "{other} first");
             assert_eq!(size(&[knows.clone(), other.clone()]), Ok(3), "{other} last");
         }
+
         let fails = |first: &Endpoint, second: &Endpoint| {
-            size(&[first.clone(), second.clone()]).expect_err("nobody knows")
+            size(&[first.clone(), second.clone()]).expect_err("no host knows the token")
         };
         for (first, second) in [(&unknown, &page), (&page, &unknown), (&unknown, &missing)] {
             let error = fails(first, second);
             assert!(matches!(error, DiscoveryError::UnknownToken { .. }), "{error:?}");
         }
+
         let error = fails(&page, &missing);
         assert!(matches!(error, DiscoveryError::NotAService { .. }), "{error:?}");
+
         for (first, second) in [(&unknown, &dead), (&dead, &page)] {
             let error = fails(first, second);
             assert!(!error.is_permanent(), "one host is unreachable: {error:?}");
@@ -301,11 +333,15 @@ mod tests {
         let text = br#"{"action":"get","node":{"key":"/T","dir":true,"nodes":[
             {"key":"/T/b","value":"b=https://h:2","createdIndex":3,"modifiedIndex":3},
             {"key":"/T/_config","dir":true,"createdIndex":1},
-            {"key":"/T/a","value":"a=https://g:1,a=https://[::1]:1","createdIndex":2,"extra":[1]}]}}"#;
-        let response: NodeResponse = serde_json::from_slice(text).expect("an answer");
+            {"key":"/T/a","value":"a=https://g:1,a=https://[::1]:1","createdIndex":2,"extra":[1]}
+        ]}}"#;
+        let response: NodeResponse = serde_json::from_slice(text).expect("a valid response");
+
         let sorted = sorted_registrations(response.node);
+
         assert_eq!(sorted.iter().map(|entry| entry.id.as_str()).collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!((sorted[0].urls.len(), &*sorted[0].name), (2, "a"));
+        assert_eq!(sorted[0].name, "a");
+        assert_eq!(sorted[0].urls.len(), 2);
         assert!(sorted[1].has_any_url(&["https://g:1".into(), "https://h:2".into()]));
         assert!(!sorted[1].has_any_url(&["https://g:1".into()]));
     }
@@ -317,12 +353,14 @@ mod tests {
         let service = DiscoveryClient::new(&hosts, &url);
         let error_of = |status, body: &str| {
             let response = PlainAnswer { status, body: body.into() };
-            let error = service.parse_node(&response).map(drop).expect_err("an error response");
+            let Err(error) = service.parse_node(&response) else { panic!("accepted {body}") };
             assert!(error.is_permanent(), "{error}");
             error.to_string()
         };
+
         let unknown = error_of(404, r#"{"errorCode":100,"message":"Key not found"}"#);
         assert!(unknown.contains(&format!("does not know the token {TOKEN}")), "{unknown}");
+
         let other = error_of(404, "404 page not found");
         assert!(other.contains("is not a discovery service"), "{other}");
     }

@@ -41,9 +41,11 @@ impl FounderState {
         port: u16,
     ) -> Result<Option<FounderState>, JoinFileError> {
         let Some(text) = file::read(dir, FILE)? else { return Ok(None) };
+
         let damaged = || JoinFileError::DamagedFormation { path: dir.join(FILE) };
         let FormationFile { token, secret, size } = toml::from_str(&text).map_err(|_| damaged())?;
         let secret = from_hex(&secret).ok_or_else(damaged)?;
+
         let formation = Formation {
             token,
             size,
@@ -72,22 +74,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn founding_is_kept_until_forgotten() {
+    fn the_state_persists_until_it_is_removed() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path().join("tls");
-        let identity = TlsIdentity::open_or_create(&folder).expect("room");
+        let identity = TlsIdentity::open_or_create(&folder).expect("free space");
         let hardware = Hardware::detect();
         let read = || FounderState::read(&folder, &identity, &hardware, 2380);
-        assert!(read().expect("nothing wrong").is_none());
-        let (key, hardware_id) = (identity.key_hash(), hardware.fingerprint(2380));
-        let formation = Formation { token: "t".into(), size: 3, key, hardware_id };
+        assert!(read().expect("a missing file is no error").is_none());
+
+        let formation = Formation {
+            token: "t".into(),
+            size: 3,
+            key: identity.key_hash(),
+            hardware_id: hardware.fingerprint(2380),
+        };
         let state = FounderState { formation, secret: [7; 16] };
-        state.save(&folder).expect("room");
-        assert!(read().expect("nothing wrong").is_some_and(|kept| kept == state));
-        fs::write(folder.join(FILE), "token = 1").expect("room");
+        state.save(&folder).expect("free space");
+        assert!(read().expect("a valid file").is_some_and(|saved| saved == state));
+
+        fs::write(folder.join(FILE), "token = 1").expect("free space");
         assert!(matches!(read(), Err(JoinFileError::DamagedFormation { .. })));
+
         FounderState::remove(&folder);
         FounderState::remove(&folder);
-        assert!(read().expect("nothing wrong").is_none());
+        assert!(read().expect("a missing file is no error").is_none());
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   tls/origin.toml
-//!     board = "89ab.."                            identifies the hardware on which the key was made
-//!     token = "0123.."                            the discovery token with which this board has registered, by its key
+//!     board = "89ab.."                            the hardware on which the key was made
+//!     token = "0123.."                            the discovery token that the key registered with
 //!     others = ["hall=https://10.0.0.2:2380"]     the other boards that have registered
 //! ```
 //!
@@ -49,45 +49,46 @@ impl KeyOrigin {
     /// Deletes the key directory if it was copied from another board. Only for a board without
     /// data.
     pub fn discard_if_cloned(dir: &Path, hardware: &Hardware) -> Result<(), JoinFileError> {
-        let (stored, current_id) = (KeyOrigin::read(dir)?, hardware_id(hardware));
-        if stored.is_from_other_hardware(&current_id) {
-            log::warn!(
-                "{} was copied from another board, and this board has no data. Generating a new key",
-                dir.display()
-            );
-            remove_key_dir(dir)
-                .map_err(|error| JoinFileError::Remove { path: dir.to_owned(), error })?;
+        let stored = KeyOrigin::read(dir)?;
+        if !stored.is_from_other_hardware(&hardware_id(hardware)) {
+            return Ok(());
         }
-        Ok(())
+
+        log::warn!(
+            "{} was copied from another board, and this board has no data. Generating a new key",
+            dir.display()
+        );
+        remove_key_dir(dir).map_err(|error| JoinFileError::Remove { path: dir.to_owned(), error })
     }
 
     /// Warns if a member's data came from another board, and returns the URLs of the other boards
     /// that registered. Errors with this file never stop a member. It also records the current
     /// hardware in the file, so that the warning is not repeated at the next start.
     pub fn check_member_data(dir: &Path, hardware: &Hardware) -> Vec<PeerUrl> {
-        let stored = KeyOrigin::read(dir).unwrap_or_else(|error| {
+        let mut stored = KeyOrigin::read(dir).unwrap_or_else(|error| {
             log::warn!(
                 "cannot tell whether this board's data was copied from another board: {error}"
             );
             KeyOrigin::default()
         });
+
         let current_id = hardware_id(hardware);
         if stored.is_from_other_hardware(&current_id) {
             log::warn!(
-                "this board has the data of a member that ran on another board. Two boards must not run as \
-                 the same member. If the other board is still running with this data, stop one of the two \
-                 boards now and clear its whole data directory"
+                "this board has the data of a member that ran on another board. Two boards must \
+                 not run as the same member. If the other board is still running with this data, \
+                 stop one of the two boards now and clear its whole data directory"
             );
         }
-        let others = stored.others.iter().map(|value| RegisteredBoard::parse(String::new(), value));
-        let urls = others.flat_map(|board| board.urls).collect();
+
         if !current_id.is_empty() && stored.board != current_id {
-            let updated = KeyOrigin { board: current_id, ..stored }.save(dir);
-            updated.unwrap_or_else(|error| {
-                log::warn!("cannot record that the data belongs to this board: {error}")
-            });
+            stored.board = current_id;
+            if let Err(error) = stored.save(dir) {
+                log::warn!("cannot record that the data belongs to this board: {error}");
+            }
         }
-        urls
+
+        stored.parse_others().into_iter().flat_map(|board| board.urls).collect()
     }
 
     /// Reads the file, and records this board's hardware if it names none yet. The key must be new
@@ -97,6 +98,7 @@ impl KeyOrigin {
         if !stored.board.is_empty() {
             return Ok(stored);
         }
+
         let origin = KeyOrigin { board: hardware_id(hardware), ..stored };
         origin.save(dir)?;
         Ok(origin)
@@ -134,13 +136,13 @@ impl KeyOrigin {
         token: &str,
         others: &[&RegisteredBoard],
     ) -> Result<(), JoinFileError> {
-        let line = |board: &&RegisteredBoard| {
-            board.urls.iter().map(|url| format!("{}={url}", board.name)).collect::<Vec<_>>()
-        };
-        let others =
-            others.iter().map(|board| line(board).join(",")).filter(|line| !line.is_empty());
-        let updated =
-            KeyOrigin { board: self.board.clone(), token: token.into(), others: others.collect() };
+        let others = others
+            .iter()
+            .filter(|board| !board.urls.is_empty())
+            .map(|board| format_registration(board))
+            .collect();
+        let updated = KeyOrigin { board: self.board.clone(), token: token.into(), others };
+
         if updated != *self {
             updated.save(dir)?;
             *self = updated;
@@ -150,15 +152,29 @@ impl KeyOrigin {
 
     /// Undoes `save_registration`: the registration was not made by this board.
     pub(super) fn clear_registration(&mut self, dir: &Path) -> Result<(), JoinFileError> {
-        *self = KeyOrigin { board: std::mem::take(&mut self.board), ..KeyOrigin::default() };
+        self.token.clear();
+        self.others.clear();
         self.save(dir)
     }
 
     /// The boards that have registered with this token, as far as this board has seen.
     pub(super) fn others(&self, token: &str) -> Vec<RegisteredBoard> {
-        let others = self.others.iter().filter(|_| self.has_registered(token));
-        others.map(|value| RegisteredBoard::parse(String::new(), value)).collect()
+        if !self.has_registered(token) {
+            return Vec::new();
+        }
+        self.parse_others()
     }
+
+    /// The file does not store registration IDs, so they are empty.
+    fn parse_others(&self) -> Vec<RegisteredBoard> {
+        self.others.iter().map(|value| RegisteredBoard::parse(String::new(), value)).collect()
+    }
+}
+
+/// Returns `NAME=URL,NAME=URL`, as `RegisteredBoard::parse` expects.
+fn format_registration(board: &RegisteredBoard) -> String {
+    let pairs: Vec<String> = board.urls.iter().map(|url| format!("{}={url}", board.name)).collect();
+    pairs.join(",")
 }
 
 /// Deletes the files that another board created. This may be interrupted at any point, so the order
@@ -167,15 +183,22 @@ impl KeyOrigin {
 fn remove_key_dir(dir: &Path) -> io::Result<()> {
     if_exists(fs::remove_file(dir.join(KEY_FILE)))?;
     sync_directory(dir)?;
+
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            _ if entry.file_name() == FILE => {}
-            true => fs::remove_dir_all(entry.path())?,
-            false => fs::remove_file(entry.path())?,
+        let is_directory = entry.file_type()?.is_dir();
+        if entry.file_name() == FILE {
+            continue;
+        }
+
+        if is_directory {
+            fs::remove_dir_all(entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
         }
     }
     sync_directory(dir)?;
+
     fs::remove_file(dir.join(FILE))?;
     fs::remove_dir(dir)
 }
@@ -196,14 +219,16 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_card_gets_another_key() {
+    fn discards_a_key_that_was_made_on_other_hardware() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path().join("tls");
         let here = Hardware::with_id("here");
         KeyOrigin::discard_if_cloned(&folder, &here).expect("nothing is there");
-        fs::create_dir(&folder).expect("room");
-        fs::write(folder.join("member.key"), "").expect("room");
-        KeyOrigin::open(&folder, &here).expect("room");
+
+        fs::create_dir(&folder).expect("free space");
+        fs::write(folder.join("member.key"), "").expect("free space");
+        KeyOrigin::open(&folder, &here).expect("free space");
+
         for (hardware, stays) in [("here", true), ("", true), ("elsewhere", false)] {
             KeyOrigin::discard_if_cloned(&folder, &Hardware::with_id(hardware))
                 .expect("it can be removed");
@@ -212,27 +237,32 @@ mod tests {
     }
 
     #[test]
-    fn a_members_data_may_move() {
+    fn a_member_keeps_its_key_on_other_hardware() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path();
-        fs::write(folder.join("member.key"), "").expect("room");
+        fs::write(folder.join("member.key"), "").expect("free space");
+
         for hardware in ["here", "elsewhere", ""] {
             KeyOrigin::check_member_data(folder, &Hardware::with_id(hardware));
             assert!(has_key(folder));
         }
-        let origin = KeyOrigin::read(folder).expect("it is good");
+
+        let origin = KeyOrigin::read(folder).expect("a valid file");
         assert_eq!(origin.board, hardware_id(&Hardware::with_id("elsewhere")));
     }
 
     #[test]
-    fn an_unwritable_origin_stops_no_member() {
+    fn a_damaged_or_unwritable_file_does_not_stop_a_member() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path();
-        fs::write(folder.join(FILE), "board = 1").expect("room");
+
+        fs::write(folder.join(FILE), "board = 1").expect("free space");
         KeyOrigin::check_member_data(folder, &Hardware::with_id("here"));
-        fs::remove_file(folder.join(FILE)).expect("it is there");
-        fs::create_dir(folder.join(FILE)).expect("room");
+
+        fs::remove_file(folder.join(FILE)).expect("the path exists");
+        fs::create_dir(folder.join(FILE)).expect("free space");
         KeyOrigin::check_member_data(folder, &Hardware::with_id("here"));
+
         KeyOrigin::check_member_data(&folder.join("missing"), &Hardware::with_id("here"));
     }
 
@@ -242,14 +272,17 @@ mod tests {
     fn an_interrupted_clear_is_finished_later() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path().join("tls");
-        fs::create_dir(&folder).expect("room");
-        KeyOrigin::open(&folder, &Hardware::with_id("elsewhere")).expect("room");
-        fs::write(folder.join("ca.key"), "").expect("room");
-        fs::create_dir(folder.join(KEY_FILE)).expect("room");
+        fs::create_dir(&folder).expect("free space");
+        KeyOrigin::open(&folder, &Hardware::with_id("elsewhere")).expect("free space");
+        fs::write(folder.join("ca.key"), "").expect("free space");
+        fs::create_dir(folder.join(KEY_FILE)).expect("free space");
         let here = Hardware::with_id("here");
-        KeyOrigin::discard_if_cloned(&folder, &here).expect_err("that is no file");
-        assert!(folder.join("ca.key").exists() && folder.join(FILE).exists(), "the key goes first");
-        fs::remove_dir(folder.join(KEY_FILE)).expect("it is there");
+
+        KeyOrigin::discard_if_cloned(&folder, &here).expect_err("the key is a directory");
+        assert!(folder.join("ca.key").exists(), "the key is deleted first");
+        assert!(folder.join(FILE).exists());
+
+        fs::remove_dir(folder.join(KEY_FILE)).expect("the path exists");
         KeyOrigin::discard_if_cloned(&folder, &here).expect("it can be removed");
         assert!(!folder.exists());
     }
@@ -258,18 +291,26 @@ mod tests {
     fn registered_boards_are_kept() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path();
-        let mut origin = KeyOrigin::open(folder, &Hardware::with_id("here")).expect("room");
+        let mut origin = KeyOrigin::open(folder, &Hardware::with_id("here")).expect("free space");
         let other = RegisteredBoard::parse(
             "1".into(),
             "hall=https://10.0.0.2:2380,hall=https://[fd00::2]:2380",
         );
-        origin.save_registration(folder, TOKEN, &[&other]).expect("room");
-        let again = KeyOrigin::open(folder, &Hardware::with_id("here")).expect("it is good");
-        assert!(again == origin && again.has_registered(TOKEN) && !again.has_registered("4567"));
-        assert_eq!(again.others(TOKEN), [RegisteredBoard { id: String::new(), ..other.clone() }]);
-        assert!(again.others("4567").is_empty());
+
+        origin.save_registration(folder, TOKEN, &[&other]).expect("free space");
+        let reopened = KeyOrigin::open(folder, &Hardware::with_id("here")).expect("a valid file");
+
+        assert_eq!(reopened, origin);
+        assert!(reopened.has_registered(TOKEN));
+        assert!(!reopened.has_registered("4567"));
+        assert_eq!(
+            reopened.others(TOKEN),
+            [RegisteredBoard { id: String::new(), ..other.clone() }]
+        );
+        assert!(reopened.others("4567").is_empty());
         assert_eq!(KeyOrigin::check_member_data(folder, &Hardware::with_id("here")), other.urls);
-        fs::write(folder.join(FILE), "board = 1").expect("room");
+
+        fs::write(folder.join(FILE), "board = 1").expect("free space");
         let error =
             KeyOrigin::discard_if_cloned(folder, &Hardware::with_id("here")).expect_err("damaged");
         assert!(error.to_string().contains(FILE));

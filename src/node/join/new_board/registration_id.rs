@@ -30,10 +30,12 @@ pub fn registration_id(secret: &[u8; SECRET_BYTES], token: &str, key_hash: &[u8]
 /// Tells whether the id was made with this secret.
 pub(super) fn verify_id(secret: &[u8; SECRET_BYTES], token: &str, id: &str) -> bool {
     let Some(bytes) = from_hex::<{ KEY_BYTES + MAC_BYTES }>(id) else { return false };
-    let (key, claimed) =
+    let (key, claimed_mac) =
         bytes.split_first_chunk::<KEY_BYTES>().expect("an ID is longer than its key part");
+
     // Reject upper case, or one key would have several valid IDs.
-    mac(secret, token, key) == *claimed && !id.bytes().any(|byte| byte.is_ascii_uppercase())
+    let has_uppercase = id.bytes().any(|byte| byte.is_ascii_uppercase());
+    mac(secret, token, key) == *claimed_mac && !has_uppercase
 }
 
 fn mac(secret: &[u8; SECRET_BYTES], token: &str, key: &[u8; KEY_BYTES]) -> [u8; MAC_BYTES] {
@@ -52,10 +54,12 @@ mod tests {
     #[test]
     fn an_id_belongs_to_one_secret_token_and_key() {
         let id = registration_id(SECRET, TOKEN, &[7; 32]);
-        assert_eq!((id.len(), &id[..16]), (48, "0707070707070707"));
+        assert_eq!(id.len(), 48);
+        assert_eq!(&id[..16], "0707070707070707");
+
         let other = registration_id(SECRET, TOKEN, &[8; 32]);
         let mixed = format!("{}{}", &other[..16], &id[16..]);
-        for (secret, token, id, is_good) in [
+        for (secret, token, id, is_valid) in [
             (SECRET, TOKEN, &*id, true),
             (SECRET, TOKEN, &other, true),
             (SECRET, TOKEN, &mixed, false),
@@ -66,7 +70,7 @@ mod tests {
             (SECRET, TOKEN, "8e9e05c52164694d", false),
             (SECRET, TOKEN, "", false),
         ] {
-            assert_eq!(verify_id(secret, token, id), is_good, "{id}");
+            assert_eq!(verify_id(secret, token, id), is_valid, "{id}");
         }
     }
 }

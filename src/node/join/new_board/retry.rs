@@ -31,6 +31,9 @@ use crate::peer::{JoinClient, PeerUrl, TlsIdentity};
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
+/// How long `FIRST_RETRY_DELAY` applies.
+const FAST_RETRY_PERIOD: Duration = Duration::from_secs(20);
+
 /// How long to search by mDNS before giving up, if the URL's addresses belong to another cluster.
 /// A member needs several seconds to announce a new address.
 const MOVED_SEARCH_TIME: Duration = Duration::from_secs(20);
@@ -64,37 +67,24 @@ pub async fn join_cluster(
     options: JoinOptions<'_>,
     identity: &mut TlsIdentity,
 ) -> Result<JoinOutcome, JoinFailure> {
-    let service = match &options.url.discovery {
-        Discovery::Service { hosts } => Some(DiscoveryClient::new(hosts, options.url)),
-        _ => None,
-    };
-    let origin = KeyOrigin::open(options.key_dir, options.hardware)?;
-    let callers = match options.url.discovery {
-        Discovery::Members { .. } => CallerListener::bind(options.network),
-        _ => CallerListener::default(),
-    };
-    let started_at = Instant::now();
-    let mut state = JoinState {
-        service,
-        client: JoinClient::new()?,
-        options: &options,
-        origin,
-        callers,
-        started_at,
-    };
+    let mut state = JoinState::new(&options)?;
+    let started_at = state.started_at;
     let mut reminder = RateLimit::backing_off().not_before(started_at + RETRY_DELAY);
+
     loop {
         let (reason, message) = match state.attempt(identity).await? {
             AttemptResult::Done(outcome) => return Ok(outcome),
             AttemptResult::Retry(reason, message) => (reason, message),
         };
+
         (options.on_wait)(&message);
         let waited = started_at.elapsed();
         if reminder.try_acquire_for(reason, Instant::now()).is_some() {
             log::warn!("waiting to join the cluster{}: {message}", format_waited(waited));
         }
-        let is_early = waited < 10 * RETRY_DELAY;
-        Timer::after(if is_early { FIRST_RETRY_DELAY } else { RETRY_DELAY }).await;
+
+        let delay = if waited < FAST_RETRY_PERIOD { FIRST_RETRY_DELAY } else { RETRY_DELAY };
+        Timer::after(delay).await;
     }
 }
 
@@ -134,40 +124,62 @@ pub(super) enum WaitReason {
 
 /// Advice for the first board of a cluster, if it has lost its data and was given its own
 /// invitation.
-const ONLY_SELF_ADVICE: &str = "The URL lists only this board, which has no data. If the cluster has other \
-    members, one usually connects within minutes. Otherwise, run `solder invite` on a member and use that \
-    URL on this board";
+const ONLY_SELF_ADVICE: &str = "The URL lists only this board, which has no data. If the cluster \
+    has other members, one usually connects within minutes. Otherwise, run `solder invite` on a \
+    member and use that URL on this board";
 
 pub(super) const NO_ADDRESS: &str = "this board has no network address yet";
 
-impl JoinState<'_> {
+impl<'a> JoinState<'a> {
+    fn new(options: &'a JoinOptions<'a>) -> Result<JoinState<'a>, JoinFailure> {
+        let service = match &options.url.discovery {
+            Discovery::Service { hosts } => Some(DiscoveryClient::new(hosts, options.url)),
+            _ => None,
+        };
+        let origin = KeyOrigin::open(options.key_dir, options.hardware)?;
+        let callers = match options.url.discovery {
+            Discovery::Members { .. } => CallerListener::bind(options.network),
+            _ => CallerListener::default(),
+        };
+
+        let started_at = Instant::now();
+        let client = JoinClient::new()?;
+        Ok(JoinState { options, service, client, origin, callers, started_at })
+    }
+
     async fn attempt(&mut self, identity: &mut TlsIdentity) -> Result<AttemptResult, JoinFailure> {
         match &self.options.url.discovery {
             Discovery::Service { .. } => self.join_by_discovery(identity).await,
-            Discovery::Members { hosts, .. } => {
-                let others = hosts.iter().filter(|url| !self.callers.is_own(url)).cloned();
-                let mut candidates: Vec<Candidate> = others.map(Candidate::given).collect();
-                candidates.extend(self.callers.candidates());
-                let advice = if candidates.is_empty() {
-                    ONLY_SELF_ADVICE
-                } else {
-                    "Check that the cluster's boards are running and on this network"
-                };
-                let result = if hosts.iter().all(PeerUrl::is_loopback) {
-                    self.join_candidates(candidates, identity).await?
-                } else {
-                    self.join_listed_or_moved(candidates, identity).await?
-                };
-                Ok(match result {
-                    AttemptResult::Retry(reason, message) => {
-                        AttemptResult::Retry(reason, format!("{message}. {advice}"))
-                    }
-                    done => done,
-                })
-            }
+            Discovery::Members { hosts, .. } => self.join_by_hosts(hosts, identity).await,
             Discovery::Mdns { .. } => self.join_by_mdns(identity).await,
             Discovery::AnnounceOnly => Err(JoinFailure::NoCluster),
         }
+    }
+
+    /// Tries the hosts of an invite URL, and the callers.
+    async fn join_by_hosts(
+        &mut self,
+        hosts: &[PeerUrl],
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, JoinFailure> {
+        let others = hosts.iter().filter(|url| !self.callers.is_own(url)).cloned();
+        let mut candidates: Vec<Candidate> = others.map(Candidate::given).collect();
+        candidates.extend(self.callers.candidates());
+        let advice = if candidates.is_empty() {
+            ONLY_SELF_ADVICE
+        } else {
+            "Check that the cluster's boards are running and on this network"
+        };
+
+        // DHCP cannot have changed a loopback address.
+        let result = if hosts.iter().all(PeerUrl::is_loopback) {
+            self.join_candidates(candidates, identity).await?
+        } else {
+            self.join_listed_or_moved(candidates, identity).await?
+        };
+
+        let AttemptResult::Retry(reason, message) = result else { return Ok(result) };
+        Ok(AttemptResult::Retry(reason, format!("{message}. {advice}")))
     }
 
     /// Tries the listed candidates, and then the members that respond to mDNS.
@@ -176,7 +188,7 @@ impl JoinState<'_> {
         listed: Vec<Candidate>,
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, JoinFailure> {
-        let errors = match self.search(listed, identity).await? {
+        let listed_errors = match self.search(listed, identity).await? {
             Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
             Err(errors) if errors.has_reached_cluster() => return errors.into_attempt(),
             Err(errors) => errors,
@@ -187,19 +199,24 @@ impl JoinState<'_> {
             Vec::new()
         });
         let nearby = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect();
-        let message = match self.search(nearby, identity).await? {
+        let nearby_errors = match self.search(nearby, identity).await? {
             Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
-            Err(SearchErrors { rejection: Some(message), .. }) => message,
-            Err(nearby) if nearby.has_reached_cluster() => nearby.transient.join("; "),
-            // The errors of other clusters on this network would only confuse the user.
-            Err(_) => match errors.into_attempt() {
-                Err(error) if self.started_at.elapsed() < scaled_timeout(MOVED_SEARCH_TIME) => {
-                    error.to_string()
-                }
-                result => return result,
-            },
+            Err(errors) => errors,
         };
-        Ok(AttemptResult::Retry(WaitReason::Members, message))
+        if nearby_errors.has_reached_cluster() {
+            let SearchErrors { rejection, transient, .. } = nearby_errors;
+            let message = rejection.unwrap_or_else(|| transient.join("; "));
+            return Ok(AttemptResult::Retry(WaitReason::Members, message));
+        }
+
+        // The errors of other clusters on this network would only confuse the user.
+        let may_still_appear = self.started_at.elapsed() < scaled_timeout(MOVED_SEARCH_TIME);
+        match listed_errors.into_attempt() {
+            Err(error) if may_still_appear => {
+                Ok(AttemptResult::Retry(WaitReason::Members, error.to_string()))
+            }
+            result => result,
+        }
     }
 
     async fn join_by_mdns(&self, identity: &mut TlsIdentity) -> Result<AttemptResult, JoinFailure> {
@@ -207,22 +224,22 @@ impl JoinState<'_> {
         if sources.is_empty() {
             return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
         }
-        let (reason, message) = match mdns::browse(&sources).await {
-            Ok(found) if !found.is_empty() => {
-                // Any host can claim by mDNS to be a member.
-                let candidates =
-                    found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed);
-                return self.join_candidates(candidates.collect(), identity).await;
-            }
-            Ok(_) => (
-                WaitReason::Members,
-                "no member on this network responds to mDNS queries".to_owned(),
-            ),
+
+        let found = match mdns::browse(&sources).await {
+            Ok(found) => found,
             Err(error) => {
-                (WaitReason::Network, format!("cannot search the local network by mDNS: {error}"))
+                let message = format!("cannot search the local network by mDNS: {error}");
+                return Ok(AttemptResult::Retry(WaitReason::Network, message));
             }
         };
-        Ok(AttemptResult::Retry(reason, message))
+        if found.is_empty() {
+            let message = "no member on this network responds to mDNS queries";
+            return Ok(AttemptResult::Retry(WaitReason::Members, message.into()));
+        }
+
+        // Any host can claim by mDNS to be a member.
+        let candidates = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed);
+        self.join_candidates(candidates.collect(), identity).await
     }
 
     /// Asks the candidates to admit this board.
@@ -242,21 +259,16 @@ impl SearchErrors {
     /// Decides whether a failed search is worth another attempt. A *trust error* means that a host
     /// whose URL was given, not guessed, was reached but the join protocol failed with it.
     fn into_attempt(self) -> Result<AttemptResult, JoinFailure> {
+        // A trust error is fatal only if no other candidate could still admit this board.
         let no_other_errors = self.transient.is_empty() && self.untrusted_guesses.is_empty();
-        match self {
-            // A trust error is fatal only if no other candidate could still admit this board.
-            SearchErrors { trust_error: Some(error), .. } if no_other_errors => {
-                Err(JoinFailure::Untrusted(error))
-            }
-            errors => {
-                let message = errors.summary();
-                let message = if message.is_empty() {
-                    "no member's address is known yet".to_owned()
-                } else {
-                    message
-                };
-                Ok(AttemptResult::Retry(WaitReason::Members, message))
-            }
+        if no_other_errors && let Some(error) = self.trust_error {
+            return Err(JoinFailure::Untrusted(error));
         }
+
+        let mut message = self.summary();
+        if message.is_empty() {
+            message = "no member's address is known yet".to_owned();
+        }
+        Ok(AttemptResult::Retry(WaitReason::Members, message))
     }
 }

@@ -1,11 +1,9 @@
 //! Sends join requests to candidate members, one at a time. Members may redirect to others, which
 //! are tried too.
 //!
-//! ```text
-//!   candidates --connect; start the next after STAGGER--> the first to connect gets the join request
-//!                 |                                         Welcome or Refused: done
-//!                 '-- failed: record the error              Later or Elsewhere: try the next candidate
-//! ```
+//! The search connects to one more candidate every `STAGGER`, and whenever a connection fails. The
+//! first candidate that connects gets the join request. The responses `Welcome` and `Refused` end
+//! the search. After `Later`, `Elsewhere` or an error, it continues with the next candidate.
 //!
 //! - A dead member delays the search by `STAGGER`, not by a whole connect timeout.
 //! - Only one join request is in flight, because two members that admit the same board concurrently
@@ -108,7 +106,7 @@ impl JoinState<'_> {
         identity: &mut TlsIdentity,
     ) -> Result<Result<JoinOutcome, SearchErrors>, JoinFailure> {
         let url = self.options.url;
-        let mut search = Search {
+        let search = Search {
             options: self.options,
             client: &self.client,
             credentials: JoinCredentials {
@@ -122,45 +120,57 @@ impl JoinState<'_> {
             connecting: Vec::new(),
             errors: SearchErrors::default(),
         };
-        loop {
-            if search.connecting.is_empty() && !search.connect_next() {
-                return Ok(Err(search.errors));
-            }
-            match within(STAGGER, first_finished(&mut search.connecting)).await {
-                None => {
-                    search.connect_next();
-                }
-                Some((candidate, Err(error))) => {
-                    search.errors.record(&candidate, error);
-                    search.connect_next();
-                }
-                Some((candidate, Ok(connection))) => {
-                    if let Some(joined) = search.send_request(&candidate, connection).await? {
-                        return Ok(Ok(joined));
-                    }
-                }
-            }
-        }
+        search.run().await
     }
 }
 
 impl Search<'_> {
-    /// Starts connecting to the next untried candidate. Returns false if none is left.
-    fn connect_next(&mut self) -> bool {
-        while let Some(candidate) =
-            self.queue.pop_front().filter(|_| self.tried.len() < CANDIDATES_MAX)
-        {
-            if !self.tried.contains(&candidate.url) {
-                self.tried.push(candidate.url.clone());
-                let client = self.client;
-                self.connecting.push(Box::pin(async move {
-                    let connection = client.connect(&candidate.url).await;
-                    (candidate, connection)
-                }));
-                return true;
+    async fn run(mut self) -> Result<Result<JoinOutcome, SearchErrors>, JoinFailure> {
+        self.connect_next();
+
+        while !self.connecting.is_empty() {
+            match within(STAGGER, first_finished(&mut self.connecting)).await {
+                None => self.connect_next(),
+                Some((candidate, Err(error))) => {
+                    self.errors.record(&candidate, error);
+                    self.connect_next();
+                }
+                Some((candidate, Ok(connection))) => {
+                    if let Some(outcome) = self.send_request(&candidate, connection).await? {
+                        return Ok(Ok(outcome));
+                    }
+                    if self.connecting.is_empty() {
+                        self.connect_next();
+                    }
+                }
             }
         }
-        false
+        Ok(Err(self.errors))
+    }
+
+    /// Starts connecting to the next untried candidate, if there is one.
+    fn connect_next(&mut self) {
+        let Some(candidate) = self.next_candidate() else { return };
+        self.tried.push(candidate.url.clone());
+
+        let client = self.client;
+        self.connecting.push(Box::pin(async move {
+            let connection = client.connect(&candidate.url).await;
+            (candidate, connection)
+        }));
+    }
+
+    fn next_candidate(&mut self) -> Option<Candidate> {
+        if self.tried.len() >= CANDIDATES_MAX {
+            return None;
+        }
+
+        while let Some(candidate) = self.queue.pop_front() {
+            if !self.tried.contains(&candidate.url) {
+                return Some(candidate);
+            }
+        }
+        None
     }
 
     /// Sends the join request. Returns `None` if the search should continue with other candidates.
@@ -175,11 +185,13 @@ impl Search<'_> {
             self.errors.transient.push(format!("{url}: {why}"));
             return Ok(None);
         };
+
         match self.client.join(connection, &self.credentials, &request, RESPONSE_TIMEOUT).await {
             Ok(JoinResponse::Welcome { cluster, member, name, ca, certificate, member_list }) => {
                 // From here on this board is a member.
                 self.identity.install_certificates(&ca, &certificate)?;
                 log::info!("admitted by {url}, as {name}, member {member} of cluster {cluster}");
+
                 let start = Bootstrap::Join { cluster, member };
                 let hints = member_hints(url, &member_list, member);
                 return Ok(Some(JoinOutcome { name, peer_urls: request.peer_urls, start, hints }));
@@ -206,15 +218,19 @@ impl Search<'_> {
     fn build_request(&self, connection: &JoinConnection) -> Option<JoinRequest> {
         let options = self.options;
         let local_ip = connection.local_ip().filter(|ip| !ip.is_loopback() && is_advertisable(ip));
-        let local_ip = local_ip.or_else(primary_address);
-        // Configured URLs do not depend on the address, so loopback serves as a placeholder.
-        let loopback = options.network.has_fixed_urls().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let address = match local_ip.or_else(primary_address) {
+            Some(address) => Some(address),
+            // Configured URLs do not depend on the address, so loopback serves as a placeholder.
+            None if options.network.has_fixed_urls() => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
+            None => None,
+        };
+
         Some(JoinRequest {
             name: options.name.into(),
             is_default_name: options.is_default_name,
             suffix: options.hardware.name_suffix(),
             public_key: self.identity.public_key(),
-            peer_urls: options.network.urls(local_ip.or(loopback)?),
+            peer_urls: options.network.urls(address?),
             client_urls: options.client_urls.to_vec(),
             board: options.hardware.fingerprint(options.network.port()),
             level: Command::supported_level(),
@@ -229,6 +245,7 @@ impl SearchErrors {
         if matches!(error.kind(), JoinErrorKind::Refused | JoinErrorKind::BadProof) {
             self.rejection.get_or_insert_with(|| error.to_string());
         }
+
         match error.kind() {
             JoinErrorKind::Unreachable if candidate.is_guess => {
                 log::debug!("join request failed: {error}")
@@ -250,7 +267,9 @@ impl SearchErrors {
     pub(super) fn summary(self) -> String {
         let mut lines = self.transient;
         lines.extend(self.untrusted_guesses.iter().map(JoinError::to_string));
-        lines.extend(self.trust_error.as_ref().map(JoinError::to_string));
+        if let Some(error) = &self.trust_error {
+            lines.push(error.to_string());
+        }
 
         let is_redirect_loop = self.was_redirected && !self.can_retry;
         if is_redirect_loop {
@@ -265,8 +284,9 @@ fn member_hints(admitted_by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<Pee
     let others = list.members.iter().filter(|entry| entry.id != me);
     let rows = others.filter_map(|entry| MemberRow::decode(&entry.row).ok());
     let urls = rows.flat_map(|row| row.peer_urls).filter_map(|url| PeerUrl::parse(&url).ok());
-    let mut hints: Vec<PeerUrl> =
-        [admitted_by.clone()].into_iter().chain(urls.take(HINTS_MAX)).collect();
+
+    let mut hints = vec![admitted_by.clone()];
+    hints.extend(urls.take(HINTS_MAX));
     hints.dedup();
     hints
 }

@@ -1,13 +1,17 @@
 //! Parses the URL that a board without data uses to join a cluster.
 //!
 //! ```text
-//!   http://10.0.0.9:2379/0123456789abcdef0123456789abcdef#S         a discovery service and a token
-//!   https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#S.P   members of a cluster and an invitation
-//!   mdns                                                            no join: only announce this board by mDNS
-//!   mdns:///join/89ab0123cdef4567#S.P                               an invitation; members are found by mDNS
+//!   http://10.0.0.9:2379/0123456789abcdef0123456789abcdef#S
+//!       a discovery service and a token
+//!   https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#S.P
+//!       members of a cluster and an invitation
+//!   mdns:///join/89ab0123cdef4567#S.P
+//!       an invitation; members are found by mDNS
+//!   mdns
+//!       no join: only announce this board by mDNS
 //!
 //!   S  the secret, 128 bits in hexadecimal: never sent, only proven
-//!   P  SHA-256 of the cluster's CA certificate, in hexadecimal
+//!   P  the pin: SHA-256 of the cluster's CA certificate, in hexadecimal
 //! ```
 //!
 //! As in any URL, the fragment after `#` is never sent.
@@ -24,6 +28,7 @@ const PEER_PORT: u16 = 2380;
 
 pub(super) const SECRET_BYTES: usize = 16;
 pub(super) const PIN_BYTES: usize = 32;
+const INVITATION_ID_DIGITS: usize = 16;
 
 /// A cluster has fewer voters than this, so more hosts do not help.
 const HOSTS_MAX: usize = 16;
@@ -113,15 +118,21 @@ impl JoinUrl {
     pub fn parse(text: &str) -> Result<JoinUrl, JoinUrlError> {
         let text = input::clean_url(text);
         if text.eq_ignore_ascii_case("mdns") {
-            let (discovery, secret) = (Discovery::AnnounceOnly, [0; SECRET_BYTES]);
-            return Ok(JoinUrl { discovery, token: String::new(), secret, token_is_secret: false });
+            return Ok(JoinUrl {
+                discovery: Discovery::AnnounceOnly,
+                token: String::new(),
+                secret: [0; SECRET_BYTES],
+                token_is_secret: false,
+            });
         }
         if text.matches("://").count() > 1 {
             return Err(JoinUrlError::SeveralUrls);
         }
+
         let (url, fragment) = text.split_once('#').unwrap_or((&text, ""));
         let (scheme, rest) = url.split_once("://").ok_or(JoinUrlError::MissingScheme)?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
+
         match scheme.to_ascii_lowercase().as_str() {
             "http" => parse_service(hosts, path, fragment),
             "https" => parse_members(hosts, path, fragment),
@@ -147,29 +158,31 @@ impl JoinUrl {
     pub fn member_hosts(&self) -> Vec<PeerUrl> {
         match &self.discovery {
             Discovery::Members { hosts, .. } => hosts.clone(),
-            Discovery::Service { hosts } => {
-                let peer = |host: &Endpoint| PeerUrl {
-                    is_tls: true,
-                    host: host.name().into(),
-                    port: PEER_PORT,
-                };
-                hosts.iter().map(peer).collect()
-            }
+            Discovery::Service { hosts } => hosts
+                .iter()
+                .map(|host| PeerUrl { is_tls: true, host: host.name().into(), port: PEER_PORT })
+                .collect(),
             Discovery::Mdns { .. } | Discovery::AnnounceOnly => Vec::new(),
         }
     }
 }
 
-fn parse_service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, JoinUrlError> {
-    let hosts = split_hosts(hosts)?.map(|host| with_port(host, SERVICE_PORT).parse::<Endpoint>());
-    let hosts = hosts
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|reason| JoinUrlError::ServiceHost { reason })?;
+fn parse_service(host_list: &str, path: &str, fragment: &str) -> Result<JoinUrl, JoinUrlError> {
+    let mut hosts = Vec::new();
+    for host in split_hosts(host_list)? {
+        let endpoint = with_port(host, SERVICE_PORT).parse::<Endpoint>();
+        hosts.push(endpoint.map_err(|reason| JoinUrlError::ServiceHost { reason })?);
+    }
+
     let token = path.trim_end_matches('/');
     let token_bytes = from_hex::<SECRET_BYTES>(token).ok_or(JoinUrlError::InvalidDiscoveryToken)?;
     let token_is_secret = fragment.is_empty();
-    let secret = if token_is_secret { Some(token_bytes) } else { from_hex(fragment) };
-    let secret = secret.ok_or(JoinUrlError::InvalidDiscoverySecret)?;
+    let secret = if token_is_secret {
+        token_bytes
+    } else {
+        from_hex(fragment).ok_or(JoinUrlError::InvalidDiscoverySecret)?
+    };
+
     let token = token.to_ascii_lowercase();
     Ok(JoinUrl { discovery: Discovery::Service { hosts }, token, secret, token_is_secret })
 }
@@ -178,9 +191,14 @@ fn parse_members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, Joi
     if !path.to_ascii_lowercase().starts_with("join/") {
         return Err(JoinUrlError::HttpsService { hosts: hosts.to_owned(), path: path.to_owned() });
     }
-    let url = |host| PeerUrl::parse(&format!("https://{}", with_port(host, PEER_PORT)));
-    let hosts = split_hosts(hosts)?.map(url).collect::<Result<Vec<_>, _>>()?;
-    parse_invitation(path, fragment, |pin| Discovery::Members { hosts, pin })
+
+    let mut urls = Vec::new();
+    for host in split_hosts(hosts)? {
+        let address = with_port(host, PEER_PORT);
+        urls.push(PeerUrl::parse(&format!("https://{address}"))?);
+    }
+
+    parse_invitation(path, fragment, |pin| Discovery::Members { hosts: urls, pin })
 }
 
 fn parse_mdns(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, JoinUrlError> {
@@ -196,32 +214,37 @@ fn parse_invitation(
     fragment: &str,
     discovery: impl FnOnce(Bytes) -> Discovery,
 ) -> Result<JoinUrl, JoinUrlError> {
-    let is_token =
-        |token: &&str| token.len() == 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
     let path = path.trim_end_matches('/').to_ascii_lowercase();
-    let token = path.strip_prefix("join/").filter(is_token);
-    let token = token.ok_or(JoinUrlError::InvalidInvitationPath)?;
+    let token = path.strip_prefix("join/").ok_or(JoinUrlError::InvalidInvitationPath)?;
+    let is_hex = token.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if token.len() != INVITATION_ID_DIGITS || !is_hex {
+        return Err(JoinUrlError::InvalidInvitationPath);
+    }
+
     let (secret, pin) = fragment.split_once('.').ok_or(JoinUrlError::MissingFingerprint)?;
     let secret = from_hex(secret).ok_or(JoinUrlError::InvalidInvitationSecret)?;
     let pin = from_hex::<PIN_BYTES>(pin).ok_or(JoinUrlError::InvalidFingerprint)?;
+
     let discovery = discovery(pin.to_vec().into());
     Ok(JoinUrl { discovery, token: token.to_owned(), secret, token_is_secret: false })
 }
 
-fn split_hosts(hosts: &str) -> Result<impl Iterator<Item = &str>, JoinUrlError> {
-    let count = hosts.split(',').count();
-    if hosts.split(',').any(str::is_empty) {
+fn split_hosts(host_list: &str) -> Result<Vec<&str>, JoinUrlError> {
+    let hosts: Vec<&str> = host_list.split(',').collect();
+    if hosts.contains(&"") {
         return Err(JoinUrlError::MissingHost);
     }
-    if count > HOSTS_MAX {
-        return Err(JoinUrlError::TooManyHosts { count });
+    if hosts.len() > HOSTS_MAX {
+        return Err(JoinUrlError::TooManyHosts { count: hosts.len() });
     }
-    Ok(hosts.split(','))
+    Ok(hosts)
 }
 
+/// Appends `port` unless the host already has a port.
 fn with_port(host: &str, port: u16) -> String {
-    let tail = host.rsplit_once(']').map_or(host, |(_, behind)| behind);
-    if tail.contains(':') { host.to_owned() } else { format!("{host}:{port}") }
+    // The colons inside the brackets of an IPv6 address do not start a port.
+    let after_brackets = host.rsplit_once(']').map_or(host, |(_, rest)| rest);
+    if after_brackets.contains(':') { host.to_owned() } else { format!("{host}:{port}") }
 }
 
 #[cfg(test)]
@@ -236,28 +259,36 @@ mod tests {
     }
 
     #[test]
-    fn a_discovery_service() {
+    fn parses_a_discovery_url() {
         let url = JoinUrl::parse(&format!("http://10.0.0.9,b:99/{TOKEN}#{SECRET}")).expect("a URL");
+
         let Discovery::Service { hosts } = &url.discovery else { panic!("{url:?}") };
         assert_eq!(
             hosts.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["10.0.0.9:2379", "b:99"]
         );
-        assert_eq!((url.token.as_str(), url.secret[0], url.token_is_secret), (TOKEN, 0xff, false));
+        assert_eq!(url.token, TOKEN);
+        assert_eq!(url.secret[0], 0xff);
+        assert!(!url.token_is_secret);
         assert_eq!(url.member_hosts()[1].to_string(), "https://b:2380");
+
         let plain = JoinUrl::parse(&format!("http://10.0.0.9/{TOKEN}")).expect("etcd's form");
-        assert_eq!((plain.secret[1], plain.token_is_secret), (0x23, true));
+        assert_eq!(plain.secret[1], 0x23);
+        assert!(plain.token_is_secret);
     }
 
     #[test]
-    fn members_of_a_cluster() {
+    fn parses_an_invite_url() {
         let text =
             format!("https://10.0.0.1,[fe80::1]:99/join/89ab0123cdef4567#{SECRET}.{}", pin());
         let url = JoinUrl::parse(&text).expect("a URL");
+
         let Discovery::Members { hosts, pin } = &url.discovery else { panic!("{url:?}") };
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         assert_eq!(hosts, ["https://10.0.0.1:2380", "https://[fe80::1]:99"]);
-        assert_eq!((url.token.as_str(), pin.len()), ("89ab0123cdef4567", 32));
+        assert_eq!(url.token, "89ab0123cdef4567");
+        assert_eq!(pin.len(), 32);
+
         let mdns = format!("mdns:///join/89ab0123cdef4567#{SECRET}.{}", self::pin());
         assert!(matches!(JoinUrl::parse(&mdns).expect("a URL").discovery, Discovery::Mdns { .. }));
     }
@@ -269,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_discovery_service_has_no_tls() {
+    fn rejects_https_for_a_discovery_service() {
         for url in [
             format!("https://h:2379/{TOKEN}#{SECRET}"),
             "https://discovery.etcd.io/3e86b599".into(),
@@ -281,11 +312,12 @@ mod tests {
     }
 
     #[test]
-    fn urls_with_changes_by_mail_and_chat() {
+    fn tolerates_changes_by_mail_and_chat_programs() {
         let url =
             format!("https://10.0.0.1:2380,10.0.0.2:2380/join/89ab0123cdef4567#{SECRET}.{}", pin());
         let parsed = JoinUrl::parse(&url).expect("a URL");
         let (front, back) = url.split_at(60);
+
         for text in [
             format!(" {url}\r\n"),
             format!("\u{feff}<{url}>"),
@@ -301,17 +333,17 @@ mod tests {
             assert!(JoinUrl::looks_like_url(&text), "{text}");
             assert_eq!(JoinUrl::parse(&text).as_ref(), Ok(&parsed), "{text}");
         }
-        let two = JoinUrl::parse(&format!("{url}\n{url}")).expect_err("two");
-        assert_eq!(two, JoinUrlError::SeveralUrls);
+
+        assert_eq!(JoinUrl::parse(&format!("{url}\n{url}")), Err(JoinUrlError::SeveralUrls));
+
         assert_eq!(JoinUrl::parse("“MDNS”").map(|url| url.discovery), Ok(Discovery::AnnounceOnly));
-        assert!(
-            !JoinUrl::looks_like_url("kitchen") && !JoinUrl::looks_like_url("/boot/solder.url")
-        );
+        assert!(!JoinUrl::looks_like_url("kitchen"));
+        assert!(!JoinUrl::looks_like_url("/boot/solder.url"));
     }
 
     #[test]
-    fn invalid_urls_are_explained() {
-        let bad = [
+    fn rejects_invalid_urls_without_showing_the_secret() {
+        let invalid_urls = [
             "".to_owned(),
             "10.0.0.1".into(),
             "ftp://h/x".into(),
@@ -328,8 +360,9 @@ mod tests {
             format!("http://h,,g/{TOKEN}#{SECRET}"),
             format!("http://h/{TOKEN}#{}", "\u{fc}".repeat(16)),
         ];
-        for bad in bad {
-            let error = JoinUrl::parse(&bad).expect_err(&bad).to_string();
+
+        for url in invalid_urls {
+            let error = JoinUrl::parse(&url).expect_err(&url).to_string();
             assert!(!error.contains(SECRET), "{error}");
         }
     }
