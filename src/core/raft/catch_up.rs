@@ -3,12 +3,15 @@
 //! of that transfer.
 //!
 //! ```text
-//!   leader                                              the peer
+//!   leader                                            the peer
 //!   Ready::catch_up ---> [transfer of the store] ---> begin_catch_up
-//!   pin_log_for           ...                           votes by its log, answers heartbeats; applies nothing,
-//!   catch_up_ended        ... at S                      rejects Appends, does not campaign, serves no reads
-//!     probes it  <---------------------------------  finish_catch_up(S)
+//!   pin_log_for           ...
+//!   catch_up_ended        ... at entry S
+//!     probes it  <----------------------------------- finish_catch_up(S)
 //! ```
+//!
+//! During the transfer, the peer votes and answers heartbeats. It applies nothing, rejects Appends,
+//! does not campaign, and serves no reads.
 //!
 //! The peer keeps its log until the transfer ends, because its votes depend on the log: an entry
 //! may have been committed because this node acknowledged it. At the end, if the log has the entry
@@ -20,16 +23,17 @@ use solder_base::types::{EntryId, Index, Membership, NodeId};
 
 use super::Node;
 use super::membership::MembershipTracker;
-use super::node::RoleState;
 
 impl Node {
     /// Must be called when a transfer starts to fill the store. Panics on a leader, since no member
     /// is ahead of it.
     pub fn begin_catch_up(&mut self) {
-        assert!(!matches!(self.state, RoleState::Leader(_)), "a leader cannot be caught up");
-        if matches!(self.state, RoleState::Candidate(_)) {
+        assert!(!self.state.is_leader(), "a leader cannot be caught up");
+
+        if self.state.is_candidate() {
             self.become_follower(self.hard_state.term, None);
         }
+
         self.follower.catching_up = true;
         self.relay.defers_writes = false;
     }
@@ -50,17 +54,22 @@ impl Node {
             self.would_advance_to(at.index),
             "a catch-up ends at {at}, {applied} was applied before"
         );
+
         if self.log.contains(at) {
             self.log.skip_to(at);
         } else {
             self.log.restart_after(at);
         }
-        self.members =
-            MembershipTracker::new(membership, &self.log.slice(at.index.next(), u64::MAX));
+
+        // The entries that were kept may change the membership further.
+        let kept = self.log.slice(at.index.next(), u64::MAX);
+        self.members = MembershipTracker::new(membership, &kept);
         self.members.committed_to(self.log.commit());
+
         if at.term > self.hard_state.term {
             self.become_follower(at.term, None);
         }
+
         self.follower.catching_up = false;
         self.maybe_finish_recovery();
         self.trim_log();
@@ -72,10 +81,7 @@ impl Node {
     /// acknowledges nothing while it catches up, so without this call the two could deadlock. A
     /// leader has every committed entry (thesis 3.6.3), so an ID that is not in its log is ignored.
     pub fn learn_committed(&mut self, id: EntryId) {
-        if matches!(self.state, RoleState::Leader(_))
-            && id.index > self.log.commit()
-            && self.log.contains(id)
-        {
+        if self.state.is_leader() && id.index > self.log.commit() && self.log.contains(id) {
             self.commit_to(id.index);
             self.serve_reads();
             self.maybe_step_down();

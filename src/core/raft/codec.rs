@@ -114,8 +114,8 @@ impl<'a> WireMessage<'a> {
                 Message::VoteRequest { pre, last, transfer }
             }
             Self::VoteResponse { pre, granted } => Message::VoteResponse { pre, granted },
-            Self::Append { prev, entries, commit } => {
-                Message::Append { prev, entries: entries.0.into_owned(), commit }
+            Self::Append { prev, entries: WireEntries(entries), commit } => {
+                Message::Append { prev, entries: entries.into_owned(), commit }
             }
             Self::AppendAccepted { matched } => Message::AppendAccepted { matched },
             Self::AppendRejected { prev, hint, catching_up } => {
@@ -161,7 +161,8 @@ struct WireEntries<'a>(Cow<'a, [Entry]>);
 
 impl<'de> Deserialize<'de> for WireEntries<'_> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(WireEntries(Cow::Owned(bounded_entries(deserializer)?)))
+        let entries = bounded_entries(deserializer)?;
+        Ok(WireEntries(Cow::Owned(entries)))
     }
 }
 
@@ -283,12 +284,15 @@ mod tests {
             entries: vec![entry.clone(); count],
             commit: Index(0),
         };
-        let read = |message: &Message| {
+        let round_trip = |message: &Message| {
             let bytes = postcard::to_stdvec(message).expect("writing to a Vec cannot fail");
             postcard::from_bytes::<Message>(&bytes)
         };
-        let most = append(limits::APPEND_ENTRIES_MAX);
-        assert_eq!(read(&most), Ok(most));
-        assert!(read(&append(limits::APPEND_ENTRIES_MAX + 1)).is_err());
+
+        let largest = append(limits::APPEND_ENTRIES_MAX);
+        assert_eq!(round_trip(&largest), Ok(largest));
+
+        let too_large = append(limits::APPEND_ENTRIES_MAX + 1);
+        assert!(round_trip(&too_large).is_err());
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   member with a full disk                         leader
-//!      "disk full", after each heartbeat  ------->  sends it heartbeats, and no entries: it is paused
+//!      "disk full", after each heartbeat  ------->  pauses it: sends heartbeats, but no entries
 //!      HeartbeatAck with `has_room`       ------->  sends it what it lacks
 //! ```
 //!
@@ -31,9 +31,9 @@ use super::{Message, Node, quorum};
 /// The state of this member while its disk is nearly full.
 #[derive(Debug, Default)]
 pub(super) struct DiskFull {
-    /// Ticks since the current leader was first told.
+    /// Ticks since the first report to the current leader.
     reported_ticks: Option<u32>,
-    /// Ticks since entries last arrived even though the leader had been told long before.
+    /// Ticks since entries last arrived long after that report.
     appended_ticks: Option<u32>,
 }
 
@@ -41,10 +41,12 @@ impl Node {
     /// Must be called when free disk space drops to the reserve for deletes and compactions, and
     /// when it rises again.
     pub fn set_has_space(&mut self, has_space: bool) {
-        if has_space == self.space.disk_full.is_none() {
+        let had_space = self.space.disk_full.is_none();
+        if has_space == had_space {
             return;
         }
-        self.space.disk_full = (!has_space).then(DiskFull::default);
+
+        self.space.disk_full = if has_space { None } else { Some(DiskFull::default()) };
         if let RoleState::Leader(leader) = &mut self.state {
             // Skip the usual wait, so that a voter that has long had free space can take over
             // immediately.
@@ -58,39 +60,50 @@ impl Node {
     pub fn needed_despite_full(&self) -> Vec<NodeId> {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &self.state else {
-            let is_recent = |ticks: u32| ticks < self.options.election_ticks;
-            let receiving = self
-                .space
-                .disk_full
-                .iter()
-                .filter(|full| full.appended_ticks.is_some_and(is_recent));
-            return receiving.map(|_| own_id).collect();
+            return if self.is_appending_while_full() { vec![own_id] } else { Vec::new() };
         };
-        let voters = &self.members.latest().voters;
+
         // A new leader has to hear from the others first.
-        let is_new =
-            leader.age_ticks < self.options.election_ticks && voters.iter().any(|id| *id != own_id);
-        if leader.quorum_has_space || is_new {
+        let voters = &self.members.latest().voters;
+        let has_others = voters.iter().any(|id| *id != own_id);
+        let is_new = leader.age_ticks < self.options.election_ticks;
+        if leader.quorum_has_space || (is_new && has_others) {
             return Vec::new();
         }
-        let is_full = |id: &NodeId| match *id == own_id {
-            true => self.space.disk_full.is_some(),
-            false => leader.peers.get(id).is_some_and(|peer| peer.space.is_disk_full),
+
+        let is_full = |id: &NodeId| {
+            if *id == own_id {
+                self.space.disk_full.is_some()
+            } else {
+                leader.peers.get(id).is_some_and(|peer| peer.space.is_disk_full)
+            }
         };
         voters.iter().copied().filter(is_full).collect()
+    }
+
+    /// Follower: entries have arrived within the last election timeout, despite a full disk.
+    fn is_appending_while_full(&self) -> bool {
+        let Some(full) = &self.space.disk_full else { return false };
+        full.appended_ticks.is_some_and(|ticks| ticks < self.options.election_ticks)
     }
 
     /// Leader: nothing can be committed until a voter with a full disk has received the store.
     pub fn is_blocked_by_full_disk(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
+        if leader.quorum_has_space {
+            return false;
+        }
+
         let voters = &self.members.latest().voters;
         let needs_store =
             |peer: &Progress| peer.space.is_disk_full && peer.stage == ProgressState::CatchUp;
         let is_stuck = |id: NodeId| leader.peers.get(&id).is_some_and(needs_store);
-        let can_ack =
-            |id: NodeId| id == self.options.id || (self.is_responsive(id) && !is_stuck(id));
-        let has_stuck_voter = voters.iter().any(|id| is_stuck(*id));
-        !leader.quorum_has_space && has_stuck_voter && !quorum::has_quorum(voters, can_ack)
+        if !voters.iter().any(|id| is_stuck(*id)) {
+            return false;
+        }
+
+        let can_ack = |id| id == self.options.id || (self.is_responsive(id) && !is_stuck(id));
+        !quorum::has_quorum(voters, can_ack)
     }
 
     /// Leader: this peer gets no entries, because its disk is nearly full.
@@ -103,31 +116,32 @@ impl Node {
     /// A learner with a full disk is always paused. A voter with a full disk is paused only if the
     /// responsive voters with free space form a quorum.
     pub(super) fn update_paused_peers(&mut self) {
-        let (own_id, own_has_space) = (self.options.id, self.space.disk_full.is_none());
-        let timeout_ticks = self.options.election_ticks.saturating_mul(2);
-        let voters = &self.members.latest().voters;
+        let silent_ticks_max = self.silent_ticks_max();
         let RoleState::Leader(leader) = &mut self.state else { return };
-        let has_space = |id| match leader.peers.get(&id) {
-            _ if id == own_id => own_has_space,
-            Some(peer) => {
-                !peer.space.is_disk_full
-                    && peer.silent_ticks.is_some_and(|ticks| ticks <= timeout_ticks)
+
+        let voters = &self.members.latest().voters;
+        let has_space = |id| {
+            if id == self.options.id {
+                return self.space.disk_full.is_none();
             }
-            None => false,
+            let Some(peer) = leader.peers.get(&id) else { return false };
+            !peer.space.is_disk_full && peer.has_responded_within(silent_ticks_max)
         };
         leader.quorum_has_space = quorum::has_quorum(voters, has_space);
+
         for (id, peer) in &mut leader.peers {
-            peer.space.is_paused =
-                peer.space.is_disk_full && (leader.quorum_has_space || !voters.contains(id));
+            let is_needed = !leader.quorum_has_space && voters.contains(id);
+            peer.space.is_paused = peer.space.is_disk_full && !is_needed;
         }
     }
 
     /// Leader: records whether a peer has free disk space.
     pub(super) fn on_disk_space_report(&mut self, from: NodeId, has_space: bool) {
         let Some(peer) = self.state.peer_mut(from) else { return };
-        let has_changed = peer.space.is_disk_full == has_space;
-        if has_changed {
-            peer.space.is_disk_full = !has_space;
+
+        let is_disk_full = !has_space;
+        if peer.space.is_disk_full != is_disk_full {
+            peer.space.is_disk_full = is_disk_full;
             self.update_paused_peers();
         }
     }
@@ -142,25 +156,29 @@ impl Node {
     /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after
     /// notifying the leader do not count, since they may already have been in flight.
     pub(super) fn record_append_while_full(&mut self) {
-        let timeout_ticks = self.options.election_ticks.saturating_mul(2);
+        let grace_ticks = self.options.election_ticks.saturating_mul(2);
         if let Some(full) = &mut self.space.disk_full
-            && full.reported_ticks.is_some_and(|ticks| ticks > timeout_ticks)
+            && full.reported_ticks.is_some_and(|ticks| ticks > grace_ticks)
         {
             full.appended_ticks = Some(0);
         }
     }
 
     pub(super) fn tick_disk_space(&mut self) {
-        if let Some(DiskFull { reported_ticks, appended_ticks }) = &mut self.space.disk_full {
-            for ticks in [reported_ticks, appended_ticks].into_iter().flatten() {
-                *ticks = ticks.saturating_add(1);
-            }
+        let Some(full) = &mut self.space.disk_full else { return };
+
+        if let Some(ticks) = &mut full.reported_ticks {
+            *ticks = ticks.saturating_add(1);
+        }
+        if let Some(ticks) = &mut full.appended_ticks {
+            *ticks = ticks.saturating_add(1);
         }
     }
 
-    /// Resets the full-disk timers when the leader changes, since a new leader has not been told
-    /// yet.
+    /// Resets the full-disk timers when the leader changes, since a new leader has no report yet.
     pub(super) fn reset_disk_full_timers(&mut self) {
-        self.space.disk_full = self.space.disk_full.take().map(|_| DiskFull::default());
+        if let Some(full) = &mut self.space.disk_full {
+            *full = DiskFull::default();
+        }
     }
 }

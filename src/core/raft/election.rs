@@ -29,6 +29,7 @@
 //! data. Only a node with trusted storage campaigns (see `rollback`).
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use solder_base::types::{Bug, EntryId, HardState, NodeId, Payload, Term};
 
@@ -40,10 +41,14 @@ use super::{Envelope, Message, Node, quorum};
 /// Ordinary elections end sooner.
 const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 
+/// The time that each voter gets for an early campaign before the next voter starts its own.
+const CAMPAIGN_TURN_TICKS: u32 = 2;
+
 #[derive(Debug)]
 pub(super) struct Candidacy {
+    /// This is a pre-vote, not the election itself.
     pub(super) pre: bool,
-    /// The voters' answers.
+    /// Whether each voter that has responded granted its vote.
     votes: BTreeMap<NodeId, bool>,
 }
 
@@ -57,27 +62,32 @@ enum Campaign {
 }
 
 impl Node {
+    /// Forgets the leader when the election timeout expires, and campaigns if this node may.
     pub(super) fn tick_election(&mut self) {
         if self.is_unchecked() {
             return;
         }
+
         let may_campaign = self.may_campaign();
-        // Learners hear from the leader less often. So a node that cannot campaign waits longer:
-        // until halfway between its own timeout and the longest possible one.
-        let longest_timeout = self.options.election_ticks.saturating_mul(2);
-        let learner_timeout = self
-            .election
-            .timeout_ticks
-            .saturating_add(longest_timeout.saturating_sub(self.election.timeout_ticks) / 2);
-        if self.election.elapsed_ticks
-            >= if may_campaign { self.election.timeout_ticks } else { learner_timeout }
-        {
-            self.reset_election_timer();
-            self.leader = None;
-            if may_campaign {
-                self.campaign(Campaign::PreVote);
-            }
+        let timeout_ticks =
+            if may_campaign { self.election.timeout_ticks } else { self.learner_timeout_ticks() };
+        if self.election.elapsed_ticks < timeout_ticks {
+            return;
         }
+
+        self.reset_election_timer();
+        self.leader = None;
+        if may_campaign {
+            self.campaign(Campaign::PreVote);
+        }
+    }
+
+    /// Learners hear from the leader less often. So a node that cannot campaign waits longer: until
+    /// halfway between its own timeout and the longest possible one.
+    fn learner_timeout_ticks(&self) -> u32 {
+        let own_ticks = self.election.timeout_ticks;
+        let longest_ticks = self.options.election_ticks.saturating_mul(2);
+        own_ticks.saturating_add(longest_ticks.saturating_sub(own_ticks) / 2)
     }
 
     /// Reports that a peer's process has ended, according to the peer's operating system.
@@ -88,22 +98,24 @@ impl Node {
     pub fn peer_lost(&mut self, id: NodeId) {
         self.peer_disconnected(id);
         self.relay_on_peer_lost(id);
-        if self.leader != Some(id) || id == self.options.id {
-            return;
+
+        if self.leader == Some(id) && id != self.options.id {
+            self.leader = None;
+            self.schedule_campaign(Some(id));
         }
-        self.leader = None;
-        self.schedule_campaign(Some(id));
     }
 
     /// Shortens the time until this node campaigns. Voters take turns in ID order, far enough apart
     /// for one election. If all campaigned simultaneously, each would vote for itself.
-    pub(super) fn schedule_campaign(&mut self, lost: Option<NodeId>) {
-        let can_campaign = |voter: NodeId| Some(voter) != lost && !self.has_stale_log(voter);
-        let before = |voter: &&NodeId| **voter < self.options.id && can_campaign(**voter);
-        let rank = self.members.latest().voters.iter().filter(before).count() as u32;
-        let wait_ticks = (1 + rank.saturating_mul(2)).min(self.options.election_ticks);
-        self.election.timeout_ticks =
-            self.election.timeout_ticks.min(self.election.elapsed_ticks.saturating_add(wait_ticks));
+    pub(super) fn schedule_campaign(&mut self, lost_leader: Option<NodeId>) {
+        let can_campaign = |voter: NodeId| Some(voter) != lost_leader && !self.has_stale_log(voter);
+        let earlier_voters = self.members.latest().voters.range(..self.options.id);
+        let turns_before = earlier_voters.filter(|&&voter| can_campaign(voter)).count() as u32;
+
+        let turn_starts_in = 1 + turns_before.saturating_mul(CAMPAIGN_TURN_TICKS);
+        let wait_ticks = turn_starts_in.min(self.options.election_ticks);
+        let timeout_ticks = self.election.elapsed_ticks.saturating_add(wait_ticks);
+        self.election.timeout_ticks = self.election.timeout_ticks.min(timeout_ticks);
     }
 
     /// Returns whether this node may campaign. A node that is catching up could not lead, and a
@@ -117,6 +129,7 @@ impl Node {
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
     }
 
+    /// Returns whether this member's longer log keeps candidates from being elected.
     fn is_blocking_election(&self) -> bool {
         self.election.rejected_candidates >= REJECTIONS_BEFORE_CAMPAIGN
             && self.members.latest().contains(self.options.id)
@@ -132,37 +145,43 @@ impl Node {
     /// Requests votes or pre-votes for the next term.
     fn campaign(&mut self, kind: Campaign) {
         let pre = kind == Campaign::PreVote;
-        let transfer = kind == Campaign::Transfer;
-
         let own_id = self.options.id;
         let term = self.hard_state.term.next();
+
         self.leader = None;
         // A node grants itself the pre-vote immediately. Its real vote counts once that is durable.
         let votes = BTreeMap::from([(own_id, true)]);
         self.state = RoleState::Candidate(Candidacy { pre, votes });
+
         if !pre {
             self.election.connected_voters = None;
             self.hard_state = HardState { term, vote: Some(own_id) };
             self.relay.begin_term();
         }
-        let message = Message::VoteRequest { pre, last: self.log.last(), transfer };
-        let others: Vec<_> =
-            self.members.latest().voters.iter().copied().filter(|id| *id != own_id).collect();
-        for to in others {
-            let envelope = Envelope { from: own_id, to, term, message: message.clone() };
-            let queue = if pre { &mut self.out.send } else { &mut self.out.send_after_persist };
-            queue.push(envelope);
-        }
+
+        self.request_votes(kind, term);
         self.count_votes();
+    }
+
+    /// Sends a vote request for `term` to the other voters.
+    fn request_votes(&mut self, kind: Campaign, term: Term) {
+        let pre = kind == Campaign::PreVote;
+        let transfer = kind == Campaign::Transfer;
+        let from = self.options.id;
+
+        // A real request must wait until this node's own term and vote are durable.
+        let queue = if pre { &mut self.out.send } else { &mut self.out.send_after_persist };
+        for &to in &self.members.latest().voters {
+            if to != from {
+                let message = Message::VoteRequest { pre, last: self.log.last(), transfer };
+                queue.push(Envelope { from, to, term, message });
+            }
+        }
     }
 
     /// Responds to a candidate whose log ends at `last`. A request for a later term is ignored
     /// while a leader is heard from, except in a transfer. Otherwise it is granted if the log is up
-    /// to date and:
-    ///
-    /// - for a pre-vote, the term is later than this node's;
-    /// - for a vote, this node has already voted for that candidate, or has neither a vote nor a
-    ///   leader in the term.
+    /// to date and this node can still vote in that term.
     pub(super) fn on_vote_request(
         &mut self,
         from: NodeId,
@@ -172,7 +191,9 @@ impl Node {
         transfer: bool,
     ) {
         self.extend_restart_wait(last);
+
         if term > self.hard_state.term {
+            // A leader that requests votes has restarted or stepped down.
             if self.leader == Some(from) {
                 self.leader = None;
                 self.schedule_campaign(Some(from));
@@ -184,24 +205,38 @@ impl Node {
                 self.become_follower(term, None);
             }
         }
-        let can_vote = if pre {
-            term > self.hard_state.term
-        } else {
-            let vote = self.hard_state.vote;
-            term == self.hard_state.term
-                && (vote == Some(from) || (vote.is_none() && self.leader.is_none()))
-        };
+
         // Thesis 3.6.1: the candidate's log must hold everything that may be committed.
-        if can_vote && self.is_log_up_to_date(last) {
+        if self.can_vote_for(from, term, pre) && self.is_log_up_to_date(last) {
             self.grant_vote(from, term, pre);
         } else {
-            // The response carries this node's term, so that a stale candidate learns it.
-            self.send(from, Message::VoteResponse { pre, granted: false });
-            if pre && last < self.log.last() {
-                self.election.rejected_candidates =
-                    self.election.rejected_candidates.saturating_add(1);
-                self.announce_candidacy(from);
-            }
+            self.deny_vote(from, pre, last);
+        }
+    }
+
+    /// A pre-vote is possible in any later term. A vote is possible in the current term, if this
+    /// node has already voted for that candidate, or has neither a vote nor a leader.
+    fn can_vote_for(&self, candidate: NodeId, term: Term, pre: bool) -> bool {
+        if pre {
+            return term > self.hard_state.term;
+        }
+        if term != self.hard_state.term {
+            return false;
+        }
+
+        match self.hard_state.vote {
+            Some(vote) => vote == candidate,
+            None => self.leader.is_none(),
+        }
+    }
+
+    fn deny_vote(&mut self, candidate: NodeId, pre: bool, candidate_last: EntryId) {
+        // The response carries this node's term, so that a stale candidate learns it.
+        self.send(candidate, Message::VoteResponse { pre, granted: false });
+
+        if pre && candidate_last < self.log.last() {
+            self.election.rejected_candidates = self.election.rejected_candidates.saturating_add(1);
+            self.announce_candidacy(candidate);
         }
     }
 
@@ -217,14 +252,13 @@ impl Node {
     /// Sends a pre-vote request without becoming a candidate. The response is not counted.
     pub(super) fn send_pre_vote_request(&mut self, to: NodeId) {
         let message = Message::VoteRequest { pre: true, last: self.log.last(), transfer: false };
-        let (from, term) = (self.options.id, self.hard_state.term.next());
-        self.out.send.push(Envelope { from, to, term, message });
+        let term = self.hard_state.term.next();
+        self.out.send.push(Envelope { from: self.options.id, to, term, message });
     }
 
     fn has_live_leader(&self) -> bool {
-        let leads = matches!(self.state, RoleState::Leader(_));
-        leads
-            || (self.leader.is_some() && self.election.elapsed_ticks < self.options.election_ticks)
+        let heard_recently = self.election.elapsed_ticks < self.options.election_ticks;
+        self.state.is_leader() || (self.leader.is_some() && heard_recently)
     }
 
     fn grant_vote(&mut self, to: NodeId, term: Term, pre: bool) {
@@ -235,33 +269,36 @@ impl Node {
             self.out.send.push(envelope);
             return;
         }
+
         self.hard_state.vote = Some(to);
         self.election.connected_voters = None;
         self.reset_election_timer();
+
         if self.options.bugs.has(Bug::VoteNotSynced) {
             self.out.send.push(envelope);
-            return;
+        } else {
+            self.out.send_after_persist.push(envelope);
         }
-        self.out.send_after_persist.push(envelope);
     }
 
     /// Handles a granted pre-vote. `term` is the term in which the election would be held.
     pub(super) fn on_pre_vote_granted(&mut self, from: NodeId, term: Term) {
         if term == self.hard_state.term.next() {
-            let (pre, granted) = (true, true);
+            let pre = true;
+            let granted = true;
             self.on_vote_response(from, pre, granted);
         }
     }
 
     pub(super) fn on_vote_response(&mut self, from: NodeId, pre: bool, granted: bool) {
-        let is_voter = self.members.is_voter(from);
-        if let RoleState::Candidate(candidacy) = &mut self.state
-            && candidacy.pre == pre
-            && is_voter
-        {
-            candidacy.votes.entry(from).or_insert(granted);
-            self.count_votes();
+        let RoleState::Candidate(candidacy) = &mut self.state else { return };
+        if candidacy.pre != pre || !self.members.is_voter(from) {
+            return;
         }
+
+        // Only a voter's first response counts.
+        candidacy.votes.entry(from).or_insert(granted);
+        self.count_votes();
     }
 
     /// A won pre-vote starts the election. A won election makes this node the leader, once its own
@@ -269,27 +306,32 @@ impl Node {
     pub(super) fn count_votes(&mut self) {
         let RoleState::Candidate(candidacy) = &self.state else { return };
         let voters = &self.members.latest().voters;
-        let has_quorum =
-            |answer| quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&answer));
-        let (has_won, has_lost) = (has_quorum(true), has_quorum(false));
-        match (has_won, has_lost, candidacy.pre) {
-            (true, _, true) => {
+        let has_won = quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&true));
+        let has_lost = quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&false));
+
+        if has_won {
+            if candidacy.pre {
                 self.reset_election_timer();
                 self.campaign(Campaign::Election);
+            } else if self.writes.durable() == self.hard_state {
+                self.become_leader();
             }
-            (true, _, false) if self.writes.durable() == self.hard_state => self.become_leader(),
-            (false, true, _) => self.become_follower(self.hard_state.term, None),
-            _ => {}
+        } else if has_lost {
+            self.become_follower(self.hard_state.term, None);
         }
     }
 
     fn become_leader(&mut self) {
         assert_eq!(self.writes.durable(), self.hard_state, "elected by a vote that is not durable");
+
         self.leader = Some(self.options.id);
-        (self.election.elapsed_ticks, self.election.rejected_candidates) = (0, 0);
-        let next = self.log.last().index.next();
-        self.state = RoleState::Leader(Box::new(Leader::new(next)));
+        self.election.elapsed_ticks = 0;
+        self.election.rejected_candidates = 0;
+
+        let term_start = self.log.last().index.next();
+        self.state = RoleState::Leader(Box::new(Leader::new(term_start)));
         self.sync_peers();
+
         // The empty first entry of the term commits the entries of earlier terms (thesis 6.4).
         self.append(Payload::Empty);
     }
@@ -301,15 +343,16 @@ impl Node {
             self.unconfirm_leader();
             self.relay.begin_term();
         }
+
         self.leader = leader;
         self.reset_disk_full_timers();
         if leader.is_some() {
             self.election.connected_voters = None;
         }
         self.reset_election_timer();
-        if let RoleState::Leader(old_leader) =
-            std::mem::replace(&mut self.state, RoleState::Follower)
-        {
+
+        let old_state = mem::replace(&mut self.state, RoleState::Follower);
+        if let RoleState::Leader(old_leader) = old_state {
             self.on_step_down(*old_leader);
         }
     }

@@ -22,21 +22,20 @@ impl Node {
     /// Reports that this peer is connected in both directions.
     pub fn peer_connected(&mut self, id: NodeId) {
         self.schedule_heartbeat(id);
-        let own_id = self.options.id;
-        let voters = &self.members.latest().voters;
+
         let Some(connected) = &mut self.election.connected_voters else { return };
-        if id == own_id || !voters.contains(&id) {
-            return;
+        if id != self.options.id && self.members.is_voter(id) {
+            connected.insert(id);
+            self.maybe_campaign_early();
         }
-        connected.insert(id);
-        self.maybe_campaign_early();
     }
 
     /// Schedules an early campaign if a majority is connected and has no leader yet.
     pub(super) fn maybe_campaign_early(&mut self) {
-        let (own_id, voters) = (self.options.id, &self.members.latest().voters);
         let Some(connected) = &self.election.connected_voters else { return };
-        if quorum::has_quorum(voters, |voter| voter == own_id || connected.contains(&voter)) {
+
+        let is_connected = |voter| voter == self.options.id || connected.contains(&voter);
+        if quorum::has_quorum(&self.members.latest().voters, is_connected) {
             self.schedule_campaign(None);
         }
     }

@@ -20,8 +20,13 @@ use super::proposals::SeenProposals;
 use super::reads::ReadQueue;
 use super::relay::RelayTree;
 use super::transfer::LeaderTransfer;
-use super::{Message, Node, Notice, Options, RejectReason, quorum};
+use super::{Node, Notice, Options, RejectReason, quorum};
 
+/// Idle voters may skip every other heartbeat response only if an election timeout has at least
+/// this many rounds. That leaves five responses for each quorum check.
+const ROUNDS_PER_TIMEOUT_TO_SKIP: u32 = 10;
+
+/// The state that a node has only while it leads.
 #[derive(Debug, Default)]
 pub(super) struct Leader {
     /// All other members, except the learners that `tree` has given a source.
@@ -47,6 +52,18 @@ impl Leader {
     pub(super) fn new(term_start: Index) -> Leader {
         Leader { term_start, ..Leader::default() }
     }
+
+    /// Advances the counters of elapsed time by one tick.
+    fn count_tick(&mut self) {
+        self.age_ticks = self.age_ticks.saturating_add(1);
+        self.heartbeat_elapsed_ticks += 1;
+
+        for peer in self.peers.values_mut() {
+            if let Some(ticks) = &mut peer.silent_ticks {
+                *ticks = ticks.saturating_add(1);
+            }
+        }
+    }
 }
 
 impl Node {
@@ -57,19 +74,23 @@ impl Node {
             // Nothing was appended, and there will soon be another leader to ask.
             return Err(RejectReason::LeaderChanged);
         }
+
         if let Some(reason) = self.space.reject_reason {
             // If another voter can take over, return a retryable error.
-            let has_successor = self.successor_with_space().is_some();
-            return Err(if has_successor { RejectReason::TooManyRequests } else { reason });
+            if self.successor_with_space().is_some() {
+                return Err(RejectReason::TooManyRequests);
+            }
+            return Err(reason);
         }
         if self.is_blocked_by_full_disk() {
             return Err(RejectReason::NoSpace);
         }
-        let id = EntryId { term: self.hard_state.term, index: self.log.last().index.next() };
-        let entry = Entry { id, payload };
+
+        let entry = Entry { id: self.next_entry_id(), payload };
         if !self.fits_in_memory(entry.weight_bytes()) {
             return Err(RejectReason::TooManyRequests);
         }
+
         self.append(entry.payload);
         Ok(())
     }
@@ -82,9 +103,12 @@ impl Node {
             && fits(self.log.pinned_bytes(), self.pinned_bytes_max())
     }
 
+    fn next_entry_id(&self) -> EntryId {
+        EntryId { term: self.hard_state.term, index: self.log.last().index.next() }
+    }
+
     pub(super) fn append(&mut self, payload: Payload) {
-        let id = EntryId { term: self.hard_state.term, index: self.log.last().index.next() };
-        let entry = Entry { id, payload };
+        let entry = Entry { id: self.next_entry_id(), payload };
         self.members.appended(&entry);
         self.log.append(entry);
     }
@@ -92,22 +116,22 @@ impl Node {
     pub(super) fn tick_leader(&mut self) {
         if self.election.elapsed_ticks >= self.options.election_ticks {
             self.election.elapsed_ticks = 0;
-            if !self.check_quorum() {
+            let has_quorum = self.check_quorum();
+            if !has_quorum {
                 self.become_follower(self.hard_state.term, None);
                 return;
             }
         }
+
         self.tick_transfer();
         self.tick_no_space_transfer();
+
         let RoleState::Leader(leader) = &mut self.state else { return };
-        for ticks in leader.peers.values_mut().filter_map(|peer| peer.silent_ticks.as_mut()) {
-            *ticks = ticks.saturating_add(1);
-        }
-        leader.age_ticks = leader.age_ticks.saturating_add(1);
-        leader.heartbeat_elapsed_ticks += 1;
+        leader.count_tick();
         if leader.heartbeat_elapsed_ticks >= self.options.heartbeat_ticks {
             self.start_round();
         }
+
         self.update_paused_peers();
         self.tick_learners();
     }
@@ -121,18 +145,25 @@ impl Node {
     fn check_quorum(&mut self) -> bool {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &mut self.state else { return false };
+
         let is_active =
             |id| id == own_id || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
         let has_quorum = quorum::has_quorum(&self.members.latest().voters, is_active);
+
         for peer in leader.peers.values_mut() {
-            peer.space.is_available &= peer.is_active;
+            // A silent peer's last report of free space is out of date.
+            if !peer.is_active {
+                peer.space.is_available = false;
+            }
             peer.is_active = false;
         }
         has_quorum
     }
 
     pub(super) fn maybe_start_round(&mut self) {
-        if matches!(&self.state, RoleState::Leader(leader) if leader.reads.needs_round()) {
+        if let RoleState::Leader(leader) = &self.state
+            && leader.reads.needs_round()
+        {
             self.start_round();
         }
     }
@@ -142,49 +173,56 @@ impl Node {
     ///
     /// Responses cause most of an idle leader's wake-ups. So an idle voter that has answered the
     /// previous round gets a `CommitUpdate`, which needs no response. It must answer all later
-    /// rounds until a response arrives. This still leaves at least five responses for each quorum
-    /// check.
+    /// rounds until a response arrives.
     fn start_round(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.heartbeat_elapsed_ticks = 0;
         let round = leader.reads.start_round();
+
         let Options { election_ticks, heartbeat_ticks, .. } = self.options;
-        let is_settled =
-            leader.age_ticks > election_ticks && election_ticks / heartbeat_ticks >= 10;
-        let may_skip = is_settled && leader.reads.len() == 0;
-        let is_idle = |peer: &Progress| {
-            peer.round + 1 == round && peer.space.is_available && peer.is_up_to_date(&self.log)
-        };
-        let voters = &self.members.latest().voters;
-        let others = leader.peers.iter_mut().filter(|(id, _)| voters.contains(id));
-        let heartbeats: Vec<(NodeId, Message)> = others
-            .map(|(id, peer)| {
-                let needs_response = !(may_skip && is_idle(peer));
-                (*id, peer.heartbeat(&self.log, needs_response.then_some(round)))
-            })
-            .collect();
-        heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
+        let is_settled = leader.age_ticks > election_ticks;
+        let has_spare_rounds = election_ticks / heartbeat_ticks >= ROUNDS_PER_TIMEOUT_TO_SKIP;
+        let may_skip = is_settled && has_spare_rounds && leader.reads.len() == 0;
+
+        let mut heartbeats = Vec::new();
+        for (&id, peer) in &mut leader.peers {
+            if !self.members.is_voter(id) {
+                continue;
+            }
+
+            let answered_previous = peer.round + 1 == round;
+            let is_idle =
+                answered_previous && peer.space.is_available && peer.is_up_to_date(&self.log);
+            let round_to_answer = if may_skip && is_idle { None } else { Some(round) };
+            heartbeats.push((id, peer.heartbeat(&self.log, round_to_answer)));
+        }
+        self.send_all(heartbeats);
     }
 
     /// Sends heartbeats to learners. An up-to-date learner only needs to know the leader, so it
     /// gets one per half election timeout. At the full rate, a hundred learners would dominate idle
     /// traffic. These heartbeats reuse the number of the latest round.
     fn tick_learners(&mut self) {
-        let (interval, idle_interval) =
-            (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
+        let idle_interval = self.learner_heartbeat_ticks();
         let RoleState::Leader(leader) = &mut self.state else { return };
         let round = leader.reads.latest_round();
-        let voters = &self.members.latest().voters;
+
         let mut heartbeats = Vec::new();
-        for (id, peer) in leader.peers.iter_mut().filter(|(id, _)| !voters.contains(id)) {
-            peer.heartbeat_elapsed = peer.heartbeat_elapsed.saturating_add(1);
+        for (&id, peer) in &mut leader.peers {
+            if self.members.is_voter(id) {
+                continue;
+            }
+
             let is_idle = peer.space.is_paused || peer.is_up_to_date(&self.log);
-            if peer.heartbeat_elapsed >= if is_idle { idle_interval } else { interval } {
+            let interval = if is_idle { idle_interval } else { self.options.heartbeat_ticks };
+
+            peer.heartbeat_elapsed = peer.heartbeat_elapsed.saturating_add(1);
+            if peer.heartbeat_elapsed >= interval {
                 peer.heartbeat_elapsed = 0;
-                heartbeats.push((*id, peer.heartbeat(&self.log, round)));
+                heartbeats.push((id, peer.heartbeat(&self.log, round)));
             }
         }
-        heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
+        self.send_all(heartbeats);
     }
 
     /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it
@@ -199,6 +237,7 @@ impl Node {
     /// peers that need a copy of the store.
     pub(super) fn replicate(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
+
         let mut messages = Vec::new();
         for (id, peer) in &mut leader.peers {
             if peer.needs_catch_up(&self.log) {
@@ -212,7 +251,7 @@ impl Node {
                 messages.push((*id, peer.heartbeat(&self.log, None)));
             }
         }
-        messages.into_iter().for_each(|(to, message)| self.send(to, message));
+        self.send_all(messages);
     }
 
     /// Records that a peer has responded, and returns its progress.
@@ -224,15 +263,18 @@ impl Node {
 
     pub(super) fn on_append_accepted(&mut self, from: NodeId, matched: Index) {
         let last = self.log.last().index;
-        if let Some(peer) = self.mark_active(from)
-            && matched <= last
-        {
-            let lost = peer.on_accepted(matched);
-            self.report_lost_entries(from, lost);
-            self.advance_commit();
-            self.maybe_send_timeout_now();
-            self.trim_log();
+        let Some(peer) = self.mark_active(from) else { return };
+        if matched > last {
+            // This leader cannot have sent that entry.
+            return;
         }
+
+        let lost = peer.on_accepted(matched);
+        self.report_lost_entries(from, lost);
+
+        self.advance_commit();
+        self.maybe_send_timeout_now();
+        self.trim_log();
     }
 
     /// Handles a rejected Append. With `catching_up`, the peer asks for a copy of the store.
@@ -277,8 +319,11 @@ impl Node {
 
     /// Emits a notice if the peer no longer has the entries that it had acknowledged up to `lost`.
     fn report_lost_entries(&mut self, peer: NodeId, lost: Option<Index>) {
-        let lost = lost.filter(|index| *index > Index(0));
-        self.out.notices.extend(lost.map(|acknowledged| Notice::PeerIsOld { peer, acknowledged }));
+        if let Some(acknowledged) = lost
+            && acknowledged > Index(0)
+        {
+            self.out.notices.push(Notice::PeerIsOld { peer, acknowledged });
+        }
     }
 
     /// Any response shows that the peer is running. Only a response to a round that this leader has
@@ -287,34 +332,36 @@ impl Node {
     pub(super) fn on_heartbeat_ack(&mut self, from: NodeId, round: u64, has_space: bool) {
         let RoleState::Leader(leader) = &self.state else { return };
         let is_started = leader.reads.has_started(round);
-        if let Some(peer) = self.mark_active(from)
-            && is_started
-        {
-            peer.is_rolled_back = false;
-            peer.space.is_available = has_space;
-            peer.round = peer.round.max(round);
-            peer.on_heartbeat_ack();
-            if has_space {
-                self.on_disk_space_report(from, has_space);
-            }
-            self.serve_reads();
+        let Some(peer) = self.mark_active(from) else { return };
+        if !is_started {
+            return;
         }
+
+        peer.is_rolled_back = false;
+        peer.space.is_available = has_space;
+        peer.round = peer.round.max(round);
+        peer.on_heartbeat_ack();
+
+        if has_space {
+            self.on_disk_space_report(from, has_space);
+        }
+        self.serve_reads();
     }
 
     /// Commits what a majority of the voters holds durably. This board's own disk is one of them.
     pub(super) fn advance_commit(&mut self) {
-        let own_id = self.options.id;
         let RoleState::Leader(leader) = &self.state else { return };
-        let durable = self.log.durable();
-        let matched = |id| {
-            if id == own_id {
-                durable
+
+        let durable_on = |id| {
+            if id == self.options.id {
+                self.log.durable()
             } else {
-                leader.peers.get(&id).map_or(Index(0), |p| p.matched)
+                leader.peers.get(&id).map_or(Index(0), |peer| peer.matched)
             }
         };
-        let reached =
-            quorum::quorum_value(&self.members.latest().voters, matched).unwrap_or_default();
+        let voters = &self.members.latest().voters;
+        let reached = quorum::quorum_value(voters, durable_on).unwrap_or_default();
+
         // Thesis 3.6.2: only entries of the leader's own term are committed by counting copies, and
         // with them all earlier ones.
         let is_own_term =
@@ -333,6 +380,7 @@ impl Node {
             let is_certain = true;
             self.reject(from, id, RejectReason::LeaderChanged, is_certain);
         }
+
         self.trim_log();
     }
 }

@@ -61,11 +61,22 @@ struct LogWrite {
     last: Index,
 }
 
+/// Lets `RaftLog::trim` keep more of the entries that a peer still needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TailPin {
+    /// The peer needs the entries after this index. `None` if there is no such peer.
+    pub(super) after: Option<Index>,
+    pub(super) extra_bytes: u64,
+}
+
 impl RaftLog {
     /// The log after `applied`, as read from disk.
     pub(super) fn new(applied: EntryId, entries: Vec<Entry>) -> RaftLog {
         let mut log = RaftLog::starting_after(applied);
-        entries.into_iter().for_each(|entry| log.append(entry));
+        for entry in entries {
+            log.append(entry);
+        }
+
         log.written = log.last().index;
         log.durable = log.last().index;
         log
@@ -92,6 +103,7 @@ impl RaftLog {
             "committed {} dropped for a start after {at}",
             self.commit
         );
+
         *self = RaftLog { new_start: Some(at), ..RaftLog::starting_after(at) };
     }
 
@@ -128,7 +140,8 @@ impl RaftLog {
     }
 
     fn slot(&self, index: Index) -> Option<&LogSlot> {
-        let offset = index.0.checked_sub(self.before.index.0)?.checked_sub(1)?;
+        let distance = index.0.checked_sub(self.before.index.0)?;
+        let offset = distance.checked_sub(1)?;
         self.slots.get(usize::try_from(offset).ok()?)
     }
 
@@ -137,13 +150,15 @@ impl RaftLog {
         self.cumulative_at(last).saturating_sub(self.cumulative_at(after))
     }
 
+    /// The `cumulative_bytes` at `index`. An index that is not in memory counts as `before`.
     fn cumulative_at(&self, index: Index) -> u64 {
-        match self.slot(index) {
-            Some(slot) => slot.cumulative_bytes,
-            None => self
-                .slots
-                .front()
-                .map_or(0, |slot| slot.cumulative_bytes - slot.entry.weight_bytes()),
+        if let Some(slot) = self.slot(index) {
+            return slot.cumulative_bytes;
+        }
+
+        match self.slots.front() {
+            Some(first) => first.cumulative_bytes - first.entry.weight_bytes(),
+            None => 0,
         }
     }
 
@@ -168,8 +183,10 @@ impl RaftLog {
             index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
         // Terms never decrease along the log, so the matching slots are a prefix.
         let slots_up_to_term = self.slots.partition_point(|slot| slot.entry.id.term <= term) as u64;
+
         match slots_up_to_index.min(slots_up_to_term) {
-            0 => (index >= self.before.index && self.before.term <= term).then_some(self.before),
+            0 if self.before.index <= index && self.before.term <= term => Some(self.before),
+            0 => None,
             count => self.slot(Index(self.before.index.0 + count)).map(|slot| slot.entry.id),
         }
     }
@@ -187,12 +204,18 @@ impl RaftLog {
     /// Returns the entries `from ..= last`, stopping when the bytes after `base` would exceed
     /// `bytes_max`. The first entry after `base` always fits.
     fn range(&self, from: Index, last: Index, base: Index, bytes_max: u64) -> Vec<Entry> {
-        let base_sum = self.cumulative_at(base);
-        let fits = |slot: &&LogSlot| {
-            slot.entry.id.index == base.next() || slot.cumulative_bytes - base_sum <= bytes_max
-        };
-        let slots = (from.0..=last.0).map_while(|index| self.slot(Index(index)));
-        slots.take_while(fits).map(|slot| slot.entry.clone()).collect()
+        let base_bytes = self.cumulative_at(base);
+
+        let mut entries = Vec::new();
+        for index in from.0..=last.0 {
+            let Some(slot) = self.slot(Index(index)) else { break };
+            let is_first = slot.entry.id.index == base.next();
+            if !is_first && slot.cumulative_bytes - base_bytes > bytes_max {
+                break;
+            }
+            entries.push(slot.entry.clone());
+        }
+        entries
     }
 
     pub(super) fn append(&mut self, entry: Entry) {
@@ -202,6 +225,7 @@ impl RaftLog {
             "{} appended behind {last}",
             entry.id
         );
+
         let cumulative_bytes = self.cumulative_at(last.index) + entry.weight_bytes();
         self.slots.push_back(LogSlot { entry, cumulative_bytes });
     }
@@ -209,15 +233,25 @@ impl RaftLog {
     /// Drops the entry at `from` and all after it.
     pub(super) fn truncate_from(&mut self, from: Index) {
         assert!(from > self.commit, "{from} dropped though committed up to {}", self.commit);
+
         let kept = from.prev();
         self.slots.truncate((kept.0 - self.before.index.0) as usize);
         self.durable = self.durable.min(kept);
         self.written = self.written.min(kept);
-        // Shorten the pending writes to end at `kept`, and forget those that have no entry left.
-        while self.writes.back().is_some_and(|write| write.last > kept) {
-            let cut = self.writes.pop_back().map(|write| LogWrite { last: kept, ..write });
+        self.truncate_writes(kept);
+    }
+
+    /// Shortens the pending writes to end at `kept`, and forgets those that have no entry left.
+    fn truncate_writes(&mut self, kept: Index) {
+        while let Some(&LogWrite { ticket, last }) = self.writes.back()
+            && last > kept
+        {
+            self.writes.pop_back();
+
             let begins_after = self.writes.back().map_or(self.durable, |write| write.last);
-            self.writes.extend(cut.filter(|_| begins_after < kept));
+            if begins_after < kept {
+                self.writes.push_back(LogWrite { ticket, last: kept });
+            }
         }
     }
 
@@ -233,6 +267,7 @@ impl RaftLog {
         if !entries.is_empty() {
             self.writes.push_back(LogWrite { ticket, last });
         }
+
         self.written = last;
         (self.new_start.take(), entries)
     }
@@ -243,6 +278,7 @@ impl RaftLog {
         while let Some(write) = pop_front_if(&mut self.writes, |write| write.ticket <= ticket) {
             self.durable = write.last;
         }
+
         if bugs.has(Bug::PersistedByIndexAlone) {
             self.durable = self.durable.max(max_index.min(self.last().index));
         }
@@ -258,17 +294,23 @@ impl RaftLog {
         self.commit = self.commit.max(index);
     }
 
+    /// Returns whether `take_unapplied` would return an entry.
     pub(super) fn has_unapplied(&self, bytes_max: u64) -> bool {
         let next = self.applying.next();
-        next <= self.commit
-            && (self.applying == self.applied
-                || self.bytes_between(self.applied, next) <= bytes_max)
+        if next > self.commit {
+            return false;
+        }
+
+        let is_store_idle = self.applying == self.applied;
+        is_store_idle || self.bytes_between(self.applied, next) <= bytes_max
     }
 
     /// Committed entries to be applied, as long as those not yet applied stay within `bytes_max`.
     pub(super) fn take_unapplied(&mut self, bytes_max: u64) -> Vec<Entry> {
         let entries = self.range(self.applying.next(), self.commit, self.applied, bytes_max);
-        self.applying = entries.last().map_or(self.applying, Entry::index);
+        if let Some(last) = entries.last() {
+            self.applying = last.index();
+        }
         entries
     }
 
@@ -286,6 +328,7 @@ impl RaftLog {
             self.before,
             self.last()
         );
+
         self.commit = self.commit.max(at.index);
         self.applied = at.index;
         self.applying = at.index;
@@ -293,22 +336,24 @@ impl RaftLog {
 
     /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each
     /// pin allows extra bytes for the entries after its index.
-    ///
-    /// A pin is `(index, extra bytes)`. It counts only when the next entry to drop is after its
-    /// index. If both pins count, the larger allowance applies.
-    pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: [(Option<Index>, u64); 2]) {
+    pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: &[TailPin]) {
         let floor = self.applied.min(self.durable);
         while self.before.index < floor {
-            let pins = pins
-                .iter()
-                .filter(|(after, _)| after.is_some_and(|after| after <= self.before.index));
-            let max =
-                tail_bytes_max.saturating_add(pins.map(|(_, bytes)| *bytes).max().unwrap_or(0));
-            if self.bytes_between(self.before.index, floor) <= max {
+            let bytes_max = tail_bytes_max.saturating_add(self.extra_tail_bytes(pins));
+            if self.bytes_between(self.before.index, floor) <= bytes_max {
                 break;
             }
-            self.before = self.slots.pop_front().expect("the floor is within the log").entry.id;
+
+            let oldest = self.slots.pop_front().expect("the floor is within the log");
+            self.before = oldest.entry.id;
         }
+    }
+
+    /// The largest allowance among the pins that cover the oldest entry in memory.
+    fn extra_tail_bytes(&self, pins: &[TailPin]) -> u64 {
+        let covering =
+            pins.iter().filter(|pin| pin.after.is_some_and(|after| after <= self.before.index));
+        covering.map(|pin| pin.extra_bytes).max().unwrap_or(0)
     }
 }
 
@@ -329,17 +374,20 @@ mod tests {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }
     }
 
+    /// Hands out a write, and returns the number of its entries.
     fn take_unwritten(log: &mut RaftLog, ticket: u64) -> usize {
-        log.take_unwritten(WriteTicket(ticket)).1.len()
+        let (_, entries) = log.take_unwritten(WriteTicket(ticket));
+        entries.len()
     }
 
+    /// Reports a ticket, and returns the durable index.
     fn persisted(log: &mut RaftLog, ticket: u64) -> u64 {
         log.persisted(WriteTicket(ticket), Index(0), Bugs::default());
         log.durable().0
     }
 
     #[test]
-    fn the_last_entry_that_may_match_another_log() {
+    fn finds_the_last_entry_that_may_match_another_log() {
         let log = log(EntryId::new(2, 10), &[2, 3, 3, 5]);
         let cases = [
             (14, 5, Some(EntryId::new(5, 14))),
@@ -351,6 +399,7 @@ mod tests {
             (14, 1, None),
             (9, 2, None),
         ];
+
         for (index, term, expected) in cases {
             assert_eq!(log.find_conflict(Index(index), Term(term)), expected, "{index}@{term}");
         }
@@ -363,24 +412,34 @@ mod tests {
             log.append(entry(index, 2));
             assert_eq!(take_unwritten(&mut log, index), 1);
         }
+
         log.truncate_from(Index(5));
         log.append(entry(5, 3));
         assert_eq!(take_unwritten(&mut log, 7), 1);
+
         assert_eq!(persisted(&mut log, 3), 3);
         assert_eq!(persisted(&mut log, 6), 4);
         assert_eq!(persisted(&mut log, 7), 5);
     }
 
     #[test]
-    fn truncation_inside_a_write() {
+    fn truncation_shortens_a_pending_write() {
         let mut log = log(EntryId::default(), &[1]);
-        (2..=9).for_each(|index| log.append(entry(index, 1)));
+        for index in 2..=9 {
+            log.append(entry(index, 1));
+        }
         assert_eq!(take_unwritten(&mut log, 1), 8);
+
         log.truncate_from(Index(4));
-        assert_eq!((log.last().index, log.durable()), (Index(3), Index(1)));
+        assert_eq!(log.last().index, Index(3));
+        assert_eq!(log.durable(), Index(1));
+
         log.truncate_from(Index(3));
-        (3..=5).for_each(|index| log.append(entry(index, 2)));
+        for index in 3..=5 {
+            log.append(entry(index, 2));
+        }
         assert_eq!(take_unwritten(&mut log, 2), 3);
+
         assert_eq!(persisted(&mut log, 1), 2);
         assert_eq!(persisted(&mut log, 2), 5);
     }
@@ -389,9 +448,11 @@ mod tests {
     fn replaced_entries_are_no_longer_durable() {
         let mut log = log(EntryId::default(), &[1, 1, 1]);
         assert_eq!(log.durable(), Index(3));
+
         log.truncate_from(Index(2));
         log.append(entry(2, 2));
         assert_eq!(log.durable(), Index(1));
+
         assert_eq!(take_unwritten(&mut log, 1), 1);
         assert_eq!(persisted(&mut log, 1), 2);
     }
@@ -401,50 +462,58 @@ mod tests {
     fn committed_entries_are_never_dropped() {
         let mut log = log(EntryId::default(), &[1, 1, 1]);
         log.commit_to(Index(2));
+
         log.truncate_from(Index(2));
     }
 
     #[test]
-    fn a_tail_is_trimmed_and_counted_right() {
-        let each = entry(1, 1).weight_bytes();
+    fn trimming_keeps_the_tail_and_the_byte_counts() {
+        let entry_bytes = entry(1, 1).weight_bytes();
         let mut log = log(EntryId::default(), &[1; 10]);
         log.commit_to(Index(8));
         assert_eq!(log.take_unapplied(u64::MAX).len(), 8);
+
         log.applied_to(Index(6));
-        log.trim(2 * each, [(None, 0); 2]);
+        log.trim(2 * entry_bytes, &[]);
         assert_eq!(log.before().index, Index(4));
-        assert_eq!(log.pinned_bytes(), 4 * each);
-        assert_eq!(log.uncommitted_bytes(), 2 * each);
-        assert_eq!(log.slice(Index(5), 3 * each).len(), 3);
+        assert_eq!(log.pinned_bytes(), 4 * entry_bytes);
+        assert_eq!(log.uncommitted_bytes(), 2 * entry_bytes);
+        assert_eq!(log.slice(Index(5), 3 * entry_bytes).len(), 3);
         assert_eq!(log.slice(Index(5), 1).len(), 1);
         assert_eq!(log.term_at(Index(3)), None);
+
         log.applied_to(Index(8));
-        log.trim(each, [(Some(Index(4)), each), (None, 0)]);
-        assert_eq!(log.before().index, Index(6), "what is pinned may take as much again");
-        log.trim(0, [(None, 0); 2]);
+        log.trim(entry_bytes, &[TailPin { after: Some(Index(4)), extra_bytes: entry_bytes }]);
+        assert_eq!(log.before().index, Index(6), "the pin keeps one more entry");
+
+        log.trim(0, &[TailPin { after: None, extra_bytes: entry_bytes }]);
         assert_eq!(log.before().index, Index(8));
     }
 
     #[test]
     fn entries_are_handed_out_up_to_a_limit_until_applied() {
-        let each = entry(1, 1).weight_bytes();
+        let entry_bytes = entry(1, 1).weight_bytes();
         let mut log = log(EntryId::default(), &[1; 6]);
         log.commit_to(Index(5));
+
         assert_eq!(log.take_unapplied(1).len(), 1, "one at least");
         assert!(!log.has_unapplied(1));
-        assert_eq!(log.take_unapplied(3 * each).len(), 2);
+        assert_eq!(log.take_unapplied(3 * entry_bytes).len(), 2);
+
         log.applied_to(Index(3));
         assert_eq!(log.take_unapplied(u64::MAX).len(), 2, "what is committed and no more");
         assert!(!log.has_unapplied(u64::MAX));
     }
 
     #[test]
-    fn a_log_starts_anew() {
+    fn a_restarted_log_ignores_earlier_writes() {
         let mut log = log(EntryId::default(), &[1, 1, 1]);
         log.append(entry(4, 1));
         assert_eq!(take_unwritten(&mut log, 1), 1);
+
         log.restart_after(EntryId::new(2, 9));
         log.append(entry(10, 2));
+
         assert_eq!(
             log.take_unwritten(WriteTicket(2)),
             (Some(EntryId::new(2, 9)), vec![entry(10, 2)])

@@ -24,7 +24,14 @@ use super::{Message, Node, RejectReason};
 pub(super) struct MembershipTracker {
     committed: Membership,
     /// Changes that are not known to be committed; ascending.
-    changes: VecDeque<(Index, Membership)>,
+    changes: VecDeque<UncommittedChange>,
+}
+
+#[derive(Debug)]
+struct UncommittedChange {
+    index: Index,
+    /// The membership after the change.
+    membership: Membership,
 }
 
 impl MembershipTracker {
@@ -33,13 +40,15 @@ impl MembershipTracker {
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Self {
         let mut members = MembershipTracker { committed, changes: VecDeque::new() };
-        entries.into_iter().for_each(|entry| members.appended(entry));
+        for entry in entries {
+            members.appended(entry);
+        }
         members
     }
 
     /// The membership in effect, including uncommitted changes.
     pub(super) fn latest(&self) -> &Membership {
-        self.changes.back().map_or(&self.committed, |(_, membership)| membership)
+        self.changes.back().map_or(&self.committed, |change| &change.membership)
     }
 
     pub(super) fn is_voter(&self, id: NodeId) -> bool {
@@ -57,46 +66,45 @@ impl MembershipTracker {
 
     pub(super) fn appended(&mut self, entry: &Entry) {
         if let Payload::Membership { change, .. } = entry.payload
-            && let Some(next) = self.latest().with_change(change)
+            && let Some(membership) = self.latest().with_change(change)
         {
-            self.changes.push_back((entry.index(), next));
+            self.changes.push_back(UncommittedChange { index: entry.index(), membership });
         }
     }
 
     pub(super) fn truncated_from(&mut self, from: Index) {
-        self.changes.retain(|(index, _)| *index < from);
+        self.changes.retain(|change| change.index < from);
     }
 
     pub(super) fn committed_to(&mut self, commit: Index) {
-        while let Some((_, membership)) =
-            pop_front_if(&mut self.changes, |(index, _)| *index <= commit)
-        {
-            self.committed = membership;
+        while let Some(change) = pop_front_if(&mut self.changes, |change| change.index <= commit) {
+            self.committed = change.membership;
         }
     }
 }
 
-/// Returns why `change` is not possible in `membership`, or `None` if it is possible. `with_change`
-/// decides. The `match` only picks the reason to report in case it refuses.
-fn check_change(membership: &Membership, change: MembershipChange) -> Option<RejectReason> {
+/// Checks that `change` is possible in `membership`.
+fn check_change(membership: &Membership, change: MembershipChange) -> Result<(), RejectReason> {
+    use MembershipChange::{AddLearner, AddVoter, Demote, Promote, Remove};
+
+    // `with_change` decides. The rest only picks the reason to report.
+    if membership.with_change(change).is_some() {
+        return Ok(());
+    }
+
     let id = change.node();
-    let refusal = match change {
-        _ if membership.removed.contains(&id) => RejectReason::MemberRemoved(id),
-        MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_)
-            if membership.contains(id) =>
-        {
-            RejectReason::MemberExists
-        }
-        MembershipChange::Promote(_) if membership.voters.contains(&id) => RejectReason::NotLearner,
-        MembershipChange::Demote(_) if membership.learners.contains(&id) => {
-            RejectReason::MemberNotFound
-        }
-        MembershipChange::Remove(_) | MembershipChange::Demote(_) if membership.contains(id) => {
-            RejectReason::LastVoter
-        }
+    if membership.removed.contains(&id) {
+        return Err(RejectReason::MemberRemoved(id));
+    }
+
+    let reason = match change {
+        AddVoter(_) | AddLearner(_) if membership.contains(id) => RejectReason::MemberExists,
+        Promote(_) if membership.voters.contains(&id) => RejectReason::NotLearner,
+        Demote(_) if membership.learners.contains(&id) => RejectReason::MemberNotFound,
+        Remove(_) | Demote(_) if membership.contains(id) => RejectReason::LastVoter,
         _ => RejectReason::MemberNotFound,
     };
-    membership.with_change(change).is_none().then_some(refusal)
+    Err(reason)
 }
 
 impl Node {
@@ -108,24 +116,26 @@ impl Node {
         info: Bytes,
     ) -> Result<(), RejectReason> {
         let RoleState::Leader(leader) = &self.state else { return Err(RejectReason::NotLeader) };
+
         // The membership is uncertain until the previous change and the first entry of this term
         // are committed.
         if !self.members.is_committed() || self.log.commit() < leader.term_start {
             return Err(RejectReason::MembershipBusy);
         }
-        if let Some(refusal) = check_change(self.members.latest(), change) {
-            return Err(refusal);
-        }
+        check_change(self.members.latest(), change)?;
+
         // A learner that gets its entries from another member (see `relay`) must first return to
         // the leader. `prepare_promotion` starts that, and returns false while it is in progress.
         if let MembershipChange::Promote(learner) = change {
-            if !self.prepare_promotion(learner) {
+            let has_returned = self.prepare_promotion(learner);
+            if !has_returned {
                 return Err(RejectReason::MembershipBusy);
             }
             if !self.is_caught_up(learner) {
                 return Err(RejectReason::LearnerNotReady);
             }
         }
+
         self.append_proposal(Payload::Membership { id, change, info })?;
         self.sync_peers();
         Ok(())
@@ -135,13 +145,17 @@ impl Node {
     /// a relay source.
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
-        leader.tree.is_relayed(id)
-            || leader.peers.get(&id).is_some_and(|peer| {
-                peer.stage == ProgressState::Replicate
-                    && peer.matched >= self.log.before().index
-                    && self.log.bytes_between(peer.matched, self.log.last().index)
-                        <= self.options.window_bytes
-            })
+        if leader.tree.is_relayed(id) {
+            return true;
+        }
+
+        let Some(peer) = leader.peers.get(&id) else { return false };
+        if peer.stage != ProgressState::Replicate || peer.matched < self.log.before().index {
+            return false;
+        }
+
+        let missing_bytes = self.log.bytes_between(peer.matched, self.log.last().index);
+        missing_bytes <= self.options.window_bytes
     }
 
     /// Leader: starts tracking the progress of new members, and drops removed members.
@@ -150,15 +164,17 @@ impl Node {
         let membership = self.members.latest();
         leader.peers.retain(|id, _| membership.contains(*id));
         leader.tree.set_learners(&membership.learners, self.options.election_ticks);
-        for id in
-            membership.members().filter(|id| *id != self.options.id && !leader.tree.is_relayed(*id))
-        {
-            leader.peers.entry(id).or_insert_with(|| Progress::new(self.log.last().index.next()));
+
+        let next = self.log.last().index.next();
+        for id in membership.members() {
+            if id != self.options.id && !leader.tree.is_relayed(id) {
+                leader.peers.entry(id).or_insert_with(|| Progress::new(next));
+            }
         }
-        if leader
-            .transfer
-            .as_ref()
-            .is_some_and(|transfer| !membership.voters.contains(&transfer.to))
+
+        // Only a voter can take over the leadership.
+        if let Some(transfer) = &leader.transfer
+            && !membership.voters.contains(&transfer.to)
         {
             leader.transfer = None;
         }
@@ -169,12 +185,14 @@ impl Node {
     /// tells the best successor to campaign.
     pub(super) fn maybe_step_down(&mut self) {
         let RoleState::Leader(leader) = &self.state else { return };
+
         // A learner that was elected to end a deadlock (see `election`) must first commit an entry
         // of its term.
         let is_needed = !self.members.is_committed() || self.log.commit() < leader.term_start;
         if is_needed || self.members.is_voter(self.options.id) {
             return;
         }
+
         self.replicate();
         if let Some(to) = self.best_successor() {
             self.send(to, Message::TimeoutNow);

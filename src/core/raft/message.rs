@@ -1,9 +1,14 @@
 //! The messages between nodes. `codec` defines their wire format.
+//!
+//! Heartbeats go out in numbered *rounds*, which confirm reads (see `reads`). A member is *catching
+//! up* while it receives a copy of the store (Raft's snapshot).
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
     Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId, ProposalId, Term,
 };
+
+use super::RelayMessage;
 
 /// A message with its addresses. The order of the fields is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,14 +92,17 @@ pub enum Message {
         id: ProposalId,
         data: Bytes,
     },
+    /// A membership change that a follower forwards to the leader.
     ChangeMembers {
         id: ProposalId,
         change: MembershipChange,
         info: Bytes,
     },
+    /// Asks the leader for the index at which a read is linearizable.
     ReadIndex {
         id: ProposalId,
     },
+    /// The response to `ReadIndex`.
     ReadIndexAt {
         id: ProposalId,
         index: Index,
@@ -109,7 +117,7 @@ pub enum Message {
     /// Tells the receiver to start an election immediately (thesis 3.10).
     TimeoutNow,
     /// Sent only to members that set `PeerMemory::relays` in their handshake.
-    Relay(super::RelayMessage),
+    Relay(RelayMessage),
 }
 
 /// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a

@@ -2,27 +2,27 @@
 //! ("Consensus: Bridging Theory and Practice", 2014), and the files cite its chapters.
 //!
 //! ```text
-//!   tick, step, propose, change_members,        +------+
-//!   read_index, transfer_leader      ---------> | Node | ---------> Ready: send, persist, send after that,
-//!   persisted, applied               ---------> +------+            apply, reads, refused, catch up
+//!   tick, step, propose, change_members,      +------+       Ready: send, persist,
+//!   read_index, transfer_leader        -----> | Node | ----> send after that, apply,
+//!   persisted, applied                 -----> +------+       reads, refused, catch up
 //! ```
 //!
-//! | file | holds |
-//! |---|---|
-//! | `node`, `status` | the node's state and inputs; its accessors |
-//! | `requests` | client requests, and forwarding them to the leader |
-//! | `election`, `first_election` | pre-votes and votes; a faster first election after startup |
-//! | `leader`, `progress`, `quorum` | the leader's side of replication; per-peer flow control; quorum checks |
-//! | `replication` | the follower's side of replication |
-//! | `log`, `writes` | the in-memory log and its indexes; pending WAL writes |
-//! | `reads`, `membership`, `transfer` | linearizable reads; membership changes; leadership transfer |
-//! | `catch_up` | peers that need a copy of the store (Raft's snapshot) |
-//! | `proposals` | detection of duplicate proposals |
-//! | `rollback` | members whose storage was rolled back |
-//! | `disk_space` | members with a full disk |
-//! | `relay` | learners that receive entries from a member other than the leader |
-//! | `outbox`, `ready`, `message`, `options` | the node's output, messages and configuration |
-//! | `codec` | the wire format of messages |
+//! - `node`, `status`: the node's state and inputs; its accessors.
+//! - `requests`: client requests, and forwarding them to the leader.
+//! - `election`, `first_election`: pre-votes and votes; a faster first election after startup.
+//! - `leader`, `progress`, `quorum`: the leader's side of replication; per-peer flow control;
+//!   quorum checks.
+//! - `replication`: the follower's side of replication.
+//! - `log`, `log_tail`, `writes`: the in-memory log; how much of it is kept; pending WAL writes.
+//! - `reads`, `membership`, `transfer`: linearizable reads; membership changes; leadership
+//!   transfer.
+//! - `catch_up`: peers that need a copy of the store (Raft's snapshot).
+//! - `proposals`: detection of duplicate proposals.
+//! - `rollback`: members whose storage was rolled back.
+//! - `disk_space`: members with a full disk.
+//! - `relay`: learners that receive entries from a member other than the leader.
+//! - `outbox`, `ready`, `message`, `options`: the node's output, messages and configuration.
+//! - `codec`: the wire format of messages.
 //!
 //! These invariants hold even if messages are lost, duplicated, delayed or reordered, and members
 //! crash:
@@ -44,6 +44,7 @@ mod election;
 mod first_election;
 mod leader;
 mod log;
+mod log_tail;
 mod membership;
 mod message;
 mod node;

@@ -1,6 +1,5 @@
 //! The Raft node: its state and inputs. The behaviour of a candidate, leader and follower is in
-//! `election`, `leader` and `replication`. This file also decides how much of the log stays in
-//! memory (`trim_log`).
+//! `election`, `leader` and `replication`.
 //!
 //! A member is *catching up* while it receives a copy of the store (Raft's snapshot).
 
@@ -13,9 +12,11 @@ use super::election::Candidacy;
 use super::first_election::ConnectedVoters;
 use super::leader::Leader;
 use super::log::RaftLog;
+use super::log_tail::AppliedSamples;
 use super::membership::MembershipTracker;
 use super::progress::Progress;
 use super::relay::RelayState;
+use super::replication::LogMatch;
 use super::requests::{LeaderRequest, is_term_independent};
 use super::rollback::{self, RepeatedProbe, StartupState, StorageState};
 use super::writes::PendingWrites;
@@ -72,13 +73,12 @@ pub(super) struct FollowerState {
     /// The highest commit index that a leader has reported. A candidate with a shorter log could
     /// only be elected if the storage of other members was rolled back.
     pub(super) leader_commit: Index,
-    /// How far an Append has matched the log since this process started, and in which term. See
-    /// `matched_index`.
-    pub(super) matched: (Term, Index),
+    /// How far an Append has matched the log since this process started. See `matched_index`.
+    pub(super) matched: LogMatch,
     pub(super) repeated_probe: RepeatedProbe,
     /// A transfer is filling the store: see `catch_up`.
     pub(super) catching_up: bool,
-    applied_samples: AppliedSamples,
+    pub(super) applied_samples: AppliedSamples,
 }
 
 /// Whether this board has space for new entries.
@@ -97,15 +97,6 @@ impl LocalSpace {
     }
 }
 
-/// Two samples of the applied index, taken one election timeout apart.
-#[derive(Debug, Default)]
-struct AppliedSamples {
-    /// Between one and two timeouts old.
-    older: Index,
-    newer: Index,
-    newer_age_ticks: u32,
-}
-
 #[derive(Debug)]
 pub(super) enum RoleState {
     Follower,
@@ -114,70 +105,79 @@ pub(super) enum RoleState {
 }
 
 impl RoleState {
+    pub(super) fn is_leader(&self) -> bool {
+        matches!(self, RoleState::Leader(_))
+    }
+
+    pub(super) fn is_candidate(&self) -> bool {
+        matches!(self, RoleState::Candidate(_))
+    }
+
+    pub(super) fn as_leader(&self) -> Option<&Leader> {
+        let RoleState::Leader(leader) = self else { return None };
+        Some(leader)
+    }
+
     /// The replication progress of a peer, if this node is the leader and sends entries to that
     /// peer itself.
     pub(super) fn peer(&self, id: NodeId) -> Option<&Progress> {
-        if let RoleState::Leader(leader) = self { leader.peers.get(&id) } else { None }
+        self.as_leader()?.peers.get(&id)
     }
 
     pub(super) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
-        if let RoleState::Leader(leader) = self { leader.peers.get_mut(&id) } else { None }
+        let RoleState::Leader(leader) = self else { return None };
+        leader.peers.get_mut(&id)
     }
+}
+
+/// Panics if a node cannot work with these options.
+fn assert_valid_options(options: &Options) {
+    assert!(
+        options.election_ticks > 0 && options.heartbeat_ticks > 0,
+        "time-outs of no ticks: {options:?}"
+    );
+
+    let entries_per_append = options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES;
+    assert!(
+        entries_per_append < limits::APPEND_ENTRIES_MAX as u64,
+        "Appends with more entries than are read: {options:?}"
+    );
 }
 
 impl Node {
     /// Starts as a follower without a leader. Entries up to `restored.committed` are committed; no
     /// others are certain to be.
     pub fn new(options: Options, restored: InitialState, rng: fastrand::Rng) -> Node {
-        let InitialState {
-            mut hard_state,
-            applied,
-            membership,
-            entries,
-            committed,
-            catching_up,
-            starts,
-        } = restored;
-        assert!(
-            options.election_ticks > 0 && options.heartbeat_ticks > 0,
-            "time-outs of no ticks: {options:?}"
-        );
-        assert!(
-            options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES
-                < limits::APPEND_ENTRIES_MAX as u64,
-            "Appends with more entries than are read: {options:?}"
-        );
+        assert_valid_options(&options);
+
         // A member that has just joined learns its cluster's membership from a copy of the store.
-        let is_unknown = membership.is_unknown();
-        let members = MembershipTracker::new(membership, &entries);
-        let log = RaftLog::new(applied, entries);
-        let hard_state_on_disk = hard_state;
+        let catching_up = restored.catching_up || restored.membership.is_unknown();
+        let members = MembershipTracker::new(restored.membership, &restored.entries);
+        let log = RaftLog::new(restored.applied, restored.entries);
+
+        let starts = restored.starts;
         let has_others = rollback::awaited_peers(members.latest(), options.id).next().is_some();
-        let storage = StorageState::new(hard_state, &starts, has_others, options.election_ticks);
+        let storage =
+            StorageState::new(restored.hard_state, &starts, has_others, options.election_ticks);
+
         // A store that was filled by a transfer may have a later term than the log on disk.
-        if log.last().term > hard_state.term {
-            hard_state = HardState { term: log.last().term, vote: storage.initial_vote() };
-        }
+        let hard_state = if log.last().term > restored.hard_state.term {
+            HardState { term: log.last().term, vote: storage.initial_vote() }
+        } else {
+            restored.hard_state
+        };
+
         let mut node = Node {
             out: Ready::default(),
-            writes: PendingWrites::new(hard_state_on_disk),
-            follower: FollowerState {
-                catching_up: catching_up || is_unknown,
-                ..FollowerState::default()
-            },
+            writes: PendingWrites::new(restored.hard_state),
+            follower: FollowerState { catching_up, ..FollowerState::default() },
             space: LocalSpace::default(),
             relay: RelayState::default(),
             election: ElectionTimer {
                 connected_voters: Some(BTreeSet::new()),
                 ..ElectionTimer::default()
             },
-            startup: StartupState {
-                start: starts.last(),
-                starts,
-                term: hard_state.term,
-                last: log.last(),
-                ..StartupState::default()
-            },
+            startup: StartupState::new(starts, hard_state.term, log.last()),
             storage,
             leader: None,
             state: RoleState::Follower,
@@ -187,7 +187,7 @@ impl Node {
             options,
             rng,
         };
-        node.commit_to(committed);
+        node.commit_to(restored.committed);
         node.reset_election_timer();
         node
     }
@@ -207,6 +207,7 @@ impl Node {
         self.tick_disk_space();
         self.tick_relay();
         self.tick_log_tail();
+
         match self.state {
             RoleState::Leader(_) => self.tick_leader(),
             RoleState::Follower | RoleState::Candidate(_) => self.tick_election(),
@@ -222,15 +223,16 @@ impl Node {
     pub fn step(&mut self, envelope: Envelope) {
         let Envelope { from, to, term, .. } = envelope;
         let is_bad_sender = from == NodeId(0) || from == self.options.id;
-        if to != self.options.id
-            || is_bad_sender
-            || term > TERM_MAX
-            || !self.admit_message(&envelope)
-        {
+        if to != self.options.id || is_bad_sender || term > TERM_MAX {
             return;
         }
-        let message = envelope.message;
-        match message {
+
+        let is_admitted = self.admit_message(&envelope);
+        if !is_admitted {
+            return;
+        }
+
+        match envelope.message {
             Message::VoteRequest { pre, last, transfer } => {
                 self.on_vote_request(from, term, pre, last, transfer)
             }
@@ -241,6 +243,7 @@ impl Node {
                 if term > self.hard_state.term {
                     self.become_follower(term, None);
                 }
+
                 if term == self.hard_state.term || is_term_independent(&message) {
                     self.dispatch(from, term, message);
                 } else {
@@ -252,6 +255,7 @@ impl Node {
 
     fn dispatch(&mut self, from: NodeId, term: Term, message: Message) {
         match message {
+            // `step` handles these itself.
             Message::VoteRequest { .. } => {}
             Message::VoteResponse { pre, granted } => self.on_vote_response(from, pre, granted),
             Message::Append { prev, entries, commit } => {
@@ -294,10 +298,11 @@ impl Node {
     /// while they hear from that leader. etcd's raft.go does the same when both PreVote and
     /// CheckQuorum are on.
     fn reply_to_stale_leader(&mut self, from: NodeId, message: &Message) {
-        if matches!(
+        let is_from_leader = matches!(
             message,
             Message::Append { .. } | Message::Heartbeat { .. } | Message::CommitUpdate { .. }
-        ) {
+        );
+        if is_from_leader {
             self.send(from, Message::Alive { has_room: self.space.is_available() });
         }
     }
@@ -313,11 +318,13 @@ impl Node {
     pub fn persisted(&mut self, ticket: WriteTicket) {
         let max_index = self.writes.persisted(ticket);
         self.log.persisted(ticket, max_index, self.options.bugs);
+
         match self.state {
             RoleState::Leader(_) => self.advance_commit(),
             RoleState::Candidate(_) => self.count_votes(),
             RoleState::Follower => self.maybe_finish_recovery(),
         }
+
         self.trim_log();
     }
 
@@ -332,53 +339,6 @@ impl Node {
         self.trim_log();
     }
 
-    /// Samples the applied index once per election timeout, and trims the log.
-    fn tick_log_tail(&mut self) {
-        let samples = &mut self.follower.applied_samples;
-        samples.newer_age_ticks += 1;
-
-        if samples.newer_age_ticks >= self.options.election_ticks {
-            *samples = AppliedSamples {
-                older: samples.newer,
-                newer: self.log.applied(),
-                newer_age_ticks: 0,
-            };
-            self.trim_log();
-        }
-    }
-
-    /// Drops old entries from memory. `tail_bytes_max` of them always stay. Two indexes can keep
-    /// more:
-    ///
-    /// - `pinned` allows another `tail_bytes_max`. On a leader, it is where a peer will continue
-    ///   after its copy of the store. On other members, it is the position of the slowest learner
-    ///   to which this member relays entries.
-    /// - `lagging` allows another `lag_bytes_max`. On a leader, it is the position of the slowest
-    ///   voter that still needs the log. On other voters, it is the applied index of one to two
-    ///   election timeouts ago.
-    pub(super) fn trim_log(&mut self) {
-        let Options { tail_bytes_max, lag_bytes_max, election_ticks, .. } = self.options;
-        let (pinned, lagging) = match &self.state {
-            RoleState::Leader(leader) => {
-                let voters =
-                    self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
-                // A new leader does not know yet what the voters need.
-                let is_new = leader.age_ticks < election_ticks;
-                let receiving =
-                    voters.filter(|peer| is_new || peer.needs_log(&self.log, election_ticks));
-                let pinned = leader.peers.values().filter_map(|peer| peer.pinned).min();
-                (pinned, receiving.map(|peer| peer.matched).min())
-            }
-            // A voter may become the leader at any moment, and then needs recent entries for a
-            // slower voter.
-            RoleState::Follower | RoleState::Candidate(_) => {
-                let is_voter = self.members.latest().voters.contains(&self.options.id);
-                (self.oldest_relayed(), is_voter.then_some(self.follower.applied_samples.older))
-            }
-        };
-        self.log.trim(tail_bytes_max, [(pinned, tail_bytes_max), (lagging, lag_bytes_max)]);
-    }
-
     pub(super) fn commit_to(&mut self, index: Index) {
         self.log.commit_to(index);
         self.members.committed_to(self.log.commit());
@@ -390,9 +350,20 @@ impl Node {
         self.options.uncommitted_bytes_max.saturating_add(self.options.apply_bytes_max)
     }
 
+    /// A peer that has been silent for longer than this, two election timeouts, is unresponsive.
+    pub(super) fn silent_ticks_max(&self) -> u32 {
+        self.options.election_ticks.saturating_mul(2)
+    }
+
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, message);
         self.out.send.push(envelope);
+    }
+
+    pub(super) fn send_all(&mut self, messages: Vec<(NodeId, Message)>) {
+        for (to, message) in messages {
+            self.send(to, message);
+        }
     }
 
     pub(super) fn send_after_persist(&mut self, to: NodeId, message: Message) {
@@ -404,6 +375,7 @@ impl Node {
         Envelope { from: self.options.id, to, term: self.hard_state.term, message }
     }
 
+    /// Restarts the timer with a random timeout of one to two times `election_ticks`.
     pub(super) fn reset_election_timer(&mut self) {
         let min_ticks = self.options.election_ticks;
         self.election.elapsed_ticks = 0;

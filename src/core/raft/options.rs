@@ -1,4 +1,7 @@
 //! The inputs for creating a node: its configuration, and the state restored from disk.
+//!
+//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). A learner's
+//! *relay source* is a member that sends it entries in place of the leader (see `relay`).
 
 use solder_base::types::{
     Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, StartHistory,
@@ -12,6 +15,7 @@ pub struct Options {
     /// so that two followers rarely campaign together. A leader steps down if it hears from no
     /// quorum for this long.
     pub election_ticks: u32,
+    /// The time between two heartbeats from the leader to a voter.
     pub heartbeat_ticks: u32,
     /// The most bytes of entries in one Append (`Entry::weight_bytes`). A single larger entry is
     /// sent alone.
@@ -41,6 +45,7 @@ pub struct Options {
     /// If a large cluster commits this many entries in each of several consecutive ticks, entries
     /// are relayed only once per tick.
     pub relay_busy_entries: u64,
+    /// Deliberate faults, which show that the tests detect them.
     pub bugs: Bugs,
 }
 

@@ -4,6 +4,8 @@
 //! (`Persist`), and entries to apply. Messages in `send_after_persist` may be sent only once that
 //! write is durable.
 
+use std::mem;
+
 use super::node::RoleState;
 use super::progress::Progress;
 use super::{Node, Persist, Ready};
@@ -39,14 +41,16 @@ impl Node {
         !self.follower.catching_up && self.log.has_unapplied(self.options.apply_bytes_max)
     }
 
+    /// Returns whether `ready` would create messages, or ask for a copy of the store to be sent.
     fn has_messages(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return self.has_relay_work() };
-        let wants = |peer: &Progress| {
+
+        let needs_message = |peer: &Progress| {
             peer.needs_catch_up(&self.log)
                 || peer.wants_append(&self.log, self.options.window_bytes)
                 || peer.needs_commit_update(&self.log)
         };
-        leader.reads.needs_round() || leader.peers.values().any(wants)
+        leader.reads.needs_round() || leader.peers.values().any(needs_message)
     }
 
     /// Returns all work since the last call. Appends and heartbeat rounds are created here, not
@@ -55,11 +59,14 @@ impl Node {
         self.maybe_start_round();
         self.replicate();
         self.feed_subscribers();
+
         let persist = self.next_persist();
-        let mut out = std::mem::take(&mut self.out);
+        let mut out = mem::take(&mut self.out);
         if persist.is_none() {
+            // No write is pending, so these messages have nothing to wait for.
             out.send.append(&mut out.send_after_persist);
         }
+
         let apply = if self.can_apply() {
             self.log.take_unapplied(self.options.apply_bytes_max)
         } else {
@@ -68,6 +75,7 @@ impl Node {
         Ready { persist, apply, ..out }
     }
 
+    /// Issues the next WAL write, if one is needed and there is capacity for it.
     fn next_persist(&mut self) -> Option<Persist> {
         if !self.writes.has_capacity() {
             // Drop these messages as if the network had lost them. The other side retries its
@@ -75,16 +83,19 @@ impl Node {
             self.out.send_after_persist.clear();
             return None;
         }
+
         // If there is nothing to write but messages depend on pending writes, an empty `Persist`
         // acts as a barrier.
         let is_barrier = !self.out.send_after_persist.is_empty() && !self.writes.is_idle();
         if !self.has_unwritten() && !is_barrier {
             return None;
         }
+
         let ticket = self.writes.next_ticket();
         let is_changed = self.hard_state != self.writes.issued();
-        let hard_state = is_changed.then_some(self.hard_state);
+        let hard_state = if is_changed { Some(self.hard_state) } else { None };
         let (log_start, entries) = self.log.take_unwritten(ticket);
+
         self.writes.issue(ticket, self.hard_state, self.log.last().index);
         Some(Persist { ticket, hard_state, log_start, entries })
     }

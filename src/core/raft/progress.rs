@@ -21,6 +21,7 @@
 //! the first one in memory, so a peer whose `next` is at or below it needs a copy of the store.
 
 use std::collections::VecDeque;
+use std::mem;
 
 use solder_base::types::{EntryId, Index, NodeId};
 
@@ -75,8 +76,8 @@ pub(super) struct Progress {
 /// The Appends that are in flight. It is reset whenever a stage begins.
 #[derive(Debug, Default)]
 struct FlowControl {
-    /// Unacknowledged Appends of this stage: the last index of each, and its bytes.
-    in_flight: VecDeque<(Index, u64)>,
+    /// Unacknowledged Appends of this stage, oldest first.
+    in_flight: VecDeque<InFlightAppend>,
     in_flight_bytes: u64,
     /// Probe: an Append is in flight.
     probe_in_flight: bool,
@@ -84,6 +85,28 @@ struct FlowControl {
     probed: Index,
     /// Send an Append even if there are no new entries or the window is full.
     append_due: bool,
+}
+
+#[derive(Debug)]
+struct InFlightAppend {
+    last: Index,
+    bytes: u64,
+}
+
+impl FlowControl {
+    /// Counts an Append that ends at `last` against the window.
+    fn add_in_flight(&mut self, last: Index, bytes: u64) {
+        self.in_flight.push_back(InFlightAppend { last, bytes });
+        self.in_flight_bytes += bytes;
+    }
+
+    /// Frees the window of the Appends that end at or before `matched`.
+    fn release_up_to(&mut self, matched: Index) {
+        while let Some(append) = pop_front_if(&mut self.in_flight, |append| append.last <= matched)
+        {
+            self.in_flight_bytes -= append.bytes;
+        }
+    }
 }
 
 /// What the peer has reported about its free space.
@@ -121,9 +144,15 @@ impl Progress {
         self.silent_ticks = Some(0);
     }
 
+    pub(super) fn has_responded_within(&self, ticks: u32) -> bool {
+        self.silent_ticks.is_some_and(|silent_ticks| silent_ticks <= ticks)
+    }
+
+    /// Begins a stage, and forgets the Appends in flight.
     fn enter(&mut self, stage: ProgressState, next: Index) {
         self.stage = stage;
         self.next = next;
+
         self.flow.in_flight.clear();
         self.flow.in_flight_bytes = 0;
         self.flow.probe_in_flight = false;
@@ -141,7 +170,9 @@ impl Progress {
     /// Probes the peer after it has connected. It may have restarted on storage that was rolled
     /// back.
     pub(super) fn on_connected(&mut self, log: &RaftLog) {
-        self.matched_before = self.matched_before.max(self.reset_matched());
+        let old_matched = self.reset_matched();
+        self.matched_before = self.matched_before.max(old_matched);
+
         if self.stage != ProgressState::CatchUp {
             self.enter(ProgressState::Probe, log.last().index.next());
         }
@@ -155,6 +186,7 @@ impl Progress {
         if self.space.is_disk_full {
             return self.stage != ProgressState::CatchUp && self.next > log.before().index;
         }
+
         self.stage == ProgressState::Replicate
             && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
@@ -175,7 +207,8 @@ impl Progress {
     pub(super) fn leave_catch_up(&mut self, log: &RaftLog) {
         if self.stage == ProgressState::CatchUp {
             let last = log.last().index;
-            self.enter(ProgressState::Probe, self.pinned.unwrap_or(last).min(last).next());
+            let peer_last = self.pinned.unwrap_or(last).min(last);
+            self.enter(ProgressState::Probe, peer_last.next());
         }
     }
 
@@ -184,20 +217,21 @@ impl Progress {
         self.stage == ProgressState::Replicate && self.matched == log.last().index
     }
 
+    /// Returns whether an Append should be sent now.
     pub(super) fn wants_append(&self, log: &RaftLog, window_bytes: u64) -> bool {
+        // A paused peer only gets empty probes, which tell it which of its entries are committed.
+        if self.space.is_paused {
+            return self.stage == ProgressState::Probe
+                && !self.flow.probe_in_flight
+                && self.next > log.before().index;
+        }
+
         match self.stage {
             ProgressState::CatchUp => false,
-            // A paused peer only gets empty probes, which tell it which of its entries are
-            // committed.
-            _ if self.space.is_paused => {
-                self.stage == ProgressState::Probe
-                    && !self.flow.probe_in_flight
-                    && self.next > log.before().index
-            }
             ProgressState::Probe => !self.flow.probe_in_flight,
             ProgressState::Replicate => {
-                self.flow.append_due
-                    || (self.has_window(window_bytes) && self.next <= log.last().index)
+                let has_unsent = self.next <= log.last().index;
+                self.flow.append_due || (has_unsent && self.has_window(window_bytes))
             }
         }
     }
@@ -214,21 +248,26 @@ impl Progress {
         if !self.wants_append(log, options.window_bytes) {
             return None;
         }
-        let prev = EntryId { index: self.next.prev(), term: log.term_at(self.next.prev())? };
-        let may_send = !self.space.is_paused
-            && (self.stage == ProgressState::Probe || self.has_window(options.window_bytes));
-        let entries =
-            if may_send { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
+
+        let prev_index = self.next.prev();
+        let prev = EntryId { index: prev_index, term: log.term_at(prev_index)? };
+        let has_window =
+            self.stage == ProgressState::Probe || self.has_window(options.window_bytes);
+        let entries = if has_window && !self.space.is_paused {
+            log.slice(self.next, options.append_bytes_max)
+        } else {
+            Vec::new()
+        };
+
         let last = entries.last().map_or(prev.index, |entry| entry.id.index);
         if self.stage == ProgressState::Probe {
             self.flow.probe_in_flight = true;
             self.flow.probed = if entries.is_empty() { prev.index } else { self.next };
         } else if last > prev.index {
-            let bytes = log.bytes_between(prev.index, last);
-            self.flow.in_flight.push_back((last, bytes));
-            self.flow.in_flight_bytes += bytes;
+            self.flow.add_in_flight(last, log.bytes_between(prev.index, last));
             self.next = last.next();
         }
+
         self.flow.append_due = false;
         self.sent_commit = self.sent_commit.max(log.commit().min(last));
         Some(Message::Append { prev, entries, commit: log.commit() })
@@ -263,30 +302,36 @@ impl Progress {
     pub(super) fn on_accepted(&mut self, matched: Index) -> Option<Index> {
         let mut lost = None;
         if matched < self.matched {
-            if self.stage != ProgressState::Probe || !self.confirm_rollback() {
+            if self.stage != ProgressState::Probe {
+                return None;
+            }
+            let is_confirmed = self.confirm_rollback();
+            if !is_confirmed {
                 return None;
             }
             lost = Some(self.reset_matched());
         }
+
         self.suspect_rollback = false;
         if self.matched_before <= matched {
             self.matched_before = Index(0);
         }
-        self.has_advanced |= matched > self.matched;
+        if matched > self.matched {
+            self.has_advanced = true;
+        }
         self.matched = matched;
+
         match self.stage {
             ProgressState::CatchUp => return lost,
+            // This may be the response to an earlier Append.
             ProgressState::Probe if matched < self.flow.probed => {}
             ProgressState::Probe => self.enter(ProgressState::Replicate, matched.next()),
             ProgressState::Replicate => {
                 self.next = self.next.max(matched.next());
-                while let Some((_, bytes)) =
-                    pop_front_if(&mut self.flow.in_flight, |(last, _)| *last <= matched)
-                {
-                    self.flow.in_flight_bytes -= bytes;
-                }
+                self.flow.release_up_to(matched);
             }
         }
+
         if self.pinned.is_some_and(|pinned| pinned <= matched) {
             self.pinned = None;
         }
@@ -308,7 +353,7 @@ impl Progress {
     /// Discards the peer's acknowledgements. Returns the old `matched`.
     fn reset_matched(&mut self) -> Index {
         self.sent_commit = Index(0);
-        std::mem::take(&mut self.matched)
+        mem::take(&mut self.matched)
     }
 
     /// Handles the rejection of the Append after `prev`. `hint` is the peer's last entry that might
@@ -321,39 +366,48 @@ impl Progress {
         log: &RaftLog,
     ) -> Option<Index> {
         match self.stage {
-            ProgressState::CatchUp => {}
-            // A late answer: the peer has accepted this and more since.
-            ProgressState::Replicate if prev <= self.matched => {}
+            ProgressState::CatchUp => None,
+            // A late response: the peer has accepted this and more since.
+            ProgressState::Replicate if prev <= self.matched => None,
             // An earlier Append was lost.
-            ProgressState::Replicate => self.enter(ProgressState::Probe, self.matched.next()),
-            // This does not answer the last probe.
-            ProgressState::Probe if prev != self.next.prev() => {}
-            ProgressState::Probe => {
-                let conflict =
-                    log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
-                let next = conflict.next().min(prev);
-                // Three cases, in order:
-                //
-                // 1. The logs may still match at or after `matched`: probe there. If that is below
-                //    what the peer had acknowledged before it reconnected, it has lost entries.
-                // 2. The hint is below `matched`, which has not been probed yet: probe at
-                //    `matched`.
-                // 3. The peer has rejected the very entry that it had acknowledged: suspect a
-                //    rollback.
-                if next > self.matched {
-                    self.enter(ProgressState::Probe, next);
-                    if next <= self.matched_before {
-                        return Some(std::mem::take(&mut self.matched_before));
-                    }
-                } else if self.matched < self.next.prev() {
-                    self.enter(ProgressState::Probe, self.matched.next());
-                } else if self.confirm_rollback() {
-                    self.enter(ProgressState::Probe, next.max(Index(1)));
-                    return Some(self.reset_matched());
-                }
+            ProgressState::Replicate => {
+                self.enter(ProgressState::Probe, self.matched.next());
+                None
             }
+            // This is not the response to the last probe.
+            ProgressState::Probe if prev != self.next.prev() => None,
+            ProgressState::Probe => self.on_probe_rejected(prev, hint, log),
         }
-        None
+    }
+
+    /// Chooses where to probe next. The arguments and the result are those of `on_rejected`.
+    fn on_probe_rejected(&mut self, prev: Index, hint: EntryId, log: &RaftLog) -> Option<Index> {
+        let may_match = log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
+        let next = may_match.next().min(prev);
+
+        // The logs may still match at or after `matched`, so probe there. If that is below what the
+        // peer had acknowledged before it reconnected, it has lost entries.
+        if next > self.matched {
+            self.enter(ProgressState::Probe, next);
+            if next <= self.matched_before {
+                return Some(mem::take(&mut self.matched_before));
+            }
+            return None;
+        }
+
+        // The hint is below `matched`. Probe at `matched` first, unless this was that probe.
+        if self.matched < self.next.prev() {
+            self.enter(ProgressState::Probe, self.matched.next());
+            return None;
+        }
+
+        // The peer has rejected the very entry that it had acknowledged.
+        let is_confirmed = self.confirm_rollback();
+        if !is_confirmed {
+            return None;
+        }
+        self.enter(ProgressState::Probe, next.max(Index(1)));
+        Some(self.reset_matched())
     }
 
     /// Called when the peer rejects an Append because it is catching up. Returns true if the leader
@@ -371,9 +425,13 @@ impl Progress {
     /// another to find out.
     pub(super) fn on_heartbeat_ack(&mut self) {
         self.flow.probe_in_flight = false;
-        self.flow.append_due |= self.stage == ProgressState::Replicate
+
+        let is_stalled = self.stage == ProgressState::Replicate
             && !self.has_advanced
             && self.matched < self.next.prev();
+        if is_stalled {
+            self.flow.append_due = true;
+        }
         self.has_advanced = false;
     }
 }

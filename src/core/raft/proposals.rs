@@ -25,19 +25,27 @@ const RUNS_MAX: usize = 8;
 
 /// How many proposals of one run may arrive out of order and still be told apart.
 const WINDOW: u32 = 1024;
-const WORDS: usize = (WINDOW / 64) as usize;
+/// The length of the bitmap that has one bit for each of them.
+const WORDS: usize = (WINDOW / u64::BITS) as usize;
 
 /// The proposals seen in this term. The number of members limits its size.
 #[derive(Debug, Default)]
 pub(super) struct SeenProposals {
     /// For each member, its runs in the order in which they were first seen.
-    runs: BTreeMap<NodeId, VecDeque<(u32, SeenWindow)>>,
+    runs: BTreeMap<NodeId, VecDeque<Run>>,
+}
+
+#[derive(Debug)]
+struct Run {
+    id: u32,
+    window: SeenWindow,
 }
 
 /// The newest count, and which of the `WINDOW` counts up to it were seen.
 #[derive(Debug)]
 struct SeenWindow {
     newest: u32,
+    /// A circular bitmap: see `bit_position`.
     seen: [u64; WORDS],
 }
 
@@ -47,18 +55,23 @@ impl SeenProposals {
         if !is_member(id.origin) {
             return false;
         }
-        let (run, count) = ((id.number >> 32) as u32, id.number as u32);
+
+        // Make space for a new member by dropping the removed ones.
         if !self.runs.contains_key(&id.origin) {
             self.runs.retain(|origin, _| is_member(*origin));
         }
+
+        let run_id = (id.number >> u32::BITS) as u32;
+        let count = id.number as u32;
         let runs = self.runs.entry(id.origin).or_default();
-        if let Some((_, window)) = runs.iter_mut().find(|(known, _)| *known == run) {
-            return window.insert(count);
+        if let Some(run) = runs.iter_mut().find(|run| run.id == run_id) {
+            return run.window.insert(count);
         }
+
         if runs.len() == RUNS_MAX {
             runs.pop_front();
         }
-        runs.push_back((run, SeenWindow::starting_at(count)));
+        runs.push_back(Run { id: run_id, window: SeenWindow::starting_at(count) });
         true
     }
 }
@@ -66,38 +79,55 @@ impl SeenProposals {
 impl SeenWindow {
     fn starting_at(count: u32) -> SeenWindow {
         let mut window = SeenWindow { newest: count, seen: [0; WORDS] };
-        window.set(count, true);
+        window.mark_seen(count);
         window
     }
 
     /// Returns false if the count was seen, or is too old to be sure.
     fn insert(&mut self, count: u32) -> bool {
         if count > self.newest {
-            // Counts that enter the window have not been seen.
-            let fresh = (count - self.newest).min(WINDOW);
-            (0..fresh).for_each(|back| self.set(count - back, false));
-            self.newest = count;
-        } else if self.newest - count >= WINDOW || self.get(count) {
+            self.slide_to(count);
+        } else if self.newest - count >= WINDOW || self.is_seen(count) {
             return false;
         }
-        self.set(count, true);
+
+        self.mark_seen(count);
         true
     }
 
-    fn get(&self, count: u32) -> bool {
-        let bit = count % WINDOW;
-        self.seen[(bit / 64) as usize] >> (bit % 64) & 1 == 1
+    /// Moves the window forward. The counts that enter it reuse the bits of those that leave it.
+    fn slide_to(&mut self, newest: u32) {
+        let entering = (newest - self.newest).min(WINDOW);
+        for age in 0..entering {
+            let (word, mask) = bit_position(newest - age);
+            self.seen[word] &= !mask;
+        }
+        self.newest = newest;
     }
 
-    fn set(&mut self, count: u32, seen: bool) {
-        let bit = count % WINDOW;
-        let word = &mut self.seen[(bit / 64) as usize];
-        *word = *word & !(1 << (bit % 64)) | u64::from(seen) << (bit % 64);
+    fn is_seen(&self, count: u32) -> bool {
+        let (word, mask) = bit_position(count);
+        self.seen[word] & mask != 0
     }
+
+    fn mark_seen(&mut self, count: u32) {
+        let (word, mask) = bit_position(count);
+        self.seen[word] |= mask;
+    }
+}
+
+/// Returns the word of the bitmap that holds the bit for `count`, and the mask of that bit.
+fn bit_position(count: u32) -> (usize, u64) {
+    let bit = count % WINDOW;
+    let word = (bit / u64::BITS) as usize;
+    let mask = 1 << (bit % u64::BITS);
+    (word, mask)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     fn id(run: u32, count: u32) -> ProposalId {
@@ -105,51 +135,62 @@ mod tests {
     }
 
     #[test]
-    fn each_is_new_once() {
+    fn a_proposal_is_new_only_once() {
         let mut proposals = SeenProposals::default();
+
         for count in [5, 3, 4, 9, 7, 8 + WINDOW, 10, 9 + WINDOW] {
             assert!(proposals.insert(id(1, count), |_| true), "{count}");
             assert!(!proposals.insert(id(1, count), |_| true), "{count} again");
         }
+
         assert!(!proposals.insert(id(1, 6), |_| true), "never seen, but too old to be sure");
     }
 
     #[test]
-    fn nothing_is_taken_twice_in_any_order() {
+    fn no_proposal_is_accepted_twice_in_any_order() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let (mut proposals, mut taken) =
-            (SeenProposals::default(), std::collections::BTreeSet::new());
+        let mut proposals = SeenProposals::default();
+        let mut accepted = BTreeSet::new();
+
         let mut newest = 5_000_u32;
         for _ in 0..20_000 {
-            newest += if rng.u8(..50) == 0 { rng.u32(..3 * WINDOW) } else { rng.u32(..3) };
+            let is_large_jump = rng.u8(..50) == 0;
+            newest += if is_large_jump { rng.u32(..3 * WINDOW) } else { rng.u32(..3) };
             let count = newest - rng.u32(..2 * WINDOW);
             if proposals.insert(id(1, count), |_| true) {
-                assert!(taken.insert(count), "{count} taken twice");
+                assert!(accepted.insert(count), "{count} accepted twice");
             }
         }
-        assert!(taken.len() > 5_000, "only {} taken", taken.len());
+
+        assert!(accepted.len() > 5_000, "only {} accepted", accepted.len());
     }
 
     #[test]
-    fn lives_are_apart_and_the_newest_are_remembered() {
+    fn the_latest_runs_are_tracked_separately() {
         let mut proposals = SeenProposals::default();
+
         // A member that starts often is never refused because of that.
         for run in 0..5_000 {
             assert!(proposals.insert(id(run, 7), |_| true), "{run}");
             assert!(!proposals.insert(id(run, 7), |_| true), "{run} again");
+
             let oldest = (run + 1).saturating_sub(RUNS_MAX as u32);
             assert!(!proposals.insert(id(oldest, 7), |_| true), "{oldest} is remembered");
         }
+
         assert_eq!(proposals.runs[&NodeId(1)].len(), RUNS_MAX);
     }
 
     #[test]
     fn removed_members_are_forgotten() {
         let mut proposals = SeenProposals::default();
+
+        // Only the last three origins are members at any time.
         for origin in 1..=1_000 {
             let id = ProposalId { origin: NodeId(origin), number: 1 << 32 };
             assert!(proposals.insert(id, |id| id.0 + 3 > origin));
         }
+
         assert_eq!(proposals.runs.len(), 3);
     }
 
@@ -157,8 +198,10 @@ mod tests {
     fn a_late_copy_from_a_removed_member_is_not_new() {
         let mut proposals = SeenProposals::default();
         assert!(proposals.insert(id(1, 1), |_| true));
+
         let of_another = ProposalId { origin: NodeId(2), ..id(1, 1) };
         assert!(proposals.insert(of_another, |member| member == NodeId(2)));
+
         assert!(!proposals.insert(id(1, 1), |member| member == NodeId(2)));
     }
 }

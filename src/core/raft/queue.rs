@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+/// Removes and returns the first element if `predicate` is true for it.
 pub(super) fn pop_front_if<T>(
     queue: &mut VecDeque<T>,
     predicate: impl FnOnce(&T) -> bool,

@@ -19,6 +19,7 @@ use super::node::RoleState;
 use super::queue::pop_front_if;
 use super::{Message, Node, ReadReady, RejectReason, quorum};
 
+/// The reads that wait on a leader for a round of heartbeats.
 #[derive(Debug, Default)]
 pub(super) struct ReadQueue {
     /// Ascending in `round`.
@@ -38,10 +39,8 @@ pub(super) struct PendingRead {
 
 impl ReadQueue {
     fn push(&mut self, from: NodeId, id: ProposalId, index: Index, bugs: Bugs) {
-        let mut round = self.round + 1;
-        if bugs.has(Bug::ReadByEarlierRound) && self.is_round_in_flight() {
-            round = self.round;
-        }
+        let joins_current_round = bugs.has(Bug::ReadByEarlierRound) && self.is_round_in_flight();
+        let round = if joins_current_round { self.round } else { self.round + 1 };
         self.waiting.push_back(PendingRead { from, id, index, round });
     }
 
@@ -56,7 +55,7 @@ impl ReadQueue {
 
     /// The last round that was started, if any.
     pub(super) fn latest_round(&self) -> Option<u64> {
-        (self.round > 0).then_some(self.round)
+        if self.round == 0 { None } else { Some(self.round) }
     }
 
     pub(super) fn has_started(&self, round: u64) -> bool {
@@ -87,8 +86,12 @@ impl Node {
     /// unless it leads.
     pub fn read_round(&self, member: NodeId) -> u64 {
         let RoleState::Leader(leader) = &self.state else { return 0 };
-        let answered = leader.peers.get(&member).map_or(0, |peer| peer.round);
-        if member == self.options.id { leader.reads.round } else { answered }
+
+        if member == self.options.id {
+            leader.reads.round
+        } else {
+            leader.peers.get(&member).map_or(0, |peer| peer.round)
+        }
     }
 
     /// Leader: queues a read for `from`.
@@ -99,36 +102,48 @@ impl Node {
         if leader.reads.len() >= self.options.reads_max {
             return Err(RejectReason::TooManyRequests);
         }
+
         let bugs = self.options.bugs;
         if bugs.has(Bug::ReadFromPausedLeader) {
             self.answer_read(from, id, self.log.commit());
             return Ok(());
         }
-        let mut index = self.log.commit().max(leader.term_start);
-        if bugs.has(Bug::StaleReadAfterElection) {
-            index = self.log.commit();
-        }
+
+        let index = if bugs.has(Bug::StaleReadAfterElection) {
+            self.log.commit()
+        } else {
+            self.log.commit().max(leader.term_start)
+        };
         leader.reads.push(from, id, index, bugs);
         self.serve_reads();
         Ok(())
     }
 
-    /// Leader: answers the reads that a quorum has confirmed. The leader counts itself in every
-    /// round.
+    /// Leader: answers the reads that a quorum has confirmed.
     pub(super) fn serve_reads(&mut self) {
-        let RoleState::Leader(leader) = &self.state else { return };
-        let own_id = self.options.id;
-        let round_of = |id| {
-            if id == own_id { u64::MAX } else { leader.peers.get(&id).map_or(0, |peer| peer.round) }
-        };
-        let confirmed = quorum::quorum_value(&self.members.latest().voters, round_of).unwrap_or(0);
-        loop {
-            let RoleState::Leader(leader) = &mut self.state else { return };
-            let Some(read) = leader.reads.pop_confirmed(confirmed, self.log.commit()) else {
-                return;
-            };
+        let Some(confirmed) = self.confirmed_round() else { return };
+
+        while let RoleState::Leader(leader) = &mut self.state
+            && let Some(read) = leader.reads.pop_confirmed(confirmed, self.log.commit())
+        {
             self.answer_read(read.from, read.id, read.index);
         }
+    }
+
+    /// The latest round that a quorum has answered. `None` unless this node leads.
+    fn confirmed_round(&self) -> Option<u64> {
+        let leader = self.state.as_leader()?;
+
+        let answered_by = |id| {
+            if id == self.options.id {
+                // The leader counts itself in every round.
+                u64::MAX
+            } else {
+                leader.peers.get(&id).map_or(0, |peer| peer.round)
+            }
+        };
+        let voters = &self.members.latest().voters;
+        Some(quorum::quorum_value(voters, answered_by).unwrap_or(0))
     }
 
     fn answer_read(&mut self, from: NodeId, id: ProposalId, index: Index) {
@@ -144,9 +159,14 @@ impl Node {
     /// `on_confirmation` consumes the read that `rollback` sent to confirm the leader. A member
     /// that is receiving a copy of the store (`catching_up`) cannot serve reads, and rejects them.
     pub(super) fn on_read_index_at(&mut self, id: ProposalId, index: Index) {
-        if id.origin != self.options.id || self.on_confirmation(id, Some(index)) {
+        if id.origin != self.options.id {
             return;
         }
+        if self.is_confirmation_request(id) {
+            self.on_confirmation(index);
+            return;
+        }
+
         if self.follower.catching_up {
             let is_certain = true;
             self.reject(self.options.id, id, RejectReason::NoLeader, is_certain);

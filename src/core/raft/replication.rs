@@ -23,11 +23,19 @@ use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 use super::node::{INDEX_MAX, RoleState};
 use super::{Message, Node, Notice};
 
+/// This log equals that of the leader of `term` up to `index`. A later match is greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LogMatch {
+    term: Term,
+    index: Index,
+}
+
 impl Node {
     /// Accepts `from` as the leader of the current term and resets the election timer. Returns
     /// false if the term already has another leader. The caller then ignores the message.
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
         self.election.rejected_candidates = 0;
+
         match (&self.state, self.leader) {
             (RoleState::Leader(_), _) => return false,
             (RoleState::Follower, Some(leader)) if leader != from => return false,
@@ -36,50 +44,78 @@ impl Node {
                 self.become_follower(self.hard_state.term, Some(from));
             }
         }
+
         self.forward_heartbeat();
         true
+    }
+
+    /// Accepts `from` as the leader, and returns whether its Appends and heartbeats may be
+    /// processed. A member with rolled-back storage must first confirm the leader.
+    fn try_follow(&mut self, from: NodeId) -> bool {
+        let is_leader = self.accept_leader(from);
+        if !is_leader {
+            return false;
+        }
+
+        let is_confirmed = self.is_leader_confirmed();
+        if !is_confirmed {
+            self.request_confirmation(from);
+        }
+        is_confirmed
     }
 
     /// Commits up to `commit` if this log is known to match that far. Otherwise a healthy member
     /// asks the leader to compare logs. A `CommitUpdate` has no `round`, and gets no response.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, commit: Index, round: Option<u64>) {
-        if !self.accept_leader(from) || !self.may_follow(from) {
+        let is_following = self.try_follow(from);
+        if !is_following {
             return;
         }
+
         let skips_match_check =
             self.options.bugs.has(Bug::CommitUnmatched) && self.is_storage_trusted();
-        let is_matched =
-            commit <= if skips_match_check { self.log.last().index } else { self.matched_index() };
+        let matched = if skips_match_check { self.log.last().index } else { self.matched_index() };
+        let is_matched = commit <= matched;
         if is_matched {
             self.commit_to(commit);
         }
-        if let Some(round) = round {
-            self.send(from, Message::HeartbeatAck { round, has_room: self.space.is_available() });
-            self.report_if_disk_full(from);
-            self.request_appends(from);
-            if !is_matched && self.is_storage_trusted() && !self.follower.catching_up {
-                // An idle leader sends no Append to a member that it believes is up to date.
-                self.send(from, Message::ProbeRequest { last: self.log.last() });
-            }
+
+        let Some(round) = round else { return };
+        self.send(from, Message::HeartbeatAck { round, has_room: self.space.is_available() });
+        self.report_if_disk_full(from);
+        self.request_appends(from);
+
+        // An idle leader sends no Append to a member that it believes is up to date.
+        if !is_matched && self.is_storage_trusted() && !self.follower.catching_up {
+            self.send(from, Message::ProbeRequest { last: self.log.last() });
         }
     }
 
     /// The index up to which this log is known to equal the log of the current term's leader.
     pub(super) fn matched_index(&self) -> Index {
-        let (term, last) = (self.hard_state.term, self.log.last());
+        let term = self.hard_state.term;
+        let last = self.log.last();
+
         // Only this leader creates entries of its term, and equal entries have equal predecessors
         // (thesis 3.5). So a restart within a term needs no extra message.
         if last.term == term {
             return last.index;
         }
-        let (matched_term, index) = self.follower.matched;
+
+        let matched = self.follower.matched;
+        if matched.term != term {
+            return self.log.commit();
+        }
+
         // A faulty leader may have replaced matched entries with fewer ones.
-        self.log.commit().max(if matched_term == term { index.min(last.index) } else { Index(0) })
+        let still_in_log = matched.index.min(last.index);
+        still_in_log.max(self.log.commit())
     }
 
     /// Records that the log equals the current leader's up to `index`.
     pub(super) fn record_match(&mut self, index: Index) {
-        self.follower.matched = self.follower.matched.max((self.hard_state.term, index));
+        let matched = LogMatch { term: self.hard_state.term, index };
+        self.follower.matched = self.follower.matched.max(matched);
         self.maybe_finish_recovery();
     }
 
@@ -99,11 +135,14 @@ impl Node {
         entries: Vec<Entry>,
         commit: Index,
     ) {
-        let is_from_leader =
-            is_valid_append(prev, &entries, self.hard_state.term) && self.accept_leader(from);
-        if !is_from_leader || !self.may_follow(from) {
+        if !is_valid_append(prev, &entries, self.hard_state.term) {
             return;
         }
+        let is_following = self.try_follow(from);
+        if !is_following {
+            return;
+        }
+
         self.record_append();
         self.follower.leader_commit = self.follower.leader_commit.max(commit.min(INDEX_MAX));
         if self.follower.catching_up {
@@ -111,26 +150,37 @@ impl Node {
             self.reject_append(from, prev, needs_store);
             return;
         }
+
         let (prev, entries) = self.skip_committed(prev, entries);
         if !is_valid_append(prev, &entries, self.hard_state.term) {
             self.out.notices.push(Notice::Contradiction { leader: from, commit: prev });
             return;
         }
+
         if !self.log.contains(prev) {
             let is_stuck = self.count_repeated_probe(from, prev.index);
             self.reject_append(from, prev, is_stuck);
             return;
         }
+
+        self.accept_append(from, prev, entries, commit);
+    }
+
+    /// Appends, commits and acknowledges the entries of an Append whose `prev` is in the log.
+    fn accept_append(&mut self, from: NodeId, prev: EntryId, entries: Vec<Entry>, commit: Index) {
         let was_empty = entries.is_empty();
         let matched = self.append_entries(prev, entries, commit);
-        if matched > prev.index {
+        let has_advanced = matched > prev.index;
+        if has_advanced {
             self.record_append_while_full();
         }
+
         self.commit_to(commit.min(matched));
         self.record_match(matched);
+
         // If no entry fitted in memory, send no response. The leader retries after the next
         // heartbeat.
-        if was_empty || matched > prev.index {
+        if was_empty || has_advanced {
             self.ack_append(from, matched);
         }
     }
@@ -145,8 +195,10 @@ impl Node {
         if prev.index >= commit {
             return (prev, entries);
         }
-        let known = entries.partition_point(|entry| entry.id.index <= commit);
-        entries.drain(..known);
+
+        let committed_count = entries.partition_point(|entry| entry.id.index <= commit);
+        entries.drain(..committed_count);
+
         let term = self.log.term_at(commit).expect("the tail begins before the commit index");
         (EntryId { index: commit, term }, entries)
     }
@@ -162,22 +214,23 @@ impl Node {
         let mut matched = prev.index;
         for entry in entries {
             let id = entry.id;
-            match self.log.term_at(id.index) {
-                Some(term) if term == id.term => {}
-                conflict => {
-                    // Remove a conflicting entry even if the new one does not fit. That frees some
-                    // memory.
-                    if conflict.is_some() {
-                        self.log.truncate_from(id.index);
-                        self.members.truncated_from(id.index);
-                    }
-                    if !self.can_append(&entry, commit) {
-                        break;
-                    }
-                    self.members.appended(&entry);
-                    self.log.append(entry);
-                }
+            let existing_term = self.log.term_at(id.index);
+            if existing_term == Some(id.term) {
+                matched = id.index;
+                continue;
             }
+
+            // Remove a conflicting entry even if the new one does not fit. That frees some memory.
+            if existing_term.is_some() {
+                self.log.truncate_from(id.index);
+                self.members.truncated_from(id.index);
+            }
+            if !self.can_append(&entry, commit) {
+                break;
+            }
+
+            self.members.appended(&entry);
+            self.log.append(entry);
             matched = id.index;
         }
         matched
@@ -188,15 +241,19 @@ impl Node {
     /// terms.
     fn can_append(&self, entry: &Entry, commit: Index) -> bool {
         let is_of_earlier_term = entry.id.term < self.hard_state.term && entry.id.index > commit;
-        let held = self.log.pinned_bytes();
-        is_of_earlier_term
-            || entry.payload == Payload::Empty
-            || held == 0
-            || held.saturating_add(entry.weight_bytes()) <= self.pinned_bytes_max()
+        if is_of_earlier_term || entry.payload == Payload::Empty {
+            return true;
+        }
+
+        // An entry of any size fits if nothing else counts against the limit.
+        let used_bytes = self.log.pinned_bytes();
+        used_bytes == 0
+            || used_bytes.saturating_add(entry.weight_bytes()) <= self.pinned_bytes_max()
     }
 
     fn ack_append(&mut self, to: NodeId, matched: Index) {
         let message = Message::AppendAccepted { matched };
+
         // If the entries and the term are on disk already, the answer need not wait for later
         // writes.
         let is_durable = matched <= self.log.durable() && self.writes.durable() == self.hard_state;
@@ -213,10 +270,13 @@ impl Node {
     /// `catching_up` asks the leader for a copy of the store instead of more Appends.
     fn reject_append(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
         let commit = self.log.commit();
-        let committed =
-            EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };
-        let hint =
-            self.log.find_conflict(prev.index, prev.term).unwrap_or(committed).max(committed);
+        let commit_term = self.log.term_at(commit).unwrap_or_default();
+        let committed = EntryId { index: commit, term: commit_term };
+
+        let hint = match self.log.find_conflict(prev.index, prev.term) {
+            Some(may_match) => may_match.max(committed),
+            None => committed,
+        };
         self.send(to, Message::AppendRejected { prev: prev.index, hint, catching_up });
     }
 }
@@ -224,12 +284,17 @@ impl Node {
 /// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that
 /// neither decrease nor exceed the leader's.
 pub(super) fn is_valid_append(prev: EntryId, entries: &[Entry], term: Term) -> bool {
+    if prev.index > INDEX_MAX || prev.term > term {
+        return false;
+    }
+
     let mut last = prev;
-    prev.index <= INDEX_MAX
-        && prev.term <= term
-        && entries.iter().all(|entry| {
-            let follows = entry.id.index == last.index.next() && entry.id.term >= last.term;
-            last = entry.id;
-            follows && entry.id.term <= term
-        })
+    for entry in entries {
+        let follows = entry.id.index == last.index.next() && entry.id.term >= last.term;
+        if !follows || entry.id.term > term {
+            return false;
+        }
+        last = entry.id;
+    }
+    true
 }

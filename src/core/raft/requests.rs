@@ -33,37 +33,46 @@ impl Node {
     /// refused, `Ready::refused` does. If messages are lost or the leader changes, there may be no
     /// answer at all.
     pub fn propose(&mut self, id: ProposalId, data: Bytes) {
-        self.submit(self.options.id, id, LeaderRequest::Command(data));
+        self.submit(id, LeaderRequest::Command(data));
     }
 
     /// Proposes a membership change. The result is reported as for `propose`.
     pub fn change_members(&mut self, id: ProposalId, change: MembershipChange, info: Bytes) {
-        self.submit(self.options.id, id, LeaderRequest::Change(change, info));
+        self.submit(id, LeaderRequest::Change(change, info));
     }
 
     /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or
     /// `Ready::refused`; there is none if messages are lost.
     pub fn read_index(&mut self, id: ProposalId) {
-        self.submit(self.options.id, id, LeaderRequest::Read);
+        self.submit(id, LeaderRequest::Read);
     }
 
     /// Tells whether a proposal would reach a leader, as far as this node knows.
     pub fn accepts_proposals(&self) -> bool {
         match &self.state {
             RoleState::Leader(leader) => leader.transfer.is_none(),
-            RoleState::Follower | RoleState::Candidate(_) => {
-                self.leader.is_some() && !self.follower.catching_up && self.is_leader_confirmed()
-            }
+            RoleState::Follower | RoleState::Candidate(_) => self.forwarding_target().is_some(),
         }
+    }
+
+    /// The leader, if this member can forward requests to it now.
+    fn forwarding_target(&self) -> Option<NodeId> {
+        // While catching up, this node applies nothing, so it could never see the outcome.
+        if self.follower.catching_up || !self.is_leader_confirmed() {
+            return None;
+        }
+        self.leader
     }
 
     /// Handles or forwards a request of this member. If that fails, the request went nowhere, so
     /// the rejection is certain.
-    fn submit(&mut self, own_id: NodeId, id: ProposalId, request: LeaderRequest) {
+    fn submit(&mut self, id: ProposalId, request: LeaderRequest) {
+        let own_id = self.options.id;
         let result = match self.state {
             RoleState::Leader(_) => self.handle(own_id, id, request),
             RoleState::Follower | RoleState::Candidate(_) => self.forward(id, request),
         };
+
         if let Err(reason) = result {
             let is_certain = true;
             self.reject(own_id, id, reason, is_certain);
@@ -85,23 +94,30 @@ impl Node {
         request: LeaderRequest,
     ) {
         let is_read = matches!(request, LeaderRequest::Read);
-        let own_term = self.hard_state.term;
-        let result = match &mut self.state {
-            RoleState::Leader(_) if is_read => self.handle(from, id, request),
-            RoleState::Leader(leader) if term == own_term => {
-                let members = &self.members;
-                let is_new =
-                    leader.proposals.insert(id, |origin| members.latest().contains(origin));
-                if is_new { self.handle(from, id, request) } else { return }
+        let leader = match &mut self.state {
+            RoleState::Leader(leader) if is_read || term == self.hard_state.term => leader,
+            _ => {
+                let is_certain = is_read;
+                self.reject(from, id, RejectReason::NotLeader, is_certain);
+                return;
             }
-            _ => return self.reject(from, id, RejectReason::NotLeader, is_read),
         };
-        if let Err(reason) = result {
+
+        if !is_read {
+            let membership = self.members.latest();
+            let is_new = leader.proposals.insert(id, |origin| membership.contains(origin));
+            if !is_new {
+                return;
+            }
+        }
+
+        if let Err(reason) = self.handle(from, id, request) {
             let is_certain = true;
             self.reject(from, id, reason, is_certain);
         }
     }
 
+    /// Leader: appends a proposal, or queues a read.
     fn handle(
         &mut self,
         from: NodeId,
@@ -119,9 +135,8 @@ impl Node {
     /// the leader rejects it. If the leader changes first, the outcome is unknown and there is no
     /// response.
     fn forward(&mut self, id: ProposalId, request: LeaderRequest) -> Result<(), RejectReason> {
-        // While catching up, this node applies nothing, so it could never see the outcome.
-        let can_forward = !self.follower.catching_up && self.is_leader_confirmed();
-        let leader = self.leader.filter(|_| can_forward).ok_or(RejectReason::NoLeader)?;
+        let leader = self.forwarding_target().ok_or(RejectReason::NoLeader)?;
+
         let message = match request {
             LeaderRequest::Command(data) => Message::Propose { id, data },
             LeaderRequest::Change(change, info) => Message::ChangeMembers { id, change, info },
@@ -131,6 +146,7 @@ impl Node {
         Ok(())
     }
 
+    /// Reports a rejection to the member that made the request, which may be this one.
     pub(super) fn reject(
         &mut self,
         from: NodeId,
@@ -146,9 +162,9 @@ impl Node {
     }
 
     /// Passes the leader's rejection to the caller. The exception is the read that `rollback` sent
-    /// to confirm the leader, which `on_confirmation` consumes.
+    /// to confirm the leader, which the caller does not know.
     pub(super) fn on_refuse(&mut self, id: ProposalId, reason: RejectReason, is_certain: bool) {
-        if id.origin == self.options.id && !self.on_confirmation(id, None) {
+        if id.origin == self.options.id && !self.is_confirmation_request(id) {
             self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
         }
     }

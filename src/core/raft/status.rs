@@ -1,4 +1,7 @@
-//! Read-only views of a node's state.
+//! Read-only views of a node's state, for its caller and for status reports.
+//!
+//! `log` explains the indexes. A member is *catching up* while it receives a copy of the store
+//! (Raft's snapshot). Methods marked "Leader:" return false on any other member.
 
 use solder_base::types::{EntryId, Index, Membership, NodeId, Term};
 
@@ -39,7 +42,9 @@ pub struct Status {
 pub struct PeerStatus {
     pub id: NodeId,
     pub stage: ProgressState,
+    /// The peer has acknowledged all entries up to here.
     pub matched: Index,
+    /// The next entry to send.
     pub next: Index,
 }
 
@@ -110,7 +115,7 @@ impl Node {
     pub fn two_voters(&self) -> Option<[NodeId; 2]> {
         let mut voters = self.members.latest().voters.iter().copied();
         match (voters.next(), voters.next(), voters.next()) {
-            (Some(one), Some(other), None) => Some([one, other]),
+            (Some(first), Some(second), None) => Some([first, second]),
             _ => None,
         }
     }
@@ -126,9 +131,12 @@ impl Node {
     /// process.
     pub fn is_responsive(&self, peer: NodeId) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
-        let silent_ticks = leader.peers.get(&peer).and_then(|progress| progress.silent_ticks);
-        silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks.saturating_mul(2))
-            || leader.tree.is_relayed(peer)
+
+        let has_responded = leader
+            .peers
+            .get(&peer)
+            .is_some_and(|progress| progress.has_responded_within(self.silent_ticks_max()));
+        has_responded || leader.tree.is_relayed(peer)
     }
 
     pub fn status(&self) -> Status {
@@ -138,6 +146,7 @@ impl Node {
             }
             RoleState::Follower | RoleState::Candidate(_) => Vec::new(),
         };
+
         Status {
             id: self.id(),
             term: self.term(),

@@ -10,6 +10,8 @@
 //!   occasionally short of space would pass leadership back and forth.
 //! - There is a quorum without this board, since its disk may be unable to store even a vote.
 
+use std::cmp::Reverse;
+
 use solder_base::types::{Error, Index, NodeId};
 
 use super::node::RoleState;
@@ -30,23 +32,27 @@ impl Node {
     ///
     /// Errors: `NotLeader`; `BadLeaderTransferee` if `to` is not another voter, or is catching up.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> Result<(), Error> {
-        if !matches!(self.state, RoleState::Leader(_)) {
+        if !self.state.is_leader() {
             return Err(Error::NotLeader);
         }
         if to == Some(self.options.id) {
             return Ok(());
         }
+
         let to = to.or_else(|| self.best_successor()).ok_or(Error::BadLeaderTransferee)?;
-        let is_voter = self.members.is_voter(to);
-        let RoleState::Leader(leader) = &mut self.state else { return Err(Error::NotLeader) };
-        match leader.peers.get(&to) {
-            Some(peer) if is_voter && peer.stage != ProgressState::CatchUp => {}
-            _ => return Err(Error::BadLeaderTransferee),
+        let can_replicate =
+            self.state.peer(to).is_some_and(|peer| peer.stage != ProgressState::CatchUp);
+        if !self.members.is_voter(to) || !can_replicate {
+            return Err(Error::BadLeaderTransferee);
         }
-        if leader.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
+
+        let RoleState::Leader(leader) = &mut self.state else { return Err(Error::NotLeader) };
+        let is_in_progress = leader.transfer.as_ref().is_some_and(|transfer| transfer.to == to);
+        if !is_in_progress {
             leader.transfer =
                 Some(LeaderTransfer { to, elapsed_ticks: 0, timeout_now_sent: false });
         }
+
         self.maybe_send_timeout_now();
         Ok(())
     }
@@ -54,15 +60,21 @@ impl Node {
     /// The voter that has acknowledged the most entries. Voters that are receiving a copy of the
     /// store (`CatchUp`) rank last. Ties go to the smallest ID.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
-        let RoleState::Leader(leader) = &self.state else { return None };
-        let rank = |peer: &Progress| (peer.stage != ProgressState::CatchUp, peer.matched);
-        let others = leader.peers.iter().filter(|(id, _)| self.members.is_voter(**id));
-        others.rev().max_by_key(|(_, peer)| rank(peer)).map(|(id, _)| *id)
+        let leader = self.state.as_leader()?;
+
+        let voters = leader.peers.iter().filter(|(id, _)| self.members.is_voter(**id));
+        let (&best, _) = voters.max_by_key(|&(&id, peer)| {
+            let can_replicate = peer.stage != ProgressState::CatchUp;
+            (can_replicate, peer.matched, Reverse(id))
+        })?;
+        Some(best)
     }
 
+    /// Tells the target of a transfer to campaign, once it has acknowledged the whole log.
     pub(super) fn maybe_send_timeout_now(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(transfer) = &mut leader.transfer else { return };
+
         let matched = leader.peers.get(&transfer.to).map_or(Index(0), |peer| peer.matched);
         if !transfer.timeout_now_sent && matched == self.log.last().index {
             transfer.timeout_now_sent = true;
@@ -75,22 +87,29 @@ impl Node {
     /// transfer once per election timeout without space.
     pub(super) fn tick_no_space_transfer(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
+
         for peer in leader.peers.values_mut() {
-            peer.space.available_ticks = if peer.space.is_available {
-                peer.space.available_ticks.saturating_add(1)
+            if peer.space.is_available {
+                peer.space.available_ticks = peer.space.available_ticks.saturating_add(1);
             } else {
-                0
-            };
-        }
-        let is_full = self.space.reject_reason.is_some() || self.space.disk_full.is_some();
-        leader.no_space_ticks = if is_full { leader.no_space_ticks.saturating_add(1) } else { 0 };
-        if leader.no_space_ticks >= self.options.election_ticks && leader.transfer.is_none() {
-            leader.no_space_ticks = 0;
-            if let Some(to) = self.successor_with_space() {
-                // The target is a voter and not catching up, so the transfer can begin.
-                let result = self.transfer_leader(Some(to));
-                assert_eq!(result, Ok(()), "{to} was chosen to lead");
+                peer.space.available_ticks = 0;
             }
+        }
+
+        if self.space.is_available() {
+            leader.no_space_ticks = 0;
+        } else {
+            leader.no_space_ticks = leader.no_space_ticks.saturating_add(1);
+        }
+        if leader.no_space_ticks < self.options.election_ticks || leader.transfer.is_some() {
+            return;
+        }
+
+        leader.no_space_ticks = 0;
+        if let Some(to) = self.successor_with_space() {
+            // The target is a voter and not catching up, so the transfer can begin.
+            let result = self.transfer_leader(Some(to));
+            assert_eq!(result, Ok(()), "{to} was chosen to lead");
         }
     }
 
@@ -98,7 +117,8 @@ impl Node {
     /// the voters that have had free space for an election timeout. `None` if those voters are not
     /// a quorum.
     pub(super) fn successor_with_space(&self) -> Option<NodeId> {
-        let RoleState::Leader(leader) = &self.state else { return None };
+        let leader = self.state.as_leader()?;
+
         let has_space = |peer: &Progress| {
             peer.stage == ProgressState::Replicate
                 && peer.space.available_ticks >= self.options.election_ticks
@@ -107,18 +127,21 @@ impl Node {
         if !quorum::has_quorum(voters, |id| leader.peers.get(&id).is_some_and(has_space)) {
             return None;
         }
+
         let candidates =
             leader.peers.iter().filter(|(id, peer)| voters.contains(id) && has_space(peer));
-        candidates.rev().max_by_key(|(_, peer)| peer.matched).map(|(id, _)| *id)
+        let (&best, _) = candidates.max_by_key(|&(&id, peer)| (peer.matched, Reverse(id)))?;
+        Some(best)
     }
 
+    /// Abandons a transfer that has lasted for an election timeout.
     pub(super) fn tick_transfer(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
-        if let Some(transfer) = &mut leader.transfer {
-            transfer.elapsed_ticks += 1;
-            if transfer.elapsed_ticks >= self.options.election_ticks {
-                leader.transfer = None;
-            }
+        let Some(transfer) = &mut leader.transfer else { return };
+
+        transfer.elapsed_ticks += 1;
+        if transfer.elapsed_ticks >= self.options.election_ticks {
+            leader.transfer = None;
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Tracks pending WAL writes, from when their ticket is issued until the caller reports it as
 //! durable.
 //!
-//! `log` tracks which entries each write makes durable.
+//! A *ticket* is the sequence number of a write. `log` tracks which entries each write makes
+//! durable.
 
 use std::collections::VecDeque;
 
@@ -17,6 +18,7 @@ const IN_FLIGHT_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) struct PendingWrites {
     in_flight: VecDeque<PendingWrite>,
+    /// The ticket of the latest write.
     last: WriteTicket,
     /// The term and vote of the latest write.
     issued: HardState,
@@ -35,9 +37,8 @@ struct PendingWrite {
 
 impl PendingWrites {
     pub(super) fn new(durable: HardState) -> PendingWrites {
-        let in_flight = VecDeque::new();
         PendingWrites {
-            in_flight,
+            in_flight: VecDeque::new(),
             last: WriteTicket(0),
             issued: durable,
             durable,
@@ -64,16 +65,18 @@ impl PendingWrites {
     /// The votes that could be on disk after a crash: the durable vote, and those of the pending
     /// writes.
     pub(super) fn possible_votes(&self) -> impl Iterator<Item = Option<NodeId>> {
-        self.in_flight.iter().map(|write| write.hard_state.vote).chain([self.durable.vote])
+        let pending = self.in_flight.iter().map(|write| write.hard_state.vote);
+        pending.chain([self.durable.vote])
     }
 
     pub(super) fn next_ticket(&self) -> WriteTicket {
         WriteTicket(self.last.0 + 1)
     }
 
-    /// `last` is the end of the log on disk after this write.
+    /// Records a new pending write. `last` is the end of the log on disk after this write.
     pub(super) fn issue(&mut self, ticket: WriteTicket, hard_state: HardState, last: Index) {
         assert!(ticket > self.last, "{ticket:?} handed out after {:?}", self.last);
+
         self.last = ticket;
         self.issued = hard_state;
         self.in_flight.push_back(PendingWrite { ticket, hard_state, last });
@@ -82,6 +85,7 @@ impl PendingWrites {
     /// Marks tickets as durable. Returns the greatest index that the reported tickets contained.
     pub(super) fn persisted(&mut self, ticket: WriteTicket) -> Index {
         assert!(ticket <= self.last, "{ticket:?} reported, {:?} was the last", self.last);
+
         while let Some(write) = pop_front_if(&mut self.in_flight, |write| write.ticket <= ticket) {
             self.durable = write.hard_state;
             self.max_index = self.max_index.max(write.last);

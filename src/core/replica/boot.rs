@@ -37,9 +37,9 @@ pub struct BootState {
 /// The log begins after the end of the store, so the entries between them are lost.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the store ends at entry {applied} but the WAL begins after {log_start}, so the entries in between are \
-     missing. One of the two directories may have been restored from a copy. Restore both from one snapshot, \
-     or rejoin the cluster"
+    "the store ends at entry {applied} but the WAL begins after {log_start}, so the entries in \
+     between are missing. One of the two directories may have been restored from a copy. Restore \
+     both from one snapshot, or rejoin the cluster"
 )]
 pub struct LogGap {
     pub applied: EntryId,
@@ -55,23 +55,28 @@ pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> 
     if log.start.index > applied.index {
         return Err(LogGap { applied, log_start: log.start });
     }
+
     let keeps_log = contains_entry(&log, applied);
+    let log_start = if keeps_log { None } else { Some(applied) };
     let mut entries = if keeps_log { log.entries } else { Vec::new() };
     entries.retain(|entry| entry.index() > applied.index);
+
     // A store that is catching up applies nothing of its log.
-    let commit_index =
-        log.committed.filter(|_| keeps_log && !catching_up).map_or(applied.index, |id| id.index);
+    let commit_index = match log.committed {
+        Some(committed) if keeps_log && !catching_up => committed.index.max(applied.index),
+        _ => applied.index,
+    };
+
     let restored = InitialState {
         hard_state: log.hard_state,
         applied,
         membership: store.membership().clone(),
         entries,
-        committed: commit_index.max(applied.index),
+        committed: commit_index,
         catching_up,
         starts: StartHistory::default(),
     };
-    let committed = jobs::known_committed(store);
-    Ok(BootState { restored, log_start: (!keeps_log).then_some(applied), committed })
+    Ok(BootState { restored, log_start, committed: jobs::known_committed(store) })
 }
 
 /// Tells whether the log holds the entry `id`, or begins right after it.
@@ -79,6 +84,7 @@ fn contains_entry(log: &RecoveredLog, id: EntryId) -> bool {
     if log.start == id {
         return true;
     }
+
     let position = log.entries.binary_search_by_key(&id.index, Entry::index);
     position.is_ok_and(|position| log.entries[position].id == id)
 }
@@ -96,12 +102,13 @@ mod tests {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }
     }
 
-    /// A store that has applied 1@1, 2@1 and 3@2.
+    /// A store that has applied entries 1 and 2 of term 1, and entry 3 of term 2.
     fn store() -> Store {
         let options =
             Options { pending_bytes_max: 1 << 20, flush_pages_max: 64, bugs: Bugs::default() };
         let mut store = Store::open(Arc::new(SimBackend::new()), options).unwrap();
         store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).unwrap();
+
         for entry in [entry(1, 1), entry(1, 2), entry(2, 3)] {
             store.apply_fully(&entry).unwrap();
         }
@@ -115,33 +122,40 @@ mod tests {
 
     #[test]
     fn committed_entries_are_known_after_a_restart() {
-        let log = |entries: &[Entry], index| RecoveredLog {
-            committed: Some(EntryId::new(2, index)),
-            ..log(EntryId::new(1, 1), entries)
+        let restored_commit = |entries: &[Entry], marked_index| {
+            let mut log = log(EntryId::new(1, 1), entries);
+            log.committed = Some(EntryId::new(2, marked_index));
+            reconcile(&store(), log).unwrap().restored.committed
         };
-        let known = |log| reconcile(&store(), log).unwrap().restored.committed;
-        let entries = [entry(1, 2), entry(2, 3), entry(2, 4), entry(2, 5)];
-        assert_eq!(known(log(&entries, 4)), Index(4));
-        assert_eq!(known(log(&entries, 3)), Index(3), "the store has it");
-        let other = [entry(1, 2), entry(1, 3), entry(2, 4)];
-        assert_eq!(known(log(&other, 4)), Index(3), "the log restarts");
+
+        let matching = [entry(1, 2), entry(2, 3), entry(2, 4), entry(2, 5)];
+        assert_eq!(restored_commit(&matching, 4), Index(4));
+        assert_eq!(restored_commit(&matching, 3), Index(3), "the store has it");
+
+        let diverged = [entry(1, 2), entry(1, 3), entry(2, 4)];
+        assert_eq!(restored_commit(&diverged, 4), Index(3), "the log restarts");
     }
 
     #[test]
     fn entries_after_the_end_of_the_store_are_kept() {
         let log = log(EntryId::new(1, 1), &[entry(1, 2), entry(2, 3), entry(2, 4)]);
+
         let boot = reconcile(&store(), log).unwrap();
-        assert_eq!((boot.log_start, boot.restored.applied), (None, EntryId::new(2, 3)));
+
+        assert_eq!(boot.log_start, None);
+        assert_eq!(boot.restored.applied, EntryId::new(2, 3));
         assert_eq!(boot.restored.entries, [entry(2, 4)]);
         assert_eq!(boot.restored.hard_state.term, Term(1), "Raft raises it, and has it written");
     }
 
     #[test]
-    fn a_log_from_before_the_store_caught_up_starts_anew() {
-        for entries in
-            [&[entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)][..], &[entry(1, 1)], &[]]
-        {
-            let boot = reconcile(&store(), log(EntryId::default(), entries)).unwrap();
+    fn a_log_from_before_the_store_caught_up_is_reset() {
+        let diverged = vec![entry(1, 1), entry(1, 2), entry(1, 3), entry(1, 4)];
+        let too_short = vec![entry(1, 1)];
+
+        for entries in [diverged, too_short, Vec::new()] {
+            let boot = reconcile(&store(), log(EntryId::default(), &entries)).unwrap();
+
             assert_eq!(boot.log_start, Some(EntryId::new(2, 3)));
             assert_eq!(boot.restored.entries, []);
         }
@@ -149,7 +163,10 @@ mod tests {
 
     #[test]
     fn a_gap_between_store_and_log_is_an_error() {
-        let gap = reconcile(&store(), log(EntryId::new(2, 4), &[entry(2, 5)])).unwrap_err();
-        assert_eq!((gap.applied, gap.log_start), (EntryId::new(2, 3), EntryId::new(2, 4)));
+        let log = log(EntryId::new(2, 4), &[entry(2, 5)]);
+
+        let gap = reconcile(&store(), log).unwrap_err();
+
+        assert_eq!(gap, LogGap { applied: EntryId::new(2, 3), log_start: EntryId::new(2, 4) });
     }
 }

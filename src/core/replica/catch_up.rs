@@ -2,20 +2,20 @@
 //! of the store.
 //!
 //! ```text
-//!   leader (Sender)                                     member (Receiver)
+//!   leader (Sender)                           member (Receiver)
 //!   Open: stop removing compacted records
-//!        -- Offer { base } ---------------------------->
-//!                                                       Begin: mark the store as catching up, durably
-//!        <------------------------ Want { after } ------   (its own last revision, or 0 after a wipe)
+//!        -- Offer { base } ------------------>
+//!                                             Begin: mark the store as catching up, durably
+//!        <-------------- Want { after } ------  (its own last revision, or 0 after a wipe)
 //!   Read: what comes after `after`;
 //!   from now on keep only that
-//!        -- Slice { after, records } ------------------>
-//!                                                       Store: one synced transaction with the new cursor
-//!        <------------------------ Want { after } ------
+//!        -- Slice { after, records } -------->
+//!                                             Store: one synced transaction with the new cursor
+//!        <-------------- Want { after } ------
 //!        ...
-//!        -- Slice { after, records, tail } ------------>
-//!                                                       Store: small tables, applied entry, mark cleared
-//!        <------------------------ Done ----------------
+//!        -- Slice { after, records, tail } -->
+//!                                             Store: small tables, applied entry, mark cleared
+//!        <-------------- Done ----------------
 //! ```
 //!
 //! Invariants
@@ -81,6 +81,23 @@ enum SendState {
     Sent(KeyRev),
 }
 
+impl OutgoingTransfer {
+    /// Returns whether the receiver has already asked for this cursor, or for a later one.
+    fn has_reached(&self, after: KeyRev) -> bool {
+        match self.stage {
+            SendState::Reading(cursor) | SendState::Sent(cursor) => cursor >= after,
+            SendState::Opening | SendState::Offered { .. } => false,
+        }
+    }
+
+    /// Enters the `Reading` stage, and returns the job that reads the chunk after the cursor.
+    fn start_read(&mut self, peer: NodeId, after: KeyRev) -> Effect {
+        self.stage = SendState::Reading(after);
+        self.silent_ticks = 0;
+        Effect::Transfer(TransferJob::Read { peer, session: self.session, after })
+    }
+}
+
 impl TransferSender {
     pub(super) fn new(id: NodeId, options: &Options, rng: fastrand::Rng) -> TransferSender {
         TransferSender {
@@ -108,6 +125,7 @@ impl TransferSender {
             self.queue.insert(peer);
             return;
         }
+
         let session = TransferSession(self.rng.u64(..));
         let transfer = OutgoingTransfer {
             session,
@@ -128,12 +146,14 @@ impl TransferSender {
         }
     }
 
+    /// Abandons the transfers that make no progress, and repeats messages that may have been lost.
     pub(super) fn tick(&mut self, node: &mut Node, effects: &mut Vec<Effect>) {
         let peers: Vec<NodeId> = self.transfers.keys().copied().collect();
         for peer in peers {
             let transfer = self.transfers.get_mut(&peer).expect("listed above");
             transfer.stuck_ticks += 1;
             transfer.silent_ticks += 1;
+
             if transfer.stuck_ticks >= self.give_up_ticks || !node.membership().contains(peer) {
                 self.close(peer, node, effects);
             } else if transfer.silent_ticks >= self.resend_ticks {
@@ -147,6 +167,7 @@ impl TransferSender {
     fn resend(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
         let Some(transfer) = self.transfers.get_mut(&peer) else { return };
         let session = transfer.session;
+
         match transfer.stage {
             SendState::Opening | SendState::Reading(_) => {}
             SendState::Offered { base } => {
@@ -154,9 +175,8 @@ impl TransferSender {
                 effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
             }
             SendState::Sent(after) => {
-                transfer.silent_ticks = 0;
-                transfer.stage = SendState::Reading(after);
-                effects.push(Effect::Transfer(TransferJob::Read { peer, session, after }));
+                let job = transfer.start_read(peer, after);
+                effects.push(job);
             }
         }
     }
@@ -170,21 +190,14 @@ impl TransferSender {
         effects: &mut Vec<Effect>,
     ) {
         let Some(transfer) = self.current(from, session) else { return };
+
         match *message {
             TransferMessage::Want { after, committed } => {
                 node.learn_committed(committed);
-                let is_duplicate = match transfer.stage {
-                    SendState::Reading(cursor) | SendState::Sent(cursor) => cursor >= after,
-                    SendState::Opening | SendState::Offered { .. } => false,
-                };
-                if !is_duplicate {
-                    transfer.stage = SendState::Reading(after);
-                    (transfer.stuck_ticks, transfer.silent_ticks) = (0, 0);
-                    effects.push(Effect::Transfer(TransferJob::Read {
-                        peer: from,
-                        session,
-                        after,
-                    }));
+                if !transfer.has_reached(after) {
+                    transfer.stuck_ticks = 0;
+                    let job = transfer.start_read(from, after);
+                    effects.push(job);
                 }
             }
             TransferMessage::Decline { committed } => {
@@ -192,6 +205,7 @@ impl TransferSender {
                 self.close(from, node, effects);
             }
             TransferMessage::Done => self.close(from, node, effects),
+            // These are for `TransferReceiver`.
             TransferMessage::Offer { .. } | TransferMessage::Slice(_) => {}
         }
     }
@@ -210,33 +224,51 @@ impl TransferSender {
                     effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
                 }
             }
-            TransferDone::Read { peer, session, piece: ref chunk } => {
-                let Some(transfer) = self.current(peer, session) else { return };
-                let SendState::Reading(cursor) = transfer.stage else { return };
-                transfer.stage = SendState::Sent(cursor);
-                transfer.silent_ticks = 0;
-                let Some(chunk) = chunk else { return };
-                if let Some(tail) = &chunk.tail {
-                    node.pin_log_for(peer, tail.at.index);
-                }
-                effects.push(self.send_effect(
-                    peer,
-                    session,
-                    TransferMessage::Slice(chunk.clone()),
-                ));
+            TransferDone::Read { peer, session, ref piece } => {
+                self.on_chunk_read(peer, session, piece.as_deref(), node, effects);
             }
-            _ => {}
+            // These are for `TransferReceiver`.
+            TransferDone::Begun { .. }
+            | TransferDone::Stored { .. }
+            | TransferDone::Finished { .. } => {}
         }
     }
 
+    /// Sends the chunk that the store has read. If it had none yet, `resend` asks it again later.
+    fn on_chunk_read(
+        &mut self,
+        peer: NodeId,
+        session: TransferSession,
+        chunk: Option<&TransferChunk>,
+        node: &mut Node,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(transfer) = self.current(peer, session) else { return };
+        let SendState::Reading(cursor) = transfer.stage else { return };
+        transfer.stage = SendState::Sent(cursor);
+        transfer.silent_ticks = 0;
+
+        let Some(chunk) = chunk else { return };
+        if let Some(tail) = &chunk.tail {
+            // After the last chunk, the peer continues from the log.
+            node.pin_log_for(peer, tail.at.index);
+        }
+
+        let message = TransferMessage::Slice(Box::new(chunk.clone()));
+        effects.push(self.send_effect(peer, session, message));
+    }
+
+    /// The transfer to `peer`, unless `session` belongs to an earlier one.
     fn current(&mut self, peer: NodeId, session: TransferSession) -> Option<&mut OutgoingTransfer> {
         self.transfers.get_mut(&peer).filter(|transfer| transfer.session == session)
     }
 
+    /// Ends a transfer, and starts the next one in the queue.
     fn close(&mut self, peer: NodeId, node: &mut Node, effects: &mut Vec<Effect>) {
         self.transfers.remove(&peer);
         effects.push(Effect::Transfer(TransferJob::Close { peer }));
         node.catch_up_ended(peer);
+
         if let Some(next) = self.queue.pop_first() {
             self.start(next, effects);
         }
@@ -296,6 +328,7 @@ impl TransferReceiver {
         match message {
             TransferMessage::Offer { base } => self.on_offer(from, session, base, node, effects),
             TransferMessage::Slice(chunk) => self.on_chunk(from, session, chunk, node, effects),
+            // These are for `TransferSender`.
             TransferMessage::Want { .. }
             | TransferMessage::Done
             | TransferMessage::Decline { .. } => {}
@@ -313,32 +346,20 @@ impl TransferReceiver {
         node: &Node,
         effects: &mut Vec<Effect>,
     ) {
-        match self.stage {
-            ReceiveState::Waiting { session: current, sender, after }
-                if (current, sender, after) == (session, from, chunk.slice.after)
-                    && chunk
-                        .tail
-                        .as_ref()
-                        .is_none_or(|tail| node.would_advance_to(tail.at.index)) =>
-            {
-                // A sender that was ahead of this member never finishes behind it.
-                self.stage = ReceiveState::Working { session, sender };
-                effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
-            }
-            _ if self.finished == Some(session) => {
-                effects.push(self.send_effect(from, session, TransferMessage::Done));
-            }
+        let is_requested =
+            self.stage == ReceiveState::Waiting { session, sender: from, after: chunk.slice.after };
+        // A sender that was ahead of this member never finishes behind it.
+        let is_ahead = chunk.tail.as_ref().is_none_or(|tail| node.would_advance_to(tail.at.index));
+
+        if is_requested && is_ahead {
+            self.stage = ReceiveState::Working { session, sender: from };
+            effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
+        } else if self.finished == Some(session) {
+            effects.push(self.send_effect(from, session, TransferMessage::Done));
+        } else if self.stage == ReceiveState::Idle && node.leader() == Some(from) {
             // This member has restarted. Declining leads to a new offer, which resumes from the
             // cursor if possible.
-            ReceiveState::Idle if node.leader() == Some(from) => {
-                let committed = self.committed(node);
-                effects.push(self.send_effect(
-                    from,
-                    session,
-                    TransferMessage::Decline { committed },
-                ));
-            }
-            _ => {}
+            effects.push(self.decline(from, session, node));
         }
     }
 
@@ -356,28 +377,29 @@ impl TransferReceiver {
             // The offer may be an old message; the sender will repeat a valid one.
             return;
         }
+
         match self.stage {
             // The store does one job at a time; the sender will repeat its offer.
             ReceiveState::Working { .. } => return,
             ReceiveState::Waiting { session: current, after, .. } if current == session => {
-                return effects.push(self.request_next(from, session, after));
+                effects.push(self.request_next(from, session, after));
+                return;
             }
             ReceiveState::Waiting { .. } | ReceiveState::Idle => {}
         }
+
         // Only the current leader may start a catch-up, because a deposed leader does not know this
-        // member's progress. The offer must be ahead of this member. If the log has the offered
-        // entry, Appends can continue from there and no transfer is needed. A longer log with a
-        // different entry at that index has diverged from the leader's.
-        let at = base.applied;
-        let in_log = node.term_at(at.index) == Some(at.term);
-        let is_useful = node.would_advance_to(at.index) && (node.is_catching_up() || !in_log);
-        if node.leader() == Some(from) && is_useful {
+        // member's progress.
+        if node.leader() != Some(from) {
+            return;
+        }
+
+        if needs_transfer(node, base.applied) {
             node.begin_catch_up();
             self.stage = ReceiveState::Working { session, sender: from };
             effects.push(Effect::Transfer(TransferJob::Begin { session, base }));
-        } else if node.leader() == Some(from) {
-            let committed = self.committed(node);
-            effects.push(self.send_effect(from, session, TransferMessage::Decline { committed }));
+        } else {
+            effects.push(self.decline(from, session, node));
         }
     }
 
@@ -389,6 +411,7 @@ impl TransferReceiver {
         effects: &mut Vec<Effect>,
     ) {
         let ReceiveState::Working { session: current, sender } = self.stage else { return };
+
         match done {
             TransferDone::Begun { session, after, committed }
             | TransferDone::Stored { session, after, committed } => {
@@ -404,6 +427,7 @@ impl TransferReceiver {
                 node.finish_catch_up(at, membership);
                 effects.push(self.send_effect(sender, session, TransferMessage::Done));
             }
+            // These are for `TransferSender`.
             TransferDone::Opened { .. } | TransferDone::Read { .. } => {}
         }
     }
@@ -424,6 +448,7 @@ impl TransferReceiver {
         if index <= self.committed.index {
             return self.committed;
         }
+
         let term = node
             .term_at(index)
             .expect("the log in memory begins no later than the first unapplied entry");
@@ -433,4 +458,18 @@ impl TransferReceiver {
     fn request_next(&self, to: NodeId, session: TransferSession, after: KeyRev) -> Effect {
         self.send_effect(to, session, TransferMessage::Want { after, committed: self.committed })
     }
+
+    fn decline(&self, to: NodeId, session: TransferSession, node: &Node) -> Effect {
+        self.send_effect(to, session, TransferMessage::Decline { committed: self.committed(node) })
+    }
+}
+
+/// Returns whether `node` needs a store that has applied the entries up to `offered`.
+///
+/// The offer must be ahead of the node. If the log has the offered entry, Appends can continue from
+/// there, unless a catch-up has already begun. A longer log with a different entry at that index
+/// has diverged from the leader's.
+fn needs_transfer(node: &Node, offered: EntryId) -> bool {
+    let is_in_log = node.term_at(offered.index) == Some(offered.term);
+    node.would_advance_to(offered.index) && (node.is_catching_up() || !is_in_log)
 }

@@ -1,5 +1,9 @@
 //! The wire format of `PeerMessage`, which is `postcard(WireMessage)`.
 //!
+//! The *link messages*, with which members test and report which peers they can reach, have no
+//! variant of their own. They are sent as a list of `RoleReason`s, in a response that nobody
+//! requested.
+//!
 //! ```text
 //! RoleReason   | id | text |     the beginning of the text gives the role and the contact
 //! LinkReport   Response number 0: Roles, with the reason for each broken link as its text

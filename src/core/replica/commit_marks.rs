@@ -29,6 +29,7 @@ impl CommitMarks {
     /// The mark for a batch that is written anyway.
     pub(super) fn for_batch(&mut self, node: &Node, now_tick: u64) -> Option<EntryId> {
         self.written_tick = now_tick;
+
         let committed = committed(node)?;
         self.marked = committed.index;
         Some(committed)
@@ -36,13 +37,20 @@ impl CommitMarks {
 
     /// The mark for a separate batch, if it is time for one.
     pub(super) fn due(&mut self, node: &Node, now_tick: u64, idle_ticks: u64) -> Option<EntryId> {
-        if now_tick - self.written_tick < idle_ticks { None } else { self.standalone(node) }
+        let ticks_since_write = now_tick - self.written_tick;
+        if ticks_since_write < idle_ticks {
+            return None;
+        }
+        self.standalone(node)
     }
 
-    /// The tick at which `due` will return a mark, unless the log is written before.
+    /// The tick at which `due` will return a mark, unless the log is written before. `u64::MAX` if
+    /// there is nothing to mark.
     pub(super) fn due_tick(&self, node: &Node, idle_ticks: u64) -> u64 {
-        newer_commit(node, self.marked)
-            .map_or(u64::MAX, |_| self.written_tick.saturating_add(idle_ticks))
+        match newer_commit(node, self.marked) {
+            Some(_) => self.written_tick.saturating_add(idle_ticks),
+            None => u64::MAX,
+        }
     }
 
     /// The mark for a separate batch, if there is a newer one.
@@ -54,17 +62,29 @@ impl CommitMarks {
 }
 
 /// The committed entry, if it is worth a separate write.
-fn newer_commit(node: &Node, than: Index) -> Option<EntryId> {
-    if node.commit() <= than || node.is_catching_up() {
+fn newer_commit(node: &Node, marked: Index) -> Option<EntryId> {
+    if node.commit() <= marked || node.is_catching_up() {
         return None;
     }
-    let is_sole_voter = node.membership().voters.iter().eq([&node.id()]);
+
+    let voters = &node.membership().voters;
+    let is_sole_voter = voters.len() == 1 && voters.contains(&node.id());
     // The entry must be on this board's disk, since a mark means nothing without it.
-    committed(node).filter(|id| !is_sole_voter && id.index <= node.durable())
+    let is_durable = node.commit() <= node.durable();
+    if is_sole_voter || !is_durable {
+        return None;
+    }
+
+    committed(node)
 }
 
+/// The last committed entry, if there is one.
 fn committed(node: &Node) -> Option<EntryId> {
     let index = node.commit();
-    let term = node.term_at(index).filter(|_| index > Index(0))?;
+    if index == Index(0) {
+        return None;
+    }
+
+    let term = node.term_at(index)?;
     Some(EntryId { term, index })
 }

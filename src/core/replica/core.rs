@@ -15,6 +15,7 @@
 
 use std::collections::VecDeque;
 
+use solder_base::types::limits::COMMAND_BYTES_MAX;
 use solder_base::types::{Bytes, EntryId, Error, Index, NodeId, Outcome, ProposalId, Term};
 
 use super::boot::BootState;
@@ -24,11 +25,13 @@ use super::pending_proposals::{PendingProposals, Proposal};
 use super::reads::ReadBatcher;
 use super::requests::{PendingRequests, RequestKind};
 use super::{Append, Effect, Event, PeerMessage, RequestId, RequestResult, TransferDone};
-use crate::raft::{Envelope, Node, Persist, Ready, RejectReason, Role, WriteTicket};
+use crate::raft::{
+    self, Envelope, Node, Persist, ReadReady, Ready, RejectReason, Role, WriteTicket,
+};
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub raft: crate::raft::Options,
+    pub raft: raft::Options,
     /// After this long without a write, the commit index is written to the WAL in a separate batch.
     pub mark_idle_ticks: u64,
     /// How long a client waits for an answer.
@@ -63,9 +66,8 @@ pub struct Replica {
     limits: Limits,
     sender: TransferSender,
     receiver: TransferReceiver,
-    /// Messages that may be sent only once the log has synced their ticket, in the order of the
-    /// tickets.
-    unsynced_messages: VecDeque<(WriteTicket, Vec<Envelope>)>,
+    /// In the order of their tickets.
+    unsynced_messages: VecDeque<UnsyncedMessages>,
     /// The ticket of the last write that was handed out.
     last_ticket: WriteTicket,
     marks: CommitMarks,
@@ -73,6 +75,13 @@ pub struct Replica {
     /// The term of the last entry that was applied since the start.
     term_applied: Term,
     free_space: FreeSpace,
+}
+
+/// Messages that may be sent only once the WAL has synced `ticket`.
+#[derive(Debug)]
+struct UnsyncedMessages {
+    ticket: WriteTicket,
+    envelopes: Vec<Envelope>,
 }
 
 /// The limits from `Options` that the replica enforces itself.
@@ -95,23 +104,25 @@ impl Replica {
     /// `boot.log_start`, if set, must be durable by now.
     pub fn new(options: Options, boot: BootState, mut rng: fastrand::Rng) -> Replica {
         let id = options.raft.id;
-        let requests = PendingRequests::new(id, rng.u32(..), options.request_timeout_ticks);
-        let read_retry_ticks = options.raft.election_ticks.into();
-        let mark_idle_ticks = options.mark_idle_ticks;
+        let limits = Limits {
+            read_retry_ticks: options.raft.election_ticks.into(),
+            mark_idle_ticks: options.mark_idle_ticks,
+            requests_max: options.requests_max,
+        };
+
+        let run_id = rng.u32(..);
+        let requests = PendingRequests::new(id, run_id, options.request_timeout_ticks);
         let marks = CommitMarks::new(boot.restored.committed);
         let sender = TransferSender::new(id, &options, rng.fork());
         let receiver = TransferReceiver::new(id, boot.committed);
         let node = Node::new(options.raft, boot.restored, rng);
+
         Replica {
             requests,
             pending_proposals: PendingProposals::new(PENDING_PROPOSALS_BYTES_MAX),
             last_leader: None,
             reads: ReadBatcher::default(),
-            limits: Limits {
-                read_retry_ticks,
-                mark_idle_ticks,
-                requests_max: options.requests_max,
-            },
+            limits,
             sender,
             receiver,
             unsynced_messages: VecDeque::new(),
@@ -145,19 +156,22 @@ impl Replica {
     /// Must be called at shutdown. Returns a write of the commit index, unless the WAL already has
     /// it.
     pub fn shutdown(&mut self) -> Option<Effect> {
-        self.marks.standalone(&self.node).map(|committed| self.append_mark(committed))
+        let committed = self.marks.standalone(&self.node)?;
+        Some(self.append_mark(committed))
     }
 
     /// Processes an event. Returns everything that must be done now.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.dispatch(event, &mut effects);
+
         if self.node.leader() != self.last_leader {
             self.last_leader = self.node.leader();
             self.submit_queued(&mut effects);
             self.retry_reads();
         }
         self.drain_ready(&mut effects);
+
         // While a store catches up, it may lack what it had applied before. So reads wait until it
         // has finished.
         if !self.node.is_catching_up() {
@@ -173,12 +187,14 @@ impl Replica {
     /// may deliver these ticks late, but must deliver those that are due before any other event.
     /// The simulator checks this promise.
     pub fn idle_ticks(&self) -> u32 {
-        let until_mark = self
-            .marks
-            .due_tick(&self.node, self.limits.mark_idle_ticks)
-            .saturating_sub(self.now_tick + 1);
         let is_idle = self.requests.len() == 0 && self.reads.is_idle();
-        if is_idle { until_mark.min(self.node.idle_ticks().into()) as u32 } else { 0 }
+        if !is_idle {
+            return 0;
+        }
+
+        let mark_tick = self.marks.due_tick(&self.node, self.limits.mark_idle_ticks);
+        let ticks_before_mark = mark_tick.saturating_sub(self.now_tick + 1);
+        ticks_before_mark.min(u64::from(self.node.idle_ticks())) as u32
     }
 
     /// Turns Raft's output into effects until there is none. Each pass first requests a read index
@@ -191,6 +207,7 @@ impl Replica {
             if !self.node.has_ready() {
                 break;
             }
+
             let ready = self.node.ready();
             self.handle_ready(ready, effects);
         }
@@ -232,9 +249,15 @@ impl Replica {
         // This must come before Raft drops the entry.
         let term = self.node.term_at(index);
         self.node.applied(index);
-        outcomes.iter().for_each(|(id, _)| self.pending_proposals.remove(*id));
+
+        for (id, _) in &outcomes {
+            self.pending_proposals.remove(*id);
+        }
         self.requests.on_applied(outcomes, effects);
-        if let Some(term) = term.filter(|term| *term > self.term_applied) {
+
+        if let Some(term) = term
+            && term > self.term_applied
+        {
             self.term_applied = term;
             self.requests.on_term_applied(term, effects);
         }
@@ -244,6 +267,7 @@ impl Replica {
         let was_catching_up = self.node.is_catching_up();
         self.sender.on_job_done(&done, &mut self.node, effects);
         self.receiver.on_job_done(done, &mut self.node, effects);
+
         if was_catching_up && !self.node.is_catching_up() {
             self.requests.on_caught_up(effects);
         }
@@ -252,14 +276,20 @@ impl Replica {
     fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.now_tick += 1;
         self.node.tick();
+
         self.requests.expire(self.now_tick, effects);
         self.submit_queued(effects);
+
         self.reads.retain(|id| self.requests.contains(id));
         self.reads.tick();
         self.retry_reads();
+
         self.sender.tick(&mut self.node, effects);
+
         let mark = self.marks.due(&self.node, self.now_tick, self.limits.mark_idle_ticks);
-        effects.extend(mark.map(|committed| self.append_mark(committed)));
+        if let Some(committed) = mark {
+            effects.push(self.append_mark(committed));
+        }
     }
 
     fn on_message(&mut self, message: PeerMessage, effects: &mut Vec<Effect>) {
@@ -268,6 +298,7 @@ impl Replica {
             PeerMessage::Transfer { from, to, session, message }
                 if to == self.node.id() && from != to =>
             {
+                // Each side ignores the messages for the other.
                 self.sender.on_message(from, session, &message, &mut self.node, effects);
                 self.receiver.on_message(from, session, message, &mut self.node, effects);
             }
@@ -276,13 +307,16 @@ impl Replica {
     }
 
     fn propose(&mut self, request: RequestId, data: Bytes, effects: &mut Vec<Effect>) {
-        if data.len() > solder_base::types::limits::COMMAND_BYTES_MAX {
+        if data.len() > COMMAND_BYTES_MAX {
             let answer = RequestResult::Refused(Error::RequestTooLarge);
-            return effects.push(Effect::Respond { request, answer });
+            effects.push(Effect::Respond { request, answer });
+            return;
         }
+
         self.submit_or_queue(request, Proposal::Command(data), effects);
     }
 
+    /// Passes a proposal to Raft, or queues it until a leader accepts proposals.
     fn submit_or_queue(
         &mut self,
         request: RequestId,
@@ -290,9 +324,14 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) {
         let Some(id) = self.admit(request, RequestKind::Proposal, effects) else { return };
+
         if self.node.accepts_proposals() {
             self.submit(id, proposal);
-        } else if !self.pending_proposals.enqueue(id, proposal) {
+            return;
+        }
+
+        let is_queued = self.pending_proposals.enqueue(id, proposal);
+        if !is_queued {
             self.requests.respond(id, RequestResult::Refused(Error::TooManyRequests), effects);
         }
     }
@@ -301,6 +340,7 @@ impl Replica {
         if self.node.role() != Role::Leader {
             self.pending_proposals.forwarded(id, &proposal);
         }
+
         match proposal {
             Proposal::Command(data) => self.node.propose(id, data),
             Proposal::Change(change, info) => self.node.change_members(id, change, info),
@@ -310,29 +350,29 @@ impl Replica {
     /// Submits the queued proposals. Called at each tick and when the leader changes.
     fn submit_queued(&mut self, effects: &mut Vec<Effect>) {
         self.pending_proposals.retain(|id| self.requests.contains(id));
-        if self.node.accepts_proposals() {
-            let term = self.node.term();
-            for (id, proposal) in self.pending_proposals.take_queued() {
-                // On a leader, the caller must validate a request to add a member again, so make it
-                // retry.
-                if self.node.role() == Role::Leader && proposal.adds_member() {
-                    self.requests.respond(
-                        id,
-                        RequestResult::Refused(Error::MembershipBusy),
-                        effects,
-                    );
-                    continue;
-                }
-                // The proposal gets a new id, since a leader accepts each id only once.
-                if let Some(id) = self.requests.reassign_id(id, term) {
-                    self.submit(id, proposal);
-                }
+        if !self.node.accepts_proposals() {
+            return;
+        }
+
+        let term = self.node.term();
+        for (id, proposal) in self.pending_proposals.take_queued() {
+            // On a leader, the caller must validate a request to add a member again, so make it
+            // retry.
+            if self.node.role() == Role::Leader && proposal.adds_member() {
+                self.requests.respond(id, RequestResult::Refused(Error::MembershipBusy), effects);
+                continue;
+            }
+
+            // The proposal gets a new ID, since a leader accepts each ID only once.
+            if let Some(new_id) = self.requests.reassign_id(id, term) {
+                self.submit(new_id, proposal);
             }
         }
     }
 
     fn read(&mut self, request: RequestId, effects: &mut Vec<Effect>) {
         let Some(id) = self.admit(request, RequestKind::Read, effects) else { return };
+
         // On a leader, Raft itself batches reads by heartbeat round.
         match self.node.role() {
             Role::Leader => self.node.read_index(id),
@@ -352,14 +392,20 @@ impl Replica {
     fn on_rejected(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
         let is_leaderless =
             matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
-        if is_leaderless && (self.reads.is_in_flight(id) || self.requests.is_read(id)) {
+        let is_read = self.reads.is_in_flight(id) || self.requests.is_read(id);
+        if is_leaderless && is_read {
             self.reads.on_rejected(id);
             return;
         }
-        if (is_leaderless || error == Error::TooManyRequests) && self.pending_proposals.requeue(id)
-        {
-            return;
+
+        if is_leaderless || error == Error::TooManyRequests {
+            let is_requeued = self.pending_proposals.requeue(id);
+            if is_requeued {
+                return;
+            }
         }
+
+        // The rejection is final, also for the reads that were batched with this request.
         self.pending_proposals.remove(id);
         let answer = RequestResult::Refused(error);
         for read in self.reads.complete(id) {
@@ -389,23 +435,21 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) -> Option<ProposalId> {
         if self.requests.len() >= self.limits.requests_max {
-            effects.push(Effect::Respond {
-                request,
-                answer: RequestResult::Refused(Error::TooManyRequests),
-            });
+            let answer = RequestResult::Refused(Error::TooManyRequests);
+            effects.push(Effect::Respond { request, answer });
             return None;
         }
+
         Some(self.requests.add(request, kind, self.node.term(), self.now_tick))
     }
 
+    /// Reports a durable write to Raft, and sends the messages that waited for it.
     fn on_persisted(&mut self, ticket: WriteTicket, effects: &mut Vec<Effect>) {
         self.node.persisted(ticket);
-        while let Some((first, _)) = self.unsynced_messages.front()
-            && *first <= ticket
-        {
-            let (_, envelopes) =
-                self.unsynced_messages.pop_front().expect("the queue is not empty");
-            effects.extend(envelopes.into_iter().map(send));
+
+        while self.unsynced_messages.front().is_some_and(|messages| messages.ticket <= ticket) {
+            let messages = self.unsynced_messages.pop_front().expect("the queue is not empty");
+            effects.extend(messages.envelopes.into_iter().map(send));
         }
     }
 
@@ -414,51 +458,71 @@ impl Replica {
     fn set_free_space(&mut self, free_space: FreeSpace) {
         self.free_space = free_space;
 
-        let reason = match free_space {
-            FreeSpace { in_wal: false, .. } => Some(RejectReason::NoSpace),
-            FreeSpace { in_store: false, .. } => Some(RejectReason::TooManyRequests),
-            _ => None,
+        let reason = if !free_space.in_wal {
+            Some(RejectReason::NoSpace)
+        } else if !free_space.in_store {
+            Some(RejectReason::TooManyRequests)
+        } else {
+            None
         };
         self.node.set_reject_reason(reason);
     }
 
     fn handle_ready(&mut self, ready: Ready, effects: &mut Vec<Effect>) {
         effects.extend(ready.send.into_iter().map(send));
+
         match ready.persist {
             Some(persist) => {
-                self.unsynced_messages.push_back((persist.ticket, ready.send_after_persist));
-                effects.push(Effect::Append(self.append(persist)));
+                let messages = UnsyncedMessages {
+                    ticket: persist.ticket,
+                    envelopes: ready.send_after_persist,
+                };
+                self.unsynced_messages.push_back(messages);
+                let append = self.append(persist);
+                effects.push(Effect::Append(append));
             }
             None => assert!(ready.send_after_persist.is_empty(), "nothing to wait for"),
         }
+
         if !ready.apply.is_empty() {
             effects.push(Effect::Apply(ready.apply));
         }
         for read in ready.reads {
-            self.requests.confirmed(read.id, read.index);
-            for id in self.reads.complete(read.id) {
-                self.requests.confirmed(id, read.index);
+            self.on_read_confirmed(read);
+        }
+
+        // Ignore uncertain rejections. The next leader's first entry will soon settle the outcome.
+        for rejection in ready.refused {
+            if rejection.is_certain {
+                self.on_rejected(rejection.id, rejection.error, effects);
             }
         }
-        // Ignore uncertain rejections. The next leader's first entry will soon settle the outcome.
-        for refused in ready.refused.into_iter().filter(|refused| refused.is_certain) {
-            self.on_rejected(refused.id, refused.error, effects);
-        }
+
         effects.extend(ready.notices.into_iter().map(Effect::Notify));
         for peer in ready.catch_up {
             self.sender.start(peer, effects);
         }
     }
 
-    /// Must be called right after `Node::ready`, so that the node's commit index is that of this
-    /// write.
+    /// Records the index of a read, and of all reads that were batched with it.
+    fn on_read_confirmed(&mut self, read: ReadReady) {
+        self.requests.confirmed(read.id, read.index);
+        for id in self.reads.complete(read.id) {
+            self.requests.confirmed(id, read.index);
+        }
+    }
+
+    /// Adds a commit mark to a write. Must be called right after `Node::ready`, so that the node's
+    /// commit index is that of this write.
     fn append(&mut self, persist: Persist) -> Append {
         let Persist { ticket, hard_state, log_start, entries } = persist;
+
         // An empty `Persist` only waits for earlier writes. A commit mark would turn it into a real
         // write.
         let is_barrier = hard_state.is_none() && log_start.is_none() && entries.is_empty();
         let committed =
             if is_barrier { None } else { self.marks.for_batch(&self.node, self.now_tick) };
+
         self.last_ticket = ticket;
         Append { ticket, hard_state, log_start, entries, committed }
     }
@@ -466,13 +530,12 @@ impl Replica {
     /// A write that holds only a commit mark. It reuses the last ticket, so its completion changes
     /// nothing.
     fn append_mark(&self, committed: EntryId) -> Effect {
-        let (ticket, committed) = (self.last_ticket, Some(committed));
         Effect::Append(Append {
-            ticket,
+            ticket: self.last_ticket,
             hard_state: None,
             log_start: None,
             entries: Vec::new(),
-            committed,
+            committed: Some(committed),
         })
     }
 

@@ -1,4 +1,8 @@
 //! The outputs of a `Replica`: the actions that its caller must perform.
+//!
+//! A *transfer* sends a copy of the leader's store to a member that is too far behind for the log.
+//! Its *cursor* (`after`) is the position up to which the receiver has all records (see
+//! `catch_up`).
 
 use solder_base::types::{Entry, EntryId, Error, HardState, Index, KeyRev, NodeId, Outcome};
 
@@ -23,7 +27,8 @@ pub enum Effect {
     Notify(Notice),
 }
 
-/// A write that must become durable together with all earlier ones.
+/// A WAL write that must become durable together with all earlier ones. `raft::Persist` explains
+/// all fields except `committed`.
 #[derive(Clone, Debug)]
 pub struct Append {
     pub ticket: WriteTicket,
@@ -36,6 +41,7 @@ pub struct Append {
     pub committed: Option<EntryId>,
 }
 
+/// The result of a client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestResult {
     /// The command is committed and applied, with this outcome.

@@ -1,5 +1,10 @@
 //! The inputs of a `Replica`, and the messages between members.
+//!
+//! A *transfer* sends a copy of the leader's store to a member that is too far behind for the log.
+//! Its *cursor* (`after`) is the position up to which the receiver has all records (see
+//! `catch_up`).
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
     Bytes, EntryId, Index, KeyRev, Membership, MembershipChange, NodeId, Outcome, ProposalId,
@@ -26,33 +31,19 @@ pub enum Event {
     Received(PeerMessage),
     /// A peer's handshake, with what the peer remembers about this member. It precedes the peer's
     /// messages.
-    Handshake {
-        by: NodeId,
-        memory: PeerMemory,
-    },
+    Handshake { by: NodeId, memory: PeerMemory },
     /// There is a new connection with this peer.
     PeerConnected(NodeId),
     /// A peer's process has ended. (A silent peer causes no event: Raft detects that itself.)
     PeerLost(NodeId),
     /// A client proposes an encoded command.
-    Propose {
-        request: RequestId,
-        data: Bytes,
-    },
-    ChangeMembers {
-        request: RequestId,
-        change: MembershipChange,
-        info: Bytes,
-    },
+    Propose { request: RequestId, data: Bytes },
+    /// A client proposes a membership change.
+    ChangeMembers { request: RequestId, change: MembershipChange, info: Bytes },
     /// A client wants to read the newest state.
-    Read {
-        request: RequestId,
-    },
+    Read { request: RequestId },
     /// Hand leadership to this member, or to the best one.
-    TransferLeader {
-        request: RequestId,
-        to: Option<NodeId>,
-    },
+    TransferLeader { request: RequestId, to: Option<NodeId> },
     /// The log has synced everything up to this ticket.
     Persisted(WriteTicket),
     /// Whether the WAL has free space. If not, a leader accepts no proposals.
@@ -67,10 +58,7 @@ pub enum Event {
     Corrupt(bool),
     /// The store has applied everything up to `index`. `outcomes` are those of commands that were
     /// proposed here.
-    Applied {
-        index: Index,
-        outcomes: Vec<(ProposalId, Outcome)>,
-    },
+    Applied { index: Index, outcomes: Vec<(ProposalId, Outcome)> },
     /// A `TransferJob` is done.
     Transfer(TransferDone),
 }
@@ -122,9 +110,7 @@ pub enum PeerMessage {
 }
 
 /// What a checksum covers.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 pub enum DigestScope {
     /// Everything that was ever applied, up to this entry.
     #[display("the changes applied up to entry {_0}")]
@@ -179,31 +165,15 @@ pub struct TransferChunk {
 /// The result of a `TransferJob`.
 #[derive(Clone, Debug)]
 pub enum TransferDone {
-    Opened {
-        peer: NodeId,
-        session: TransferSession,
-        base: TransferBase,
-    },
+    /// Sender: the store is ready to be sent, and `base` describes it.
+    Opened { peer: NodeId, session: TransferSession, base: TransferBase },
     /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries
     /// later.
-    Read {
-        peer: NodeId,
-        session: TransferSession,
-        piece: Option<Box<TransferChunk>>,
-    },
-    Begun {
-        session: TransferSession,
-        after: KeyRev,
-        committed: EntryId,
-    },
-    Stored {
-        session: TransferSession,
-        after: KeyRev,
-        committed: EntryId,
-    },
-    Finished {
-        session: TransferSession,
-        at: EntryId,
-        membership: Membership,
-    },
+    Read { peer: NodeId, session: TransferSession, piece: Option<Box<TransferChunk>> },
+    /// Receiver: the store is marked as catching up, and needs the records after the cursor.
+    Begun { session: TransferSession, after: KeyRev, committed: EntryId },
+    /// Receiver: a chunk is durable, and the store needs more.
+    Stored { session: TransferSession, after: KeyRev, committed: EntryId },
+    /// Receiver: the store is complete as of entry `at`.
+    Finished { session: TransferSession, at: EntryId, membership: Membership },
 }

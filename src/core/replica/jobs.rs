@@ -24,8 +24,11 @@ pub fn apply(
     origin: NodeId,
 ) -> Result<Option<Event>, StoreError> {
     let ApplyStatus::Done(outcome) = store.apply(entry)? else { return Ok(None) };
-    let own = proposal_of(entry).filter(|id| id.origin == origin);
-    let outcomes = own.map(|id| (id, outcome)).into_iter().collect();
+
+    let outcomes = match proposal_of(entry) {
+        Some(id) if id.origin == origin => vec![(id, outcome)],
+        _ => Vec::new(),
+    };
     Ok(Some(Event::Applied { index: store.applied().index, outcomes }))
 }
 
@@ -51,26 +54,27 @@ pub fn transfer(
     job: TransferJob,
     chunk_bytes: u64,
 ) -> Result<Option<TransferDone>, StoreError> {
-    Ok(match job {
+    let done = match job {
         TransferJob::Open { peer, session } => {
             // Nothing may be removed until the receiver says what it has.
             let base = store.pin_transfer(TransferId(peer.0)).expect("no flush is under way");
-            Some(TransferDone::Opened { peer, session, base })
+            TransferDone::Opened { peer, session, base }
         }
         TransferJob::Read { peer, session, after } => {
-            let chunk = read_chunk(store, peer, after, chunk_bytes)?.map(Box::new);
-            Some(TransferDone::Read { peer, session, piece: chunk })
+            let chunk = read_chunk(store, peer, after, chunk_bytes)?;
+            TransferDone::Read { peer, session, piece: chunk.map(Box::new) }
         }
         TransferJob::Close { peer } => {
             store.unpin_transfer(TransferId(peer.0));
-            None
+            return Ok(None);
         }
         TransferJob::Begin { session, base } => {
             let after = store.receive_begin(base)?;
-            Some(TransferDone::Begun { session, after, committed: known_committed(store) })
+            TransferDone::Begun { session, after, committed: known_committed(store) }
         }
-        TransferJob::Store { session, piece: chunk } => Some(store_chunk(store, session, &chunk)?),
-    })
+        TransferJob::Store { session, piece: chunk } => store_chunk(store, session, &chunk)?,
+    };
+    Ok(Some(done))
 }
 
 /// Reads the chunk after the cursor, and lets the store remove compacted records up to it. The last
@@ -85,29 +89,37 @@ fn read_chunk(
     if after.main > store.revision() {
         return Ok(None);
     }
+
     store.move_transfer(TransferId(peer.0), after);
     let slice = store.transfer_slice(after, chunk_bytes)?;
     let tail = if slice.done { Some(store.transfer_tail()?) } else { None };
     Ok(Some(TransferChunk { slice, tail }))
 }
 
+/// Stores a received chunk. A chunk with a tail may complete the transfer.
 fn store_chunk(
     store: &mut Store,
     session: TransferSession,
     chunk: &TransferChunk,
 ) -> Result<TransferDone, StoreError> {
     let after = store.receive_slice(&chunk.slice)?;
-    if let Some(tail) = &chunk.tail
-        && store.receive_finish(tail)? == ReceiveResult::Done
-    {
-        let membership = store.membership().clone();
-        return Ok(TransferDone::Finished { session, at: tail.at, membership });
+
+    if let Some(tail) = &chunk.tail {
+        let result = store.receive_finish(tail)?;
+        if result == ReceiveResult::Done {
+            let membership = store.membership().clone();
+            return Ok(TransferDone::Finished { session, at: tail.at, membership });
+        }
     }
+
     Ok(TransferDone::Stored { session, after, committed: known_committed(store) })
 }
 
 /// The last entry that is known to be committed. An unfinished transfer records it in its receive
 /// mark. Otherwise it is the last applied entry.
 pub(super) fn known_committed(store: &Store) -> EntryId {
-    store.receive_mark().map_or(store.applied(), |mark| mark.committed)
+    match store.receive_mark() {
+        Some(mark) => mark.committed,
+        None => store.applied(),
+    }
 }

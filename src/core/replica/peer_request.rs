@@ -1,11 +1,15 @@
 //! Requests between members that bypass Raft. Most ask for state that only the leader has and that
 //! is not in the log. Some go from the leader to other members. The replica only defines them. Its
 //! caller sends and answers them.
+//!
+//! The order of variants and fields is part of the wire format. "Since level N" names the protocol
+//! level that the receiver must support.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::LeaseId;
 
 use crate::autopilot::RoleReason;
+use crate::raft::ReplicationStatus;
 
 /// The lowest `number` of a request. The wire format reserves 0 (see `codec`).
 pub const REQUEST_NUMBER_MIN: u64 = 1;
@@ -15,7 +19,9 @@ pub const REQUEST_NUMBER_MIN: u64 = 1;
 pub enum PeerRequest {
     /// Renew this lease for its full time.
     KeepAlive(LeaseId),
+    /// The remaining time of this lease.
     TimeLeft(LeaseId),
+    /// The IDs of all leases.
     Leases,
     /// The reason for each member's role. Since level 2.
     Roles,
@@ -28,13 +34,12 @@ pub enum PeerRequest {
     /// in its handshake.
     Positions,
     /// The member's conditions. `of_all` asks the leader to collect those of all members.
-    Conditions {
-        of_all: bool,
-    },
+    Conditions { of_all: bool },
     /// Does the member set `auto-compaction-retention`, even to 0? Since 0.3.0.
     HasRetention,
 }
 
+/// The response to a `PeerRequest`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerResponse {
     /// The member is not the leader, or could not confirm that it is.
@@ -52,7 +57,7 @@ pub enum PeerResponse {
     /// The user, and the auth revision at which the password was checked. `None`: the token is
     /// unknown, or has expired.
     Login(Option<(String, u64)>),
-    Positions(Vec<crate::raft::ReplicationStatus>),
+    Positions(Vec<ReplicationStatus>),
     /// A JSON array, so that later versions can add fields.
     Conditions(String),
     HasRetention(bool),

@@ -22,8 +22,10 @@ impl Proposal {
     }
 
     fn bytes(&self) -> u64 {
-        let (Proposal::Command(data) | Proposal::Change(_, data)) = self;
-        data.len() as u64
+        match self {
+            Proposal::Command(data) => data.len() as u64,
+            Proposal::Change(_, info) => info.len() as u64,
+        }
     }
 }
 
@@ -31,7 +33,9 @@ impl Proposal {
 /// limits their number.
 #[derive(Debug)]
 pub(super) struct PendingProposals {
+    /// Proposals that wait for a leader, oldest first.
     queued: VecDeque<(ProposalId, Proposal)>,
+    /// Copies of the proposals that the leader may still reject.
     forwarded: BTreeMap<ProposalId, Proposal>,
     bytes: u64,
     bytes_max: u64,
@@ -50,25 +54,26 @@ impl PendingProposals {
     /// Queues a proposal until there is a leader. Returns false if that would exceed the byte
     /// limit.
     pub(super) fn enqueue(&mut self, id: ProposalId, proposal: Proposal) -> bool {
-        let fits = self.reserve(&proposal);
-        if fits {
-            self.queued.push_back((id, proposal));
+        if !self.fits(&proposal) {
+            return false;
         }
-        fits
+
+        self.bytes += proposal.bytes();
+        self.queued.push_back((id, proposal));
+        true
     }
 
     /// Keeps a copy of a forwarded proposal, if it fits, in case the leader rejects it.
     pub(super) fn forwarded(&mut self, id: ProposalId, proposal: &Proposal) {
-        if self.reserve(proposal) {
+        if self.fits(proposal) {
+            self.bytes += proposal.bytes();
             self.forwarded.insert(id, proposal.clone());
         }
     }
 
-    fn reserve(&mut self, proposal: &Proposal) -> bool {
-        let bytes = proposal.bytes();
-        let fits = self.bytes == 0 || self.bytes + bytes <= self.bytes_max;
-        self.bytes += if fits { bytes } else { 0 };
-        fits
+    /// A proposal of any size fits if nothing else counts against the limit.
+    fn fits(&self, proposal: &Proposal) -> bool {
+        self.bytes == 0 || self.bytes + proposal.bytes() <= self.bytes_max
     }
 
     /// Requeues a forwarded proposal that the leader rejected. Returns false if no copy was kept.
@@ -89,14 +94,19 @@ impl PendingProposals {
     pub(super) fn retain(&mut self, is_pending: impl Fn(ProposalId) -> bool) {
         self.forwarded.retain(|id, _| is_pending(*id));
         self.queued.retain(|(id, _)| is_pending(*id));
-        let waiting = self.queued.iter().map(|(_, proposal)| proposal);
-        self.bytes = waiting.chain(self.forwarded.values()).map(Proposal::bytes).sum();
+
+        let forwarded_bytes: u64 = self.forwarded.values().map(Proposal::bytes).sum();
+        self.bytes = self.queued_bytes() + forwarded_bytes;
     }
 
+    /// Removes and returns the proposals that wait for a leader.
     pub(super) fn take_queued(&mut self) -> Vec<(ProposalId, Proposal)> {
-        let released: Vec<_> = self.queued.drain(..).collect();
-        self.bytes -= released.iter().map(|(_, proposal)| proposal.bytes()).sum::<u64>();
-        released
+        self.bytes -= self.queued_bytes();
+        self.queued.drain(..).collect()
+    }
+
+    fn queued_bytes(&self) -> u64 {
+        self.queued.iter().map(|(_, proposal)| proposal.bytes()).sum()
     }
 }
 
@@ -117,24 +127,31 @@ mod tests {
     #[test]
     fn waiting_proposals_are_limited() {
         let mut pending = PendingProposals::new(10);
-        assert!(pending.enqueue(id(1), command(20)), "one alone, however large");
+
+        assert!(pending.enqueue(id(1), command(20)), "a single proposal may exceed the limit");
         assert!(!pending.enqueue(id(2), command(1)));
         assert_eq!(pending.take_queued().len(), 1);
+
         assert!(pending.enqueue(id(3), command(6)));
         pending.forwarded(id(4), &command(4));
         pending.forwarded(id(5), &command(1));
-        assert!(pending.requeue(id(4)) && !pending.requeue(id(5)), "the last does not fit");
+        assert!(pending.requeue(id(4)));
+        assert!(!pending.requeue(id(5)), "the last does not fit");
+
         pending.retain(|awaited| awaited == id(4));
-        assert_eq!(pending.take_queued().iter().map(|(id, _)| *id).collect::<Vec<_>>(), [id(4)]);
+        let queued: Vec<_> = pending.take_queued().into_iter().map(|(id, _)| id).collect();
+        assert_eq!(queued, [id(4)]);
         assert_eq!(pending.bytes, 0);
     }
 
     #[test]
-    fn answered_proposals_take_no_room() {
+    fn removing_a_proposal_frees_its_bytes_once() {
         let mut pending = PendingProposals::new(10);
         pending.forwarded(id(1), &command(10));
+
         pending.remove(id(1));
         pending.remove(id(1));
+
         assert_eq!(pending.bytes, 0);
         assert!(!pending.requeue(id(1)));
     }

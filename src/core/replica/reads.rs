@@ -8,6 +8,8 @@
 //! A request covers only reads that arrived before it was first sent. It can be retried after a
 //! loss: it writes nothing, and the response to any copy is valid for all of its reads.
 
+use std::mem;
+
 use solder_base::types::{NodeId, ProposalId};
 
 #[derive(Debug, Default)]
@@ -19,7 +21,9 @@ pub(super) struct ReadBatcher {
 
 #[derive(Debug)]
 struct ReadIndexRequest {
-    /// The reads that this request covers. The request uses the ID of the first.
+    /// The request uses the ID of its first read.
+    id: ProposalId,
+    /// The reads that this request covers.
     reads: Vec<ProposalId>,
     /// The leader that was asked. `None` if there was none or it rejected the request, so any
     /// leader is asked next.
@@ -34,13 +38,14 @@ impl ReadBatcher {
 
     /// Starts a request for the waiting reads, unless one is in flight. Returns its ID.
     pub(super) fn start_request(&mut self, leader: Option<NodeId>) -> Option<ProposalId> {
-        if self.in_flight.is_some() || self.queued.is_empty() {
+        if self.in_flight.is_some() {
             return None;
         }
-        let reads = std::mem::take(&mut self.queued);
-        let first = reads.first().copied();
-        self.in_flight = Some(ReadIndexRequest { reads, leader, age_ticks: 0 });
-        first
+
+        let id = *self.queued.first()?;
+        let reads = mem::take(&mut self.queued);
+        self.in_flight = Some(ReadIndexRequest { id, reads, leader, age_ticks: 0 });
+        Some(id)
     }
 
     /// Drops queued reads that no client is waiting for. A request in flight keeps its ID.
@@ -70,27 +75,31 @@ impl ReadBatcher {
         if leader.is_none() || may_still_respond {
             return None;
         }
-        (request.leader, request.age_ticks) = (leader, 0);
-        request.reads.first().copied()
+
+        request.leader = leader;
+        request.age_ticks = 0;
+        Some(request.id)
     }
 
     /// Handles a rejection: the receiver was not the leader, or this board was not ready for the
     /// response. The reads wait for a leader and are retried at the next tick.
     pub(super) fn on_rejected(&mut self, id: ProposalId) {
         match &mut self.in_flight {
-            Some(request) if request.reads.first() == Some(&id) => request.leader = None,
+            Some(request) if request.id == id => request.leader = None,
             _ => self.queued.push(id),
         }
     }
 
     pub(super) fn is_in_flight(&self, id: ProposalId) -> bool {
-        self.in_flight.as_ref().is_some_and(|request| request.reads.first() == Some(&id))
+        self.in_flight.as_ref().is_some_and(|request| request.id == id)
     }
 
     /// Completes the request with this ID and returns its reads. Empty if it was already completed.
     pub(super) fn complete(&mut self, id: ProposalId) -> Vec<ProposalId> {
-        let request = self.in_flight.take_if(|request| request.reads.first() == Some(&id));
-        request.map_or_else(Vec::new, |request| request.reads)
+        match self.in_flight.take_if(|request| request.id == id) {
+            Some(request) => request.reads,
+            None => Vec::new(),
+        }
     }
 }
 
@@ -103,41 +112,49 @@ mod tests {
     }
 
     #[test]
-    fn one_question_at_a_time() {
+    fn only_one_request_is_in_flight() {
         let leader = Some(NodeId(2));
         let mut reads = ReadBatcher::default();
         assert_eq!(reads.start_request(leader), None);
+
         reads.push(id(1));
         reads.push(id(2));
         assert_eq!(reads.start_request(leader), Some(id(1)));
+
         reads.push(id(3));
-        assert_eq!(reads.start_request(leader), None, "what came later waits");
+        assert_eq!(reads.start_request(leader), None, "a later read waits");
+
         assert_eq!(reads.complete(id(2)), [], "no request has this id");
         assert_eq!(reads.complete(id(1)), [id(1), id(2)]);
-        assert_eq!(reads.complete(id(1)), [], "an answer that comes twice");
+        assert_eq!(reads.complete(id(1)), [], "a duplicate response");
+
         assert_eq!(reads.start_request(leader), Some(id(3)));
     }
 
     #[test]
-    fn a_question_is_asked_again() {
+    fn a_request_is_retried_after_a_timeout_leader_change_or_rejection() {
         let mut reads = ReadBatcher::default();
         reads.push(id(1));
         reads.start_request(Some(NodeId(2)));
-        let mut after = |ticks: u32, leader| {
-            (0..ticks).for_each(|_| reads.tick());
+
+        let mut retry_after = |ticks: u32, leader| {
+            for _ in 0..ticks {
+                reads.tick();
+            }
             reads.retry_due(leader, 3)
         };
-        assert_eq!(after(2, Some(NodeId(2))), None);
-        assert_eq!(after(1, Some(NodeId(2))), Some(id(1)));
-        assert_eq!(after(0, Some(NodeId(3))), Some(id(1)), "a new leader is asked immediately");
-        assert_eq!(after(2, Some(NodeId(3))), None);
-        assert_eq!(after(9, None), None, "of nobody");
+        assert_eq!(retry_after(2, Some(NodeId(2))), None);
+        assert_eq!(retry_after(1, Some(NodeId(2))), Some(id(1)));
+        assert_eq!(retry_after(0, Some(NodeId(3))), Some(id(1)), "the leader has changed");
+        assert_eq!(retry_after(2, Some(NodeId(3))), None);
+        assert_eq!(retry_after(9, None), None, "there is no leader to ask");
+
         reads.retry_due(Some(NodeId(3)), 1);
         reads.on_rejected(id(1));
         assert_eq!(
             reads.retry_due(Some(NodeId(3)), 100),
             Some(id(1)),
-            "it was not answered, and is not waited for"
+            "a rejected request is retried before the timeout"
         );
     }
 }

@@ -17,13 +17,22 @@ use super::{Effect, RequestId, RequestResult};
 /// Accepted requests without an answer. Their number is limited by `Options::requests_max`.
 #[derive(Debug)]
 pub(super) struct PendingRequests {
+    /// This member, which is the `origin` of all its proposal IDs.
     origin: NodeId,
-    next: u64,
+    /// The `number` of the next proposal ID: the run ID in the upper half, then a counter.
+    next_number: u64,
     timeout_ticks: u64,
+    /// By the `number` of their proposal ID.
     requests: BTreeMap<u64, PendingRequest>,
     /// Reads that Raft has confirmed, by the index that must be applied first. Numbers of requests
     /// that have expired are skipped.
-    confirmed: BTreeSet<(Index, u64)>,
+    confirmed: BTreeSet<ConfirmedRead>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ConfirmedRead {
+    index: Index,
+    number: u64,
 }
 
 #[derive(Debug)]
@@ -46,13 +55,12 @@ impl PendingRequests {
     /// `run_id` is a random ID for this run of the process, so that a late response cannot match a
     /// request of another run.
     pub(super) fn new(origin: NodeId, run_id: u32, timeout_ticks: u64) -> PendingRequests {
-        let (requests, confirmed) = (BTreeMap::new(), BTreeSet::new());
         PendingRequests {
             origin,
-            next: u64::from(run_id) << 32,
+            next_number: u64::from(run_id) << u32::BITS,
             timeout_ticks,
-            requests,
-            confirmed,
+            requests: BTreeMap::new(),
+            confirmed: BTreeSet::new(),
         }
     }
 
@@ -60,8 +68,9 @@ impl PendingRequests {
     /// the length of a tick may have changed.
     pub(super) fn set_timeout(&mut self, ticks: u64, now_tick: u64) {
         for request in self.requests.values_mut() {
-            let left = request.deadline_tick.saturating_sub(now_tick);
-            request.deadline_tick = now_tick + (left * ticks).div_ceil(self.timeout_ticks.max(1));
+            let remaining_ticks = request.deadline_tick.saturating_sub(now_tick);
+            let scaled_ticks = (remaining_ticks * ticks).div_ceil(self.timeout_ticks.max(1));
+            request.deadline_tick = now_tick + scaled_ticks;
         }
         self.timeout_ticks = ticks;
     }
@@ -78,12 +87,14 @@ impl PendingRequests {
         term: Term,
         now_tick: u64,
     ) -> ProposalId {
-        self.insert(PendingRequest { id, kind, term, deadline_tick: now_tick + self.timeout_ticks })
+        let deadline_tick = now_tick + self.timeout_ticks;
+        self.insert(PendingRequest { id, kind, term, deadline_tick })
     }
 
     fn insert(&mut self, request: PendingRequest) -> ProposalId {
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_number;
+        self.next_number += 1;
+
         self.requests.insert(number, request);
         ProposalId { origin: self.origin, number }
     }
@@ -112,12 +123,11 @@ impl PendingRequests {
 
     /// Tells whether the request still waits.
     pub(super) fn contains(&self, id: ProposalId) -> bool {
-        id.origin == self.origin && self.requests.contains_key(&id.number)
+        self.get(id).is_some()
     }
 
     pub(super) fn is_read(&self, id: ProposalId) -> bool {
-        let request = self.requests.get(&id.number).filter(|_| id.origin == self.origin);
-        request.is_some_and(|request| request.kind == RequestKind::Read)
+        self.get(id).is_some_and(|request| request.kind == RequestKind::Read)
     }
 
     /// Gives a waiting request a new id, and the current term.
@@ -126,28 +136,45 @@ impl PendingRequests {
         Some(self.insert(PendingRequest { term, ..request }))
     }
 
+    fn get(&self, id: ProposalId) -> Option<&PendingRequest> {
+        if id.origin != self.origin {
+            return None;
+        }
+        self.requests.get(&id.number)
+    }
+
     fn remove(&mut self, id: ProposalId) -> Option<PendingRequest> {
-        if id.origin == self.origin { self.requests.remove(&id.number) } else { None }
+        if id.origin != self.origin {
+            return None;
+        }
+        self.requests.remove(&id.number)
     }
 
     /// The read may be answered once `index` is applied.
     pub(super) fn confirmed(&mut self, id: ProposalId, index: Index) {
         if self.contains(id) {
-            self.confirmed.insert((index, id.number));
+            self.confirmed.insert(ConfirmedRead { index, number: id.number });
         }
     }
 
+    /// The index for which a confirmed read is waiting.
     pub(super) fn confirmed_index(&self, id: RequestId) -> Option<Index> {
-        let is_it = |number| self.requests.get(number).is_some_and(|request| request.id == id);
-        self.confirmed.iter().find(|(_, number)| is_it(number)).map(|(index, _)| *index)
+        for read in &self.confirmed {
+            if let Some(request) = self.requests.get(&read.number)
+                && request.id == id
+            {
+                return Some(read.index);
+            }
+        }
+        None
     }
 
     /// Fails the proposals of earlier terms. Call it when an entry of `term` is applied, after
     /// delivering the outcomes of all earlier entries.
     pub(super) fn on_term_applied(&mut self, term: Term, effects: &mut Vec<Effect>) {
-        let matches =
+        let has_failed =
             |request: &PendingRequest| request.kind == RequestKind::Proposal && request.term < term;
-        self.finish_matching(matches, &RequestResult::Refused(Error::LeaderChanged), effects);
+        self.finish_matching(has_failed, &RequestResult::Refused(Error::LeaderChanged), effects);
     }
 
     /// Answers all pending proposals with an unknown outcome. After a store transfer, the store may
@@ -157,6 +184,7 @@ impl PendingRequests {
         self.finish_matching(is_proposal, &RequestResult::Unknown(Error::Timeout), effects);
     }
 
+    /// Answers and removes all requests that match.
     fn finish_matching(
         &mut self,
         matches: impl Fn(&PendingRequest) -> bool,
@@ -164,34 +192,35 @@ impl PendingRequests {
         effects: &mut Vec<Effect>,
     ) {
         self.requests.retain(|_, request| {
-            let ends = matches(request);
-            if ends {
-                effects.push(Effect::Respond { request: request.id, answer: answer.clone() });
+            if !matches(request) {
+                return true;
             }
-            !ends
+
+            effects.push(Effect::Respond { request: request.id, answer: answer.clone() });
+            false
         });
     }
 
     /// Answers the reads whose index is at most `applied`.
     pub(super) fn release_reads(&mut self, applied: Index, effects: &mut Vec<Effect>) {
-        while let Some(&(index, number)) = self.confirmed.first()
-            && index <= applied
+        while let Some(&read) = self.confirmed.first()
+            && read.index <= applied
         {
             self.confirmed.pop_first();
-            if let Some(request) = self.requests.remove(&number) {
-                effects.push(Effect::Respond {
-                    request: request.id,
-                    answer: RequestResult::ReadAt(index),
-                });
+            if let Some(request) = self.requests.remove(&read.number) {
+                let answer = RequestResult::ReadAt(read.index);
+                effects.push(Effect::Respond { request: request.id, answer });
             }
         }
     }
 
+    /// Answers the requests whose deadline has passed with a timeout.
     pub(super) fn expire(&mut self, now_tick: u64, effects: &mut Vec<Effect>) {
         self.requests.retain(|_, request| {
             if request.deadline_tick > now_tick {
                 return true;
             }
+
             let answer = match request.kind {
                 RequestKind::Proposal => RequestResult::Unknown(Error::Timeout),
                 RequestKind::Read => RequestResult::Refused(Error::Timeout),
@@ -199,7 +228,8 @@ impl PendingRequests {
             effects.push(Effect::Respond { request: request.id, answer });
             false
         });
-        self.confirmed.retain(|(_, number)| self.requests.contains_key(number));
+
+        self.confirmed.retain(|read| self.requests.contains_key(&read.number));
     }
 }
 
@@ -207,103 +237,119 @@ impl PendingRequests {
 mod tests {
     use super::*;
 
-    const ME: NodeId = NodeId(1);
+    const OWN_ID: NodeId = NodeId(1);
 
-    fn answers(effects: Vec<Effect>) -> Vec<(u64, RequestResult)> {
-        let answer = |effect| match effect {
-            Effect::Respond { request, answer } => (request.0, answer),
-            other => panic!("{other:?} is no answer"),
+    /// Removes the effects, and returns the request ID and result of each.
+    fn take_responses(effects: &mut Vec<Effect>) -> Vec<(u64, RequestResult)> {
+        let into_response = |effect| match effect {
+            Effect::Respond { request: RequestId(id), answer } => (id, answer),
+            other => panic!("{other:?} is not a response"),
         };
-        effects.into_iter().map(answer).collect()
+        effects.drain(..).map(into_response).collect()
     }
 
     #[test]
     fn a_request_is_answered_once() {
-        let (mut requests, mut effects) = (PendingRequests::new(ME, 7, 10), Vec::new());
+        let mut requests = PendingRequests::new(OWN_ID, 7, 10);
+        let mut effects = Vec::new();
         let id = requests.add(RequestId(1), RequestKind::Proposal, Term(1), 0);
-        assert_eq!(id, ProposalId { origin: ME, number: 7 << 32 });
+        assert_eq!(id, ProposalId { origin: OWN_ID, number: 7 << 32 });
+
         requests.on_applied(vec![(id, Outcome::None)], &mut effects);
         requests.respond(id, RequestResult::Refused(Error::NotLeader), &mut effects);
         requests.expire(100, &mut effects);
-        assert_eq!(answers(effects), [(1, RequestResult::Applied(Outcome::None))]);
+
+        assert_eq!(take_responses(&mut effects), [(1, RequestResult::Applied(Outcome::None))]);
         assert_eq!(requests.len(), 0);
     }
 
     #[test]
     fn ids_of_other_members_and_starts_are_ignored() {
-        let (mut requests, mut effects) = (PendingRequests::new(ME, 7, 10), Vec::new());
+        let mut requests = PendingRequests::new(OWN_ID, 7, 10);
+        let mut effects = Vec::new();
         requests.add(RequestId(1), RequestKind::Proposal, Term(1), 0);
-        for (origin, number) in [(NodeId(2), 7 << 32), (ME, 6 << 32)] {
+
+        for (origin, number) in [(NodeId(2), 7 << 32), (OWN_ID, 6 << 32)] {
             requests.on_applied(vec![(ProposalId { origin, number }, Outcome::None)], &mut effects);
         }
-        assert_eq!(answers(effects), []);
+
+        assert_eq!(take_responses(&mut effects), []);
     }
 
     #[test]
     fn requests_expire_in_the_order_of_arrival() {
-        let (mut requests, mut effects) = (PendingRequests::new(ME, 0, 10), Vec::new());
+        let mut requests = PendingRequests::new(OWN_ID, 0, 10);
+        let mut effects = Vec::new();
         requests.add(RequestId(1), RequestKind::Proposal, Term(1), 0);
         requests.add(RequestId(2), RequestKind::Read, Term(1), 3);
+
         requests.expire(9, &mut effects);
         assert!(effects.is_empty());
+
         requests.expire(10, &mut effects);
-        assert_eq!(
-            answers(std::mem::take(&mut effects)),
-            [(1, RequestResult::Unknown(Error::Timeout))]
-        );
+        assert_eq!(take_responses(&mut effects), [(1, RequestResult::Unknown(Error::Timeout))]);
+
         requests.expire(13, &mut effects);
-        assert_eq!(answers(effects), [(2, RequestResult::Refused(Error::Timeout))]);
+        assert_eq!(take_responses(&mut effects), [(2, RequestResult::Refused(Error::Timeout))]);
     }
 
     #[test]
     fn a_read_waits_until_its_index_is_applied() {
-        let (mut requests, mut effects) = (PendingRequests::new(ME, 0, 10), Vec::new());
-        let (first, second) = (
-            requests.add(RequestId(1), RequestKind::Read, Term(1), 0),
-            requests.add(RequestId(2), RequestKind::Read, Term(1), 0),
-        );
+        let mut requests = PendingRequests::new(OWN_ID, 0, 10);
+        let mut effects = Vec::new();
+        let first = requests.add(RequestId(1), RequestKind::Read, Term(1), 0);
+        let second = requests.add(RequestId(2), RequestKind::Read, Term(1), 0);
         requests.confirmed(second, Index(5));
         requests.confirmed(first, Index(4));
+
         requests.release_reads(Index(4), &mut effects);
-        assert_eq!(answers(std::mem::take(&mut effects)), [(1, RequestResult::ReadAt(Index(4)))]);
+        assert_eq!(take_responses(&mut effects), [(1, RequestResult::ReadAt(Index(4)))]);
+
         requests.expire(10, &mut effects);
-        assert_eq!(
-            answers(std::mem::take(&mut effects)),
-            [(2, RequestResult::Refused(Error::Timeout))]
-        );
+        assert_eq!(take_responses(&mut effects), [(2, RequestResult::Refused(Error::Timeout))]);
+
         requests.release_reads(Index(9), &mut effects);
-        assert_eq!(answers(effects), []);
+        assert_eq!(take_responses(&mut effects), []);
     }
 
     #[test]
     fn an_entry_of_a_later_term_ends_earlier_proposals() {
-        let (mut requests, mut effects) = (PendingRequests::new(ME, 0, 10), Vec::new());
+        let mut requests = PendingRequests::new(OWN_ID, 0, 10);
+        let mut effects = Vec::new();
         requests.add(RequestId(1), RequestKind::Proposal, Term(1), 0);
         requests.add(RequestId(2), RequestKind::Read, Term(1), 0);
         requests.add(RequestId(3), RequestKind::Proposal, Term(2), 0);
+
         requests.on_term_applied(Term(1), &mut effects);
         assert!(effects.is_empty());
+
         requests.on_term_applied(Term(2), &mut effects);
         assert_eq!(
-            answers(std::mem::take(&mut effects)),
+            take_responses(&mut effects),
             [(1, RequestResult::Refused(Error::LeaderChanged))]
         );
+
         requests.on_caught_up(&mut effects);
-        assert_eq!(answers(effects), [(3, RequestResult::Unknown(Error::Timeout))]);
+        assert_eq!(take_responses(&mut effects), [(3, RequestResult::Unknown(Error::Timeout))]);
     }
 
     #[test]
     fn a_new_timeout_keeps_order_and_remaining_share() {
-        let (mut requests, mut effects) = (PendingRequests::new(ME, 0, 100), Vec::new());
+        let mut requests = PendingRequests::new(OWN_ID, 0, 100);
+        let mut effects = Vec::new();
         requests.add(RequestId(1), RequestKind::Read, Term(1), 0);
         requests.add(RequestId(2), RequestKind::Read, Term(1), 40);
+
         requests.set_timeout(10, 50);
         requests.add(RequestId(3), RequestKind::Read, Term(1), 50);
-        let mut ends = Vec::new();
+
+        let mut expired_at = Vec::new();
         for now in 50..=60 {
             requests.expire(now, &mut effects);
-            ends.extend(answers(std::mem::take(&mut effects)).into_iter().map(|(id, _)| (id, now)));
+            for (id, _) in take_responses(&mut effects) {
+                expired_at.push((id, now));
+            }
         }
-        assert_eq!(ends, [(1, 55), (2, 59), (3, 60)]);
+        assert_eq!(expired_at, [(1, 55), (2, 59), (3, 60)]);
     }
 }

@@ -3,13 +3,13 @@
 //! The member that *feeds* a learner, by sending it entries, is the learner's *source*.
 //!
 //! ```text
-//!   leader                      learner                       source
+//!   leader                      learner                  source
 //!     Append, as to any peer -->
-//!     Assign(source) ---------->   Want(after) -------------->   answers once it has committed more,
-//!                                  <-------------- Entries       or has heard from the leader again
-//!     <------- Position(source)    Want(after) -------------->
+//!     Assign(source) ---------->   Want(after) --------->  responds once it has committed more,
+//!                                  <--------- Entries      or has heard from the leader again
+//!     <------- Position(source)    Want(after) --------->
 //!     stops sending                ...
-//!     Assign, now and then ---->
+//!     Assign, periodically ---->
 //!     <------- Position(source)    ... silence, End, a gap, memory limit
 //!     <--------- Position(none)
 //!     Append, as to any peer -->
@@ -25,8 +25,10 @@
 //! - Relay messages are sent only to members that announced support for them in their handshake.
 //!   Version 0.1 does not.
 //!
-//! `tree` is the leader's side, `source` the source's, and `subscription` the learner's.
+//! `tree` and `planning` are the leader's side, `source` is the source's, and `subscription` the
+//! learner's.
 
+mod planning;
 mod source;
 mod subscription;
 mod tree;
@@ -41,7 +43,12 @@ use self::subscription::Subscription;
 pub(super) use self::tree::RelayTree;
 pub use self::tree::ReplicationStatus;
 use super::codec::bounded_entries;
+use super::rollback::set_member;
 use super::{Message, Node};
+
+/// A peer may connect before it is known as a member. So non-members are dropped from
+/// `RelayState::capable` only when it has more peers than this.
+const CAPABLE_PEERS_MAX: usize = 2 * limits::LEARNERS_MAX as usize;
 
 /// A relay message. The order of fields and variants is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,8 +93,10 @@ pub struct RelayRequest {
 pub(super) struct RelayState {
     /// The peers whose version supports relaying.
     capable: BTreeSet<NodeId>,
+    /// The learners that this member feeds.
     subscribers: BTreeMap<NodeId, Subscriber>,
     throttle: RelayThrottle,
+    /// Where this member gets its own entries.
     subscription: Subscription,
     is_corrupt: bool,
     /// Relayed entries are written in one batch at the next tick. No member waits for this, since a
@@ -121,12 +130,11 @@ impl Node {
 
     pub(super) fn relay_on_handshake(&mut self, peer: NodeId, is_capable: bool) {
         let capable = &mut self.relay.capable;
-        // A peer may connect before it is known as a member, so drop non-members only when the set
-        // grows large.
-        if capable.len() > 2 * limits::LEARNERS_MAX as usize {
+        if capable.len() > CAPABLE_PEERS_MAX {
             capable.retain(|id| self.members.latest().contains(*id));
         }
-        super::rollback::set_member(capable, peer, is_capable);
+        set_member(capable, peer, is_capable);
+
         self.tree_on_handshake(peer);
     }
 
@@ -134,6 +142,7 @@ impl Node {
     pub(super) fn relay_on_peer_lost(&mut self, id: NodeId) {
         self.relay.subscribers.remove(&id);
         self.recall_with_subscribers(id);
+
         if self.leader == Some(id) || self.subscribed_to() == Some(id) {
             self.return_to_leader();
         }
@@ -156,7 +165,7 @@ impl Node {
             RelayMessage::Want { request, after } => self.on_want(from, request, after),
             RelayMessage::Entries { request, leader, silent_ticks, prev, entries } => {
                 if self.is_current_request(from, request) {
-                    self.on_entries(from, (leader, silent_ticks), prev, entries);
+                    self.on_entries(from, leader, silent_ticks, prev, entries);
                 }
             }
             RelayMessage::End { number } => {

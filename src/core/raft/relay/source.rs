@@ -39,7 +39,17 @@ pub(super) struct RelayThrottle {
 /// Load counts as sustained after this many busy ticks. A single burst may span two ticks.
 const SUSTAINED_TICKS: u32 = 3;
 
+/// The throttle delays less than `tail_bytes_max` divided by this, so that the delayed entries stay
+/// well within the in-memory log.
+const DELAYED_TAIL_DIVISOR: u64 = 8;
+
 impl Subscriber {
+    /// A new subscriber gets its first response immediately, which shows that this source works.
+    fn new(request: RelayRequest, after: Index) -> Subscriber {
+        Subscriber { request, after: Some(after), sent: after, quiet_ticks: 0, heartbeat_due: true }
+    }
+
+    /// Returns whether a response is due, given that the entries up to `last` may be relayed.
     fn needs_response(&self, last: Index) -> bool {
         self.after.is_some_and(|after| self.heartbeat_due || after < last)
     }
@@ -47,47 +57,45 @@ impl Subscriber {
 
 impl Node {
     /// Records a learner's request for the entries after `after`. `feed_subscribers` responds
-    /// later. In order:
-    ///
-    /// 1. A late or duplicate request is ignored.
-    /// 2. The next request of the same assignment continues the subscription.
-    /// 3. Any other request starts a new subscription, or gets `End` if this member cannot serve
-    ///    it.
+    /// later.
     pub(super) fn on_want(&mut self, from: NodeId, request: RelayRequest, after: Index) {
+        if let Some(subscriber) = self.relay.subscribers.get_mut(&from) {
+            // Ignore a late or duplicate request.
+            if request <= subscriber.request {
+                return;
+            }
+
+            // The next request of the same assignment continues the subscription.
+            if request.assignment == subscriber.request.assignment {
+                subscriber.request = request;
+                subscriber.after = Some(after);
+                return;
+            }
+        }
+
         // The leader enforces the fanout. Allow more here, because learners that it has moved may
         // still be listed.
         let has_capacity = self.relay.subscribers.len() < 2 * self.options.relay_fanout;
-        let may_subscribe = has_capacity && self.may_feed() && self.members.latest().contains(from);
-        let subscriber = Subscriber {
-            request,
-            after: Some(after),
-            sent: after,
-            quiet_ticks: 0,
-            heartbeat_due: true,
-        };
-        match self.relay.subscribers.get_mut(&from) {
-            Some(existing) if request <= existing.request => {}
-            Some(existing) if request.assignment == existing.request.assignment => {
-                (existing.request, existing.after) = (request, Some(after))
-            }
-            _ if may_subscribe => {
-                self.relay.subscribers.insert(from, subscriber);
-            }
-            _ => self.send_relay(from, RelayMessage::End { number: request.assignment }),
+        if has_capacity && self.may_feed() && self.members.latest().contains(from) {
+            self.relay.subscribers.insert(from, Subscriber::new(request, after));
+        } else {
+            self.send_relay(from, RelayMessage::End { number: request.assignment });
         }
     }
 
     pub(super) fn on_subscriber_end(&mut self, from: NodeId, number: u64) {
-        self.relay
-            .subscribers
-            .retain(|id, existing| (*id, existing.request.assignment) != (from, number));
+        if let Some(subscriber) = self.relay.subscribers.get(&from)
+            && subscriber.request.assignment == number
+        {
+            self.relay.subscribers.remove(&from);
+        }
     }
 
     /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max`
     /// of memory. Otherwise a few large values would be evicted within one round trip, and healthy
     /// learners would need a copy of the store.
     pub(in crate::raft) fn oldest_relayed(&self) -> Option<Index> {
-        self.relay.subscribers.values().map(|sub| sub.sent).min()
+        self.relay.subscribers.values().map(|subscriber| subscriber.sent).min()
     }
 
     /// Returns whether this member is healthy and has heard from the leader within an election
@@ -102,54 +110,71 @@ impl Node {
         if self.relay.subscribers.is_empty() {
             return;
         }
-        let every_ticks =
-            if self.members.is_voter(self.options.id) { self.learner_heartbeat_ticks() } else { 1 };
-        for sub in self.relay.subscribers.values_mut() {
-            sub.heartbeat_due |= sub.quiet_ticks >= every_ticks;
+
+        let is_voter = self.members.is_voter(self.options.id);
+        let interval_ticks = if is_voter { self.learner_heartbeat_ticks() } else { 1 };
+        for subscriber in self.relay.subscribers.values_mut() {
+            if subscriber.quiet_ticks >= interval_ticks {
+                subscriber.heartbeat_due = true;
+            }
         }
     }
 
     /// Drops subscribers that have stopped sending requests, and reports them to the leader. If
     /// this member can no longer be a source, it ends the other subscriptions too.
     pub(super) fn tick_subscribers(&mut self) {
-        let (may_feed, timeout_ticks) = (self.may_feed(), self.options.election_ticks);
+        let may_feed = self.may_feed();
+        let timeout_ticks = self.options.election_ticks;
+
         let mut ended = Vec::new();
-        self.relay.subscribers.retain(|id, sub| {
-            sub.quiet_ticks = sub.quiet_ticks.saturating_add(1);
-            let is_silent = sub.after.is_none() && sub.quiet_ticks > timeout_ticks;
-            ended.extend((is_silent || !may_feed).then_some((
-                *id,
-                sub.request.assignment,
-                is_silent,
-            )));
-            may_feed && !is_silent
-        });
-        for (learner, number, is_silent) in ended {
-            match self.leader.filter(|_| is_silent) {
-                Some(leader) => self.send_relay(leader, RelayMessage::Silent { number, learner }),
-                None => self.send_relay(learner, RelayMessage::End { number }),
+        for (&learner, subscriber) in &mut self.relay.subscribers {
+            subscriber.quiet_ticks = subscriber.quiet_ticks.saturating_add(1);
+            let is_silent = subscriber.after.is_none() && subscriber.quiet_ticks > timeout_ticks;
+            if is_silent || !may_feed {
+                ended.push((learner, is_silent));
             }
+        }
+
+        for (learner, is_silent) in ended {
+            self.drop_subscriber(learner, is_silent);
+        }
+    }
+
+    /// Ends a subscription. Notifies the leader if the learner is silent, and otherwise the
+    /// learner.
+    fn drop_subscriber(&mut self, learner: NodeId, is_silent: bool) {
+        let Some(subscriber) = self.relay.subscribers.remove(&learner) else { return };
+        let number = subscriber.request.assignment;
+
+        if is_silent && let Some(leader) = self.leader {
+            self.send_relay(leader, RelayMessage::Silent { number, learner });
+        } else {
+            self.send_relay(learner, RelayMessage::End { number });
         }
     }
 
     /// The longest time since a subscriber was answered. After a commit, the result is the maximum
     /// until the next tick, because the rate limit may hold the new entries until then.
     pub(super) fn subscribers_quiet_ticks(&self) -> u32 {
-        let quiet_ticks = self.relay.subscribers.values().map(|sub| sub.quiet_ticks).max();
         if self.relay.throttle.commit < self.log.commit() {
-            u32::MAX
-        } else {
-            quiet_ticks.unwrap_or(0)
+            return u32::MAX;
         }
+
+        let subscribers = self.relay.subscribers.values();
+        subscribers.map(|subscriber| subscriber.quiet_ticks).max().unwrap_or(0)
     }
 
     /// Counts consecutive busy ticks: those in which a root of a large cluster commits
     /// `relay_busy_entries` or more.
     pub(super) fn tick_throttle(&mut self) {
-        let (commit, throttle) = (self.log.commit(), &self.relay.throttle);
-        let is_busy = commit.0.saturating_sub(throttle.commit.0) >= self.options.relay_busy_entries
-            && self.members.latest().learners.len() > 2 * self.options.relay_fanout
-            && self.subscribed_to().is_none();
+        let commit = self.log.commit();
+        let throttle = self.relay.throttle;
+
+        let new_entries = commit.0.saturating_sub(throttle.commit.0);
+        let is_large = self.members.latest().learners.len() > 2 * self.options.relay_fanout;
+        let is_root = self.subscribed_to().is_none();
+        let is_busy = new_entries >= self.options.relay_busy_entries && is_large && is_root;
+
         let busy_ticks = if is_busy { throttle.busy_ticks.saturating_add(1) } else { 0 };
         self.relay.throttle = RelayThrottle { commit, busy_ticks };
     }
@@ -159,47 +184,64 @@ impl Node {
         if self.options.bugs.has(Bug::RelayUncommitted) {
             return self.log.last().index;
         }
-        let RelayThrottle { commit: throttled, busy_ticks } = self.relay.throttle;
+
         let commit = self.log.commit();
-        // Delayed entries must stay well within the in-memory log.
-        let may_wait = busy_ticks >= SUSTAINED_TICKS
-            && throttled >= self.log.before().index
-            && self.log.bytes_between(throttled, commit) < self.options.tail_bytes_max / 8;
-        if may_wait { throttled } else { commit }
+        let throttle = self.relay.throttle;
+        if throttle.busy_ticks < SUSTAINED_TICKS || throttle.commit < self.log.before().index {
+            return commit;
+        }
+
+        let delayed_bytes = self.log.bytes_between(throttle.commit, commit);
+        let may_wait = delayed_bytes < self.options.tail_bytes_max / DELAYED_TAIL_DIVISOR;
+        if may_wait { throttle.commit } else { commit }
     }
 
     pub(in crate::raft) fn has_relay_work(&self) -> bool {
-        self.relay.subscribers.values().any(|sub| sub.needs_response(self.last_to_relay()))
+        self.next_to_feed(self.last_to_relay()).is_some()
+    }
+
+    /// The first subscriber for which a response is due.
+    fn next_to_feed(&self, last: Index) -> Option<NodeId> {
+        let mut subscribers = self.relay.subscribers.iter();
+        let (&id, _) = subscribers.find(|(_, subscriber)| subscriber.needs_response(last))?;
+        Some(id)
     }
 
     /// Answers each request for which there are entries or a heartbeat. Ends the subscription
     /// instead if the entries are no longer in memory, or if this member can no longer be a source.
     pub(in crate::raft) fn feed_subscribers(&mut self) {
         let last = self.last_to_relay();
-        while let Some((&id, sub)) =
-            self.relay.subscribers.iter_mut().find(|(_, sub)| sub.needs_response(last))
-        {
-            // The learner may be ahead, since the leader has fed it until now.
-            let (request, index) = (sub.request, sub.after.take().unwrap_or(last).min(last));
-            (sub.quiet_ticks, sub.heartbeat_due) = (0, false);
-            let answer = match (self.leader, self.log.term_at(index)) {
-                (Some(leader), Some(term)) if self.may_feed() => {
-                    let entries =
-                        self.log.slice_to(index.next(), last, self.options.append_bytes_max);
-                    let sent = entries.last().map_or(index, |entry| entry.id.index);
-                    if let Some(sub) = self.relay.subscribers.get_mut(&id) {
-                        sub.sent = sent;
-                    }
-                    let (prev, silent_ticks) =
-                        (EntryId { term, index }, self.election.elapsed_ticks);
-                    RelayMessage::Entries { request, leader, silent_ticks, prev, entries }
-                }
-                _ => {
-                    self.relay.subscribers.remove(&id);
-                    RelayMessage::End { number: request.assignment }
-                }
-            };
-            self.send_relay(id, answer);
+        while let Some(id) = self.next_to_feed(last) {
+            if let Some(response) = self.take_response(id, last) {
+                self.send_relay(id, response);
+            } else {
+                let is_silent = false;
+                self.drop_subscriber(id, is_silent);
+            }
         }
+    }
+
+    /// Builds the response to a subscriber's request, with entries up to `last`, and records it as
+    /// sent. Returns `None` if this member cannot serve the request.
+    fn take_response(&mut self, id: NodeId, last: Index) -> Option<RelayMessage> {
+        if !self.may_feed() {
+            return None;
+        }
+        let leader = self.leader?;
+        let subscriber = self.relay.subscribers.get_mut(&id)?;
+
+        // The learner may be ahead, since the leader has fed it until now.
+        let after = subscriber.after?.min(last);
+        let prev = EntryId { term: self.log.term_at(after)?, index: after };
+        let entries = self.log.slice_to(after.next(), last, self.options.append_bytes_max);
+
+        subscriber.after = None;
+        subscriber.sent = entries.last().map_or(after, |entry| entry.id.index);
+        subscriber.quiet_ticks = 0;
+        subscriber.heartbeat_due = false;
+
+        let request = subscriber.request;
+        let silent_ticks = self.election.elapsed_ticks;
+        Some(RelayMessage::Entries { request, leader, silent_ticks, prev, entries })
     }
 }

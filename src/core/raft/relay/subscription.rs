@@ -35,10 +35,8 @@ enum SubscriptionState {
     /// The leader sends the entries.
     #[default]
     Direct,
-    Subscribed {
-        source: NodeId,
-        responses: u64,
-    },
+    /// This learner requests entries from `source`, which has responded this many times.
+    Subscribed { source: NodeId, responses: u64 },
     /// The leader has not confirmed yet that it sends entries again.
     Returning,
 }
@@ -61,39 +59,51 @@ impl Node {
     /// Switches to the source of a new assignment, or to the leader if it has none. A repeated
     /// assignment is the leader's request for a position report. An older assignment is ignored.
     pub(super) fn on_assign(&mut self, leader: NodeId, number: u64, source: Option<NodeId>) {
-        if number < self.relay.subscription.number || !self.accept_leader(leader) {
+        if number < self.relay.subscription.number {
             return;
         }
+        let is_leader = self.accept_leader(leader);
+        if !is_leader {
+            return;
+        }
+
         if number == self.relay.subscription.number {
             self.relay.subscription.assign_age_ticks = 0;
-            return self.report_position();
+            self.report_position();
+            return;
         }
+
         self.unsubscribe();
-        let stage = source.map_or(Direct, |source| Subscribed { source, responses: 0 });
+        let stage = match source {
+            Some(source) => Subscribed { source, responses: 0 },
+            None => Direct,
+        };
         self.relay.subscription = Subscription { number, leader, stage, ..Subscription::default() };
         self.request_entries();
     }
 
     fn may_subscribe(&self, source: NodeId) -> bool {
-        let (members, own) = (self.members.latest(), self.options.id);
-        self.may_relay()
-            && members.learners.contains(&own)
-            && members.contains(source)
-            && source != own
+        let membership = self.members.latest();
+        let is_learner = membership.learners.contains(&self.options.id);
+        let is_other_member = membership.contains(source) && source != self.options.id;
+        self.may_relay() && is_learner && is_other_member
     }
 
     fn request_entries(&mut self) {
         let Subscription { number, stage, .. } = self.relay.subscription;
         let Subscribed { source, responses } = stage else { return };
         if !self.may_subscribe(source) {
-            return self.return_to_leader();
+            self.return_to_leader();
+            return;
         }
+
         self.relay.subscription.waited_ticks = 0;
         let request = RelayRequest { assignment: number, responses };
         let want = RelayMessage::Want { request, after: self.log.commit() };
         self.send_relay(source, want);
     }
 
+    /// Tells the leader whether the source delivers, once that is known.
     fn report_position(&mut self) {
         let Subscription { number, leader, stage, .. } = self.relay.subscription;
         let is_fed = match stage {
@@ -101,24 +111,28 @@ impl Node {
             Subscribed { .. } => true,
             Returning => false,
         };
-        self.send_relay(
-            leader,
-            RelayMessage::Position { number, is_fed, commit: self.log.commit() },
-        );
+
+        let position = RelayMessage::Position { number, is_fed, commit: self.log.commit() };
+        self.send_relay(leader, position);
     }
 
-    /// Ends the subscription. Returns false if there was none.
-    fn unsubscribe(&mut self) -> bool {
-        let end = RelayMessage::End { number: self.relay.subscription.number };
-        self.subscribed_to().map(|source| self.send_relay(source, end)).is_some()
-    }
-
-    pub(super) fn return_to_leader(&mut self) {
-        if self.unsubscribe() {
-            let subscription = &mut self.relay.subscription;
-            (subscription.stage, subscription.waited_ticks) = (Returning, 0);
-            self.report_position();
+    /// Tells the source, if there is one, that the subscription has ended.
+    fn unsubscribe(&mut self) {
+        if let Some(source) = self.subscribed_to() {
+            self.send_relay(source, RelayMessage::End { number: self.relay.subscription.number });
         }
+    }
+
+    /// Leaves the source, if there is one, and asks the leader to send entries again.
+    pub(super) fn return_to_leader(&mut self) {
+        if self.subscribed_to().is_none() {
+            return;
+        }
+
+        self.unsubscribe();
+        self.relay.subscription.stage = Returning;
+        self.relay.subscription.waited_ticks = 0;
+        self.report_position();
     }
 
     pub(super) fn on_source_end(&mut self, from: NodeId, number: u64) {
@@ -139,17 +153,26 @@ impl Node {
     pub(super) fn on_entries(
         &mut self,
         source: NodeId,
-        (leader, silent_ticks): (NodeId, u32),
+        leader: NodeId,
+        silent_ticks: u32,
         prev: EntryId,
         entries: Vec<Entry>,
     ) {
         let has_leader = self.leader == Some(leader) && silent_ticks < self.options.election_ticks;
-        if !has_leader || !self.may_subscribe(source) || !self.append_relayed(source, prev, entries)
-        {
-            return self.return_to_leader();
+        if !has_leader || !self.may_subscribe(source) {
+            self.return_to_leader();
+            return;
         }
+
+        let has_appended_all = self.append_relayed(source, prev, entries);
+        if !has_appended_all {
+            self.return_to_leader();
+            return;
+        }
+
         self.election.elapsed_ticks = self.election.elapsed_ticks.min(silent_ticks);
         self.forward_heartbeat();
+
         if let Subscribed { responses, .. } = &mut self.relay.subscription.stage {
             *responses += 1;
             if *responses == 1 {
@@ -162,32 +185,38 @@ impl Node {
     /// Appends and commits relayed entries. Returns false if they do not continue this log or do
     /// not all fit in memory.
     fn append_relayed(&mut self, source: NodeId, prev: EntryId, entries: Vec<Entry>) -> bool {
-        let term = self.hard_state.term;
-        if !is_valid_append(prev, &entries, term) {
+        if !is_valid_append(prev, &entries, self.hard_state.term) {
             return false;
         }
-        // Entries that are committed on both members must be equal.
-        let ids = once(prev).chain(entries.iter().map(|entry| entry.id));
-        let mut known = ids.take_while(|id| id.index <= self.log.commit());
-        if let Some(entry) =
-            known.find(|id| self.log.term_at(id.index).is_some_and(|term| term != id.term))
-        {
+        if let Some(entry) = self.find_committed_conflict(prev, &entries) {
             self.out.notices.push(Notice::SourceDiffers { source, entry });
             return false;
         }
+
         let (prev, entries) = self.skip_committed(prev, entries);
         if !self.log.contains(prev) {
             return false;
         }
+
         let last = entries.last().map_or(prev.index, Entry::index);
         let matched = self.append_entries(prev, entries, last);
         self.follower.leader_commit = self.follower.leader_commit.max(matched);
         self.commit_to(matched);
+
         // A quorum already has these entries, so a small amount may wait for the next tick and
         // share one WAL write.
-        self.relay.defers_writes = self.log.unwritten_bytes()
-            < self.options.append_bytes_max.min(self.pinned_bytes_max() / 2);
+        let deferred_bytes_max = self.options.append_bytes_max.min(self.pinned_bytes_max() / 2);
+        self.relay.defers_writes = self.log.unwritten_bytes() < deferred_bytes_max;
+
         matched == last
+    }
+
+    /// Entries that are committed on both members must be equal. Returns the first of the source's
+    /// entries that is not.
+    fn find_committed_conflict(&self, prev: EntryId, entries: &[Entry]) -> Option<EntryId> {
+        let ids = once(prev).chain(entries.iter().map(|entry| entry.id));
+        let differs = |id: &EntryId| self.log.term_at(id.index).is_some_and(|term| term != id.term);
+        ids.take_while(|id| id.index <= self.log.commit()).find(differs)
     }
 
     /// How many of the next ticks only advance counters, provided that no other input arrives.
@@ -196,23 +225,29 @@ impl Node {
     /// shortest is the one for its source. A voter has none, so that its elections never depend on
     /// this calculation.
     pub fn idle_ticks(&self) -> u32 {
+        let is_healthy_learner = !self.members.may_be_voter(self.options.id) && self.may_relay();
+        if !is_healthy_learner || self.log.has_unwritten() {
+            return 0;
+        }
+
         let Subscription { waited_ticks, assign_age_ticks, stage, .. } = self.relay.subscription;
-        let silent_ticks = match stage {
-            _ if self.members.may_be_voter(self.options.id) || !self.may_relay() => return 0,
-            _ if self.log.has_unwritten() => return 0,
+        let subscription_ticks = match stage {
             Direct => 0,
             Subscribed { source, .. } if self.may_subscribe(source) => {
-                waited_ticks.max(assign_age_ticks.saturating_sub(self.options.relay_check_ticks))
+                let overdue_ticks = assign_age_ticks.saturating_sub(self.options.relay_check_ticks);
+                waited_ticks.max(overdue_ticks)
             }
             Subscribed { .. } | Returning => return 0,
         };
+
+        // The timer that has run the longest expires first.
         let silent_ticks =
-            silent_ticks.max(self.election.elapsed_ticks).max(self.subscribers_quiet_ticks());
+            subscription_ticks.max(self.election.elapsed_ticks).max(self.subscribers_quiet_ticks());
         (self.source_timeout_ticks() - 1).saturating_sub(silent_ticks)
     }
 
-    /// Longer than the heartbeat interval, but short enough for the leader to take over within an
-    /// election timeout.
+    /// Four fifths of an election timeout: longer than the heartbeat interval, but short enough for
+    /// the leader to take over within an election timeout.
     fn source_timeout_ticks(&self) -> u32 {
         self.options.election_ticks - self.options.election_ticks / 5
     }
@@ -223,25 +258,35 @@ impl Node {
         let subscription = &mut self.relay.subscription;
         subscription.waited_ticks = subscription.waited_ticks.saturating_add(1);
         subscription.assign_age_ticks = subscription.assign_age_ticks.saturating_add(1);
-        let (Subscription { waited_ticks, assign_age_ticks, stage, .. }, election_ticks) =
-            (*subscription, self.options.election_ticks);
+
+        let Subscription { waited_ticks, stage, .. } = *subscription;
         match stage {
+            Direct => {}
             Subscribed { source, responses } => {
-                let long_ticks = election_ticks.saturating_mul(FIRST_RESPONSE_TIMEOUTS);
-                let timeout_ticks =
-                    if responses == 0 { long_ticks } else { self.source_timeout_ticks() };
-                // Client requests go to the leader, so a learner that reaches only its source must
-                // not appear to have a leader.
-                let is_cut_off =
-                    assign_age_ticks > self.options.relay_check_ticks.saturating_add(long_ticks);
-                if waited_ticks >= timeout_ticks || is_cut_off || !self.may_subscribe(source) {
+                if self.has_subscription_timed_out(responses) || !self.may_subscribe(source) {
                     self.return_to_leader();
                 }
             }
-            Returning if waited_ticks.is_multiple_of(self.learner_heartbeat_ticks()) => {
-                self.report_position()
+            Returning => {
+                if waited_ticks.is_multiple_of(self.learner_heartbeat_ticks()) {
+                    self.report_position();
+                }
             }
-            Returning | Direct => {}
         }
+    }
+
+    /// Returns whether the leader, or a source that has sent this many responses, has been silent
+    /// for too long.
+    fn has_subscription_timed_out(&self, responses: u64) -> bool {
+        let Subscription { waited_ticks, assign_age_ticks, .. } = self.relay.subscription;
+        let long_timeout = self.options.election_ticks.saturating_mul(FIRST_RESPONSE_TIMEOUTS);
+        let source_timeout =
+            if responses == 0 { long_timeout } else { self.source_timeout_ticks() };
+
+        // Client requests go to the leader, so a learner that reaches only its source must not
+        // appear to have a leader.
+        let leader_timeout = self.options.relay_check_ticks.saturating_add(long_timeout);
+
+        waited_ticks >= source_timeout || assign_age_ticks > leader_timeout
     }
 }

@@ -1,10 +1,10 @@
-//! The leader's side of relaying: assigns a source to each learner.
+//! The leader's side of relaying: tracks the source of each learner, and checks that it works.
+//! `planning` chooses the sources.
 //!
 //! ```text
-//!   leader --+-- voter --+-- learner --+-- learner       the shallowest member with a free slot is the next source
-//!            '-- voter   '-- ..        '-- ..
-//!
-//!   Direct --up to date--> Offered --the source delivers--> Relayed --any problem, or a promotion--> Direct
+//!   Direct --up to date--> Offered --the source delivers--> Relayed
+//!      ^                      |                                |
+//!      '----------------------'-- any problem, or a promotion -'
 //! ```
 //!
 //! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or
@@ -12,16 +12,16 @@
 //! them along to its next source.
 //!
 //! A learner's *source* is the member that *feeds* it, by sending it committed entries, and the
-//! learner is a *subscriber* of that source. A source has `relay_fanout` slots for subscribers. To
-//! *recall* a learner is to feed it from the leader again. The *roots* are the sources that the
-//! leader feeds itself.
+//! learner is a *subscriber* of that source. To *recall* a learner is to feed it from the leader
+//! again. An *assignment* is a numbered message that tells a learner its source. The leader repeats
+//! it as a periodic *check*, and the learner responds with a report of its position.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Index, NodeId};
 
+use super::planning::PlanStep;
 use super::subscription::FIRST_RESPONSE_TIMEOUTS;
 use super::{Node, RelayMessage};
 use crate::raft::ProgressState;
@@ -29,9 +29,9 @@ use crate::raft::leader::Leader;
 use crate::raft::node::RoleState;
 use crate::raft::progress::Progress;
 
-/// If no other voter can be a source, the leader feeds this many learners, like the followers of a
-/// three-node cluster.
-const ROOTS: usize = 2;
+/// A new learner stays with the leader for this many election timeouts, so that the founding boards
+/// of a new cluster can become voters first.
+const NEW_LEARNER_TIMEOUTS: u64 = 2;
 
 /// A source that never delivered to a learner is not offered to it again for this many check
 /// intervals, unless the source restarts.
@@ -63,6 +63,7 @@ pub struct ReplicationStatus {
 pub(in crate::raft) struct RelayTree {
     learners: BTreeMap<NodeId, Learner>,
     now_tick: u64,
+    /// The number of the latest assignment.
     assignments: u64,
     /// The commit index at the last planning round. A member that has not reached it is lagging and
     /// cannot be a source.
@@ -78,14 +79,30 @@ struct Learner {
     /// The leader's commit index at `sent_tick`. `earlier_commit` is its previous value.
     sent_commit: Index,
     earlier_commit: Index,
-    /// The learner's last report: how many entries it was behind, and at which tick.
-    reported: Option<(u64, u64)>,
+    report: Option<PositionReport>,
     /// The learner is not offered a source before this tick.
     held_until_tick: u64,
+    /// Consecutive failures of its sources, up to `DOUBLINGS_MAX`.
     failures: u32,
     /// Sources that failed this learner, and the tick until which each is excluded. The pause after
     /// each failure keeps this map small.
     excluded: BTreeMap<NodeId, u64>,
+}
+
+/// A learner's last report.
+#[derive(Clone, Copy, Debug)]
+struct PositionReport {
+    /// How many committed entries the learner lacked.
+    behind: u64,
+    received_tick: u64,
+}
+
+impl Learner {
+    /// Returns whether the source delivers, and the learner has responded to the latest check.
+    fn has_responded(&self) -> bool {
+        matches!(self.feed, Feed::Relayed(_))
+            && self.report.is_some_and(|report| report.received_tick >= self.sent_tick)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -122,14 +139,6 @@ enum RecallCause {
     Promotion,
 }
 
-/// A candidate source and its position in the tree. The best candidate sorts first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct SourceCandidate {
-    depth: usize,
-    subscribers: usize,
-    id: NodeId,
-}
-
 impl RelayTree {
     pub(in crate::raft) fn is_relayed(&self, id: NodeId) -> bool {
         self.learners.get(&id).is_some_and(|learner| matches!(learner.feed, Feed::Relayed(_)))
@@ -137,8 +146,8 @@ impl RelayTree {
 
     pub(in crate::raft) fn set_learners(&mut self, ids: &BTreeSet<NodeId>, election_ticks: u32) {
         self.learners.retain(|id, _| ids.contains(id));
-        // Wait until the founding boards of a new cluster have become voters.
-        let held_until_tick = self.now_tick + 2 * u64::from(election_ticks);
+
+        let held_until_tick = self.now_tick + NEW_LEARNER_TIMEOUTS * u64::from(election_ticks);
         for id in ids {
             self.learners
                 .entry(*id)
@@ -147,67 +156,108 @@ impl RelayTree {
     }
 
     fn filter_learners(&self, predicate: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
-        self.learners.iter().filter(|(_, learner)| predicate(learner)).map(|(id, _)| *id).collect()
+        let matching = self.learners.iter().filter(|(_, learner)| predicate(learner));
+        matching.map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn learner_ids(&self) -> impl Iterator<Item = NodeId> {
+        self.learners.keys().copied()
+    }
+
+    /// The learners without a source.
+    pub(super) fn direct_learners(&self) -> Vec<NodeId> {
+        self.filter_learners(|learner| learner.feed == Feed::Direct)
+    }
+
+    /// The learners without a source that may be offered one now.
+    pub(super) fn assignable_learners(&self) -> Vec<NodeId> {
+        self.filter_learners(|learner| {
+            learner.feed == Feed::Direct && learner.held_until_tick <= self.now_tick
+        })
+    }
+
+    /// Returns whether `source` has recently failed this learner, which must be in the tree.
+    pub(super) fn is_excluded(&self, learner: NodeId, source: NodeId) -> bool {
+        self.learners[&learner].excluded.contains_key(&source)
     }
 
     /// The learners assigned to each source, including those that it has not delivered to yet.
-    fn subscribers(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
-        let mut all = BTreeMap::<NodeId, Vec<NodeId>>::new();
+    pub(super) fn subscribers(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
+        let mut by_source = BTreeMap::<NodeId, Vec<NodeId>>::new();
         for (id, learner) in &self.learners {
             if let Some(source) = learner.feed.source() {
-                all.entry(source).or_default().push(*id);
+                by_source.entry(source).or_default().push(*id);
             }
         }
-        all
+        by_source
     }
 }
 
 impl Node {
-    fn as_leader(&self) -> Option<&Leader> {
-        let RoleState::Leader(leader) = &self.state else { return None };
-        Some(leader)
+    fn learner(&self, id: NodeId) -> Option<&Learner> {
+        self.state.as_leader()?.tree.learners.get(&id)
     }
 
-    fn learner(&self, id: NodeId) -> Option<&Learner> {
-        self.as_leader()?.tree.learners.get(&id)
+    fn is_relayed(&self, id: NodeId) -> bool {
+        self.state.as_leader().is_some_and(|leader| leader.tree.is_relayed(id))
     }
 
     fn find_learners(&self, predicate: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
-        self.as_leader().map_or_else(Vec::new, |leader| leader.tree.filter_learners(predicate))
+        let RoleState::Leader(leader) = &self.state else { return Vec::new() };
+        leader.tree.filter_learners(predicate)
     }
 
     /// Leader: returns the replication status of all other members.
     pub fn replication_statuses(&self) -> Vec<ReplicationStatus> {
-        let Some(Leader { peers, tree, .. }) = self.as_leader() else { return Vec::new() };
-        let position = |id| {
-            let learner = tree.learners.get(&id);
-            let source =
-                learner.and_then(|learner| learner.feed.source()).filter(|_| tree.is_relayed(id));
-            let matched =
-                peers.get(&id).map(|peer| peer.matched).filter(|matched| *matched > Index(0));
-            let (behind, age_ticks) = match (matched, learner.and_then(|learner| learner.reported))
-            {
-                (Some(matched), _) => (Some(self.log.commit().0.saturating_sub(matched.0)), 0),
-                (None, Some((behind, tick))) => (Some(behind), tree.now_tick - tick),
-                (None, None) => (None, 0),
-            };
-            ReplicationStatus { id, source: source.unwrap_or(self.options.id), behind, age_ticks }
-        };
-        self.members.latest().members().filter(|id| *id != self.options.id).map(position).collect()
+        let RoleState::Leader(leader) = &self.state else { return Vec::new() };
+
+        let others = self.members.latest().members().filter(|id| *id != self.options.id);
+        others.map(|id| self.replication_status(leader, id)).collect()
     }
 
-    /// Sends a learner its assignment. If `feed` is given, makes a new assignment first.
-    fn assign(&mut self, id: NodeId, feed: Option<Feed>) {
+    fn replication_status(&self, leader: &Leader, id: NodeId) -> ReplicationStatus {
+        let learner = leader.tree.learners.get(&id);
+        let source = match learner.map(|learner| learner.feed) {
+            Some(Feed::Relayed(source)) => source,
+            _ => self.options.id,
+        };
+
+        // An acknowledgement to the leader is current, whereas a learner's report has an age.
+        let mut status = ReplicationStatus { id, source, behind: None, age_ticks: 0 };
+        if let Some(peer) = leader.peers.get(&id)
+            && peer.matched > Index(0)
+        {
+            status.behind = Some(self.log.commit().0.saturating_sub(peer.matched.0));
+        } else if let Some(report) = learner.and_then(|learner| learner.report) {
+            status.behind = Some(report.behind);
+            status.age_ticks = leader.tree.now_tick - report.received_tick;
+        }
+        status
+    }
+
+    /// Makes a new assignment for a learner, and sends it.
+    fn assign(&mut self, id: NodeId, feed: Feed) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let tree = &mut leader.tree;
         let Some(learner) = tree.learners.get_mut(&id) else { return };
-        if let Some(feed) = feed {
-            tree.assignments += 1;
-            (learner.feed, learner.number, learner.sent_commit) =
-                (feed, tree.assignments, Index(0));
-        }
-        learner.earlier_commit = std::mem::replace(&mut learner.sent_commit, self.log.commit());
-        learner.sent_tick = tree.now_tick;
+
+        tree.assignments += 1;
+        learner.feed = feed;
+        learner.number = tree.assignments;
+        learner.sent_commit = Index(0);
+
+        self.send_assignment(id);
+    }
+
+    /// Sends a learner its current assignment.
+    fn send_assignment(&mut self, id: NodeId) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
+        let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
+
+        learner.earlier_commit = learner.sent_commit;
+        learner.sent_commit = self.log.commit();
+        learner.sent_tick = leader.tree.now_tick;
+
         let message =
             RelayMessage::Assign { number: learner.number, source: learner.feed.source() };
         // The learner may have restarted with version 0.1.
@@ -223,15 +273,17 @@ impl Node {
     /// is also excluded for this learner.
     fn recall(&mut self, id: NodeId, cause: RecallCause) {
         let RoleState::Leader(leader) = &mut self.state else { return };
-        let (now_tick, election_ticks) = (leader.tree.now_tick, self.options.election_ticks);
+        let now_tick = leader.tree.now_tick;
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
+
         let timeouts = if cause == RecallCause::Promotion {
             PROMOTION_TIMEOUTS
         } else {
             1 << learner.failures
         };
-        learner.held_until_tick =
-            learner.held_until_tick.max(now_tick + timeouts * u64::from(election_ticks));
+        let hold_ticks = timeouts * u64::from(self.options.election_ticks);
+        learner.held_until_tick = learner.held_until_tick.max(now_tick + hold_ticks);
+
         let Some(source) = learner.feed.source() else { return };
         if cause == RecallCause::Failed {
             learner.failures = (learner.failures + 1).min(DOUBLINGS_MAX);
@@ -239,17 +291,26 @@ impl Node {
             // If the problem lasts, the next offer fails.
             let excluded_ticks = match learner.feed {
                 Feed::Offered(_) => EXCLUDED_CHECKS * u64::from(self.options.relay_check_ticks),
-                _ => 2 * timeouts * u64::from(election_ticks),
+                _ => 2 * hold_ticks,
             };
             learner.excluded.insert(source, now_tick + excluded_ticks);
         }
-        leader.peers.entry(id).or_insert_with(|| {
-            let mut progress = Progress::new(self.log.last().index.next());
-            progress.silent_ticks =
-                Some(if cause == RecallCause::Silent { election_ticks } else { 0 });
-            progress
-        });
-        self.assign(id, Some(Feed::Direct));
+
+        self.resume_replication(id, cause);
+        self.assign(id, Feed::Direct);
+    }
+
+    /// Puts a recalled learner back among the peers to which the leader sends entries.
+    fn resume_replication(&mut self, id: NodeId, cause: RecallCause) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
+
+        let silent_ticks =
+            if cause == RecallCause::Silent { self.options.election_ticks } else { 0 };
+        let mut progress = Progress::new(self.log.last().index.next());
+        progress.silent_ticks = Some(silent_ticks);
+
+        // A learner that was only offered a source still has its progress.
+        leader.peers.entry(id).or_insert(progress);
     }
 
     /// Leader: recalls a learner from its source, because it must acknowledge entries directly to
@@ -261,15 +322,16 @@ impl Node {
 
     /// Returns whether the learner was recalled so recently that the leader may still be probing
     /// its log.
-    fn was_just_recalled(&self, id: NodeId) -> bool {
-        let Some(Leader { tree, .. }) = self.as_leader() else { return false };
-        let is_recent = |learner: &Learner| {
-            tree.now_tick - learner.sent_tick < self.options.election_ticks.into()
-        };
-        let was_recalled = |learner: &Learner| learner.number > 0 && learner.feed == Feed::Direct;
-        tree.learners.get(&id).is_some_and(|learner| was_recalled(learner) && is_recent(learner))
+    pub(super) fn was_just_recalled(&self, id: NodeId) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        let Some(learner) = leader.tree.learners.get(&id) else { return false };
+
+        let was_recalled = learner.number > 0 && learner.feed == Feed::Direct;
+        let age_ticks = leader.tree.now_tick - learner.sent_tick;
+        was_recalled && age_ticks < u64::from(self.options.election_ticks)
     }
 
+    /// Recalls a member that may be offline, and the learners that it feeds.
     pub(super) fn recall_with_subscribers(&mut self, id: NodeId) {
         self.recall(id, RecallCause::Silent);
         for subscriber in self.find_learners(|learner| learner.feed.source() == Some(id)) {
@@ -281,6 +343,8 @@ impl Node {
     /// leader recalls it.
     pub(super) fn tree_on_handshake(&mut self, peer: NodeId) {
         self.recall(peer, RecallCause::Moved);
+
+        // A restart may also have fixed whatever made it fail as a source.
         if let RoleState::Leader(leader) = &mut self.state {
             for learner in leader.tree.learners.values_mut() {
                 learner.excluded.remove(&peer);
@@ -288,6 +352,7 @@ impl Node {
         }
     }
 
+    /// Handles a source's report that the learner of assignment `number` sends no more requests.
     pub(super) fn on_silent(&mut self, number: u64, id: NodeId) {
         if self.learner(id).is_some_and(|learner| learner.number == number) {
             self.recall_with_subscribers(id);
@@ -298,26 +363,33 @@ impl Node {
     /// source delivers and the learner keeps up, which means that it has all that was committed at
     /// the previous check. Otherwise the learner is recalled. Reports on an older assignment are
     /// ignored.
-    pub(super) fn on_position(&mut self, id: NodeId, number: u64, is_relayed: bool, commit: Index) {
+    pub(super) fn on_position(&mut self, id: NodeId, number: u64, is_fed: bool, commit: Index) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
-        let source = match learner.feed.source() {
-            Some(source) if number == learner.number => source,
-            Some(_) => return,
+
+        let Some(source) = learner.feed.source() else {
             // The learner has missed that it was recalled.
-            None => {
-                let message = RelayMessage::Assign { number: learner.number, source: None };
-                return self.send_relay(id, message);
-            }
+            let message = RelayMessage::Assign { number: learner.number, source: None };
+            self.send_relay(id, message);
+            return;
         };
-        learner.reported =
-            Some((learner.sent_commit.0.saturating_sub(commit.0), leader.tree.now_tick));
+        if number != learner.number {
+            return;
+        }
+
+        let behind = learner.sent_commit.0.saturating_sub(commit.0);
+        learner.report = Some(PositionReport { behind, received_tick: leader.tree.now_tick });
+
         // The leader also keeps a learner whose store transfer began after the offer.
         let is_in_transfer =
             leader.peers.get(&id).is_some_and(|peer| peer.stage == ProgressState::CatchUp);
-        if !is_relayed || is_in_transfer || commit < learner.earlier_commit {
-            return self.recall(id, RecallCause::Failed);
+        let is_lagging = commit < learner.earlier_commit;
+        if !is_fed || is_in_transfer || is_lagging {
+            self.recall(id, RecallCause::Failed);
+            return;
         }
+
+        // The first report of an assignment does not show yet that the source keeps working.
         if learner.earlier_commit > Index(0) {
             learner.failures = 0;
         }
@@ -328,24 +400,30 @@ impl Node {
     /// Runs a planning round once per learner heartbeat: checks the current assignments, then makes
     /// new ones.
     pub(super) fn tick_tree(&mut self) {
-        let every_ticks = self.learner_heartbeat_ticks().into();
+        let interval_ticks = u64::from(self.learner_heartbeat_ticks());
         let RoleState::Leader(leader) = &mut self.state else { return };
         let tree = &mut leader.tree;
         tree.now_tick += 1;
-        if tree.learners.is_empty() || !tree.now_tick.is_multiple_of(every_ticks) {
+        if tree.learners.is_empty() || !tree.now_tick.is_multiple_of(interval_ticks) {
             return;
         }
-        let (now_tick, due) =
-            (tree.now_tick, std::mem::replace(&mut tree.planned_commit, self.log.commit()));
+
+        let now_tick = tree.now_tick;
+        let previous_commit = tree.planned_commit;
+        tree.planned_commit = self.log.commit();
         for learner in tree.learners.values_mut() {
             learner.excluded.retain(|_, until_tick| *until_tick > now_tick);
         }
-        let healthy = self.healthy_peers(due);
-        self.check_learners(now_tick, &healthy);
-        for (id, source) in self.plan_assignments(&healthy) {
-            match source {
-                Some(source) => self.assign(id, Some(Feed::Offered(source))),
-                None => self.recall(id, RecallCause::Moved),
+
+        let healthy = self.healthy_peers(previous_commit);
+        self.recall_from_unusable_sources(&healthy);
+        self.recall_unresponsive_learners(now_tick);
+        self.request_positions(now_tick);
+
+        for step in self.plan_assignments(&healthy) {
+            match step {
+                PlanStep::Offer { learner, source } => self.assign(learner, Feed::Offered(source)),
+                PlanStep::Recall { learner } => self.recall(learner, RecallCause::Moved),
             }
         }
     }
@@ -353,128 +431,60 @@ impl Node {
     /// The healthy, up-to-date peers that the leader feeds directly. They can be a source or be
     /// assigned one.
     ///
-    /// A peer is up to date if it has acknowledged `due`, the commit index of the previous planning
-    /// round.
-    fn healthy_peers(&self, due: Index) -> BTreeSet<NodeId> {
-        let is_healthy = |(id, peer): &(&NodeId, &Progress)| {
-            let is_responsive =
-                peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
-            is_responsive
-                && peer.stage == ProgressState::Replicate
-                && peer.matched >= due
-                && !peer.is_rolled_back
-                && !peer.space.is_disk_full
-                && self.supports_relay(**id)
-        };
-        let peers = self.as_leader().into_iter().flat_map(|leader| &leader.peers);
-        peers.filter(is_healthy).map(|(id, _)| *id).collect()
-    }
+    /// A peer is up to date if it has acknowledged the commit index of the previous planning round.
+    fn healthy_peers(&self, previous_commit: Index) -> BTreeSet<NodeId> {
+        let RoleState::Leader(leader) = &self.state else { return BTreeSet::new() };
 
-    /// Asks learners for their positions. Recalls those that do not respond or whose source is no
-    /// longer usable.
-    fn check_learners(&mut self, now_tick: u64, healthy: &BTreeSet<NodeId>) {
-        let is_usable = |id| {
-            healthy.contains(&id)
-                || self.was_just_recalled(id)
-                || self.as_leader().is_some_and(|leader| leader.tree.is_relayed(id))
-        };
-        for id in self
-            .find_learners(|learner| learner.feed.source().is_some_and(|source| !is_usable(source)))
-        {
-            self.recall(id, RecallCause::Silent);
-        }
-        let timeout_ticks =
-            u64::from(self.options.election_ticks) * u64::from(FIRST_RESPONSE_TIMEOUTS);
-        let has_answered = |learner: &Learner| {
-            matches!(learner.feed, Feed::Relayed(_))
-                && learner.reported.is_some_and(|(.., tick)| tick >= learner.sent_tick)
-        };
-        for id in self.find_learners(|learner| {
-            learner.feed != Feed::Direct
-                && !has_answered(learner)
-                && now_tick - learner.sent_tick > timeout_ticks
-        }) {
-            let is_relayed = self.as_leader().is_some_and(|leader| leader.tree.is_relayed(id));
-            self.recall(id, if is_relayed { RecallCause::Silent } else { RecallCause::Failed });
-        }
-        let check_ticks = self.options.relay_check_ticks.into();
-        let is_due = |learner: &Learner| now_tick - learner.sent_tick >= check_ticks;
-        for id in self.find_learners(|learner| has_answered(learner) && is_due(learner)) {
-            // Repeating the assignment makes the learner report its position.
-            self.assign(id, None);
-        }
-    }
-
-    /// The members that can be sources, shallowest first. Each is connected to a root by working
-    /// subscriptions, so a learner that the leader feeds is never offered one of its subscribers.
-    ///
-    /// The roots are the healthy voters. If there are none, they are the `ROOTS` healthy learners
-    /// with the most subscribers among those that the leader feeds. Relayed learners follow in
-    /// breadth-first order.
-    fn candidates(&self, tree: &RelayTree, healthy: &BTreeSet<NodeId>) -> Vec<SourceCandidate> {
-        let subscribers = tree.subscribers();
-        let count = |id: &NodeId| subscribers.get(id).map_or(0, Vec::len);
-        let candidate =
-            |id: &NodeId, depth| SourceCandidate { depth, subscribers: count(id), id: *id };
-        let mut candidates: Vec<SourceCandidate> = healthy
-            .iter()
-            .filter(|id| self.members.is_voter(**id))
-            .map(|id| candidate(id, 0))
-            .collect();
-        if candidates.is_empty() {
-            let direct = tree.filter_learners(|learner| learner.feed == Feed::Direct);
-            candidates
-                .extend(direct.iter().filter(|id| healthy.contains(id)).map(|id| candidate(id, 0)));
-            candidates.sort_by_key(|candidate| Reverse(candidate.subscribers));
-            candidates.truncate(ROOTS);
-        }
-        let mut next = 0;
-        while let Some(&SourceCandidate { id, depth, .. }) = candidates.get(next) {
-            let fed = subscribers.get(&id).into_iter().flatten().filter(|id| tree.is_relayed(**id));
-            candidates.extend(fed.map(|id| candidate(id, depth + 1)));
-            next += 1;
-        }
-        candidates
-    }
-
-    /// Returns the learners to assign now, each with its source. If there are none, it may instead
-    /// return the deepest learner with `None`, to recall it because a slot closer to the leader is
-    /// free.
-    fn plan_assignments(&self, healthy: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
-        let Some(Leader { tree, .. }) = self.as_leader() else { return Vec::new() };
-        let mut candidates = self.candidates(tree, healthy);
-        // The index of the best candidate that has a free slot and is not excluded for learner
-        // `id`.
-        let best = |candidates: &[SourceCandidate], id: NodeId| {
-            let is_free = |candidate: &SourceCandidate| {
-                candidate.subscribers < self.options.relay_fanout
-                    && !tree.learners[&id].excluded.contains_key(&candidate.id)
-            };
-            (0..candidates.len())
-                .filter(|at| is_free(&candidates[*at]))
-                .min_by_key(|at| candidates[*at])
-        };
-        let mut steps = Vec::new();
-        for id in tree.filter_learners(|learner| {
-            learner.feed == Feed::Direct && learner.held_until_tick <= tree.now_tick
-        }) {
-            if healthy.contains(&id)
-                && candidates.iter().all(|candidate| candidate.id != id)
-                && let Some(at) = best(&candidates, id)
-            {
-                candidates[at].subscribers += 1;
-                steps.push((id, Some(candidates[at].id)));
+        let mut healthy = BTreeSet::new();
+        for (&id, peer) in &leader.peers {
+            let is_responsive = peer.has_responded_within(self.options.election_ticks);
+            let is_up_to_date =
+                peer.stage == ProgressState::Replicate && peer.matched >= previous_commit;
+            let has_good_storage = !peer.is_rolled_back && !peer.space.is_disk_full;
+            if is_responsive && is_up_to_date && has_good_storage && self.supports_relay(id) {
+                healthy.insert(id);
             }
         }
-        // A learner that was just recalled may be about to fill the free slot.
-        let is_stable =
-            steps.is_empty() && !tree.learners.keys().any(|id| self.was_just_recalled(*id));
-        if let Some(deepest) = candidates.last().filter(|deepest| is_stable && deepest.depth > 1)
-            && best(&candidates, deepest.id)
-                .is_some_and(|at| candidates[at].depth + 1 < deepest.depth)
-        {
-            steps.push((deepest.id, None));
+        healthy
+    }
+
+    /// Recalls the learners whose source may no longer be receiving entries itself.
+    fn recall_from_unusable_sources(&mut self, healthy: &BTreeSet<NodeId>) {
+        let is_usable =
+            |id| healthy.contains(&id) || self.was_just_recalled(id) || self.is_relayed(id);
+        let has_unusable_source =
+            |learner: &Learner| learner.feed.source().is_some_and(|source| !is_usable(source));
+
+        for id in self.find_learners(has_unusable_source) {
+            self.recall(id, RecallCause::Silent);
         }
-        steps
+    }
+
+    /// Recalls the learners that have not responded to an offer or a check in time.
+    fn recall_unresponsive_learners(&mut self, now_tick: u64) {
+        let timeout_ticks =
+            u64::from(self.options.election_ticks) * u64::from(FIRST_RESPONSE_TIMEOUTS);
+        let is_overdue = |learner: &Learner| {
+            let owes_report = learner.feed != Feed::Direct && !learner.has_responded();
+            owes_report && now_tick - learner.sent_tick > timeout_ticks
+        };
+
+        for id in self.find_learners(is_overdue) {
+            let cause = if self.is_relayed(id) { RecallCause::Silent } else { RecallCause::Failed };
+            self.recall(id, cause);
+        }
+    }
+
+    /// Asks the learners that are due for a check to report their positions.
+    fn request_positions(&mut self, now_tick: u64) {
+        let check_ticks = u64::from(self.options.relay_check_ticks);
+        let is_due = |learner: &Learner| {
+            learner.has_responded() && now_tick - learner.sent_tick >= check_ticks
+        };
+
+        for id in self.find_learners(is_due) {
+            // Repeating the assignment makes the learner report its position.
+            self.send_assignment(id);
+        }
     }
 }

@@ -38,6 +38,7 @@ pub struct PeerMemory {
 }
 
 impl PeerMemory {
+    /// The memory of a member that knows nothing about its peer.
     pub const NONE: PeerMemory = PeerMemory {
         start: ProcessStart::NONE,
         term: Term(0),
@@ -59,13 +60,19 @@ impl PeerMemory {
             Message::AppendAccepted { matched } => matched,
             _ => return,
         };
-        if envelope.term > self.term {
-            (self.term, self.index, self.is_entry_of_term) = (envelope.term, Index(0), false);
+        if envelope.term < self.term {
+            return;
         }
-        if envelope.term == self.term {
-            self.index = self.index.max(index);
-            self.is_entry_of_term |= term_start
-                .is_some_and(|start| start.term == self.term && start.index <= self.index);
+
+        if envelope.term > self.term {
+            self.term = envelope.term;
+            self.index = Index(0);
+            self.is_entry_of_term = false;
+        }
+
+        self.index = self.index.max(index);
+        if term_start.is_some_and(|start| start.term == self.term && start.index <= self.index) {
+            self.is_entry_of_term = true;
         }
     }
 
@@ -75,11 +82,15 @@ impl PeerMemory {
     /// It does if it is too short, or if the accepted entry is from that term and the log ends in
     /// an earlier term.
     pub(super) fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
-        // Version 0.1 and the first 0.2.0 do not send the flag.
-        // The end of their log gives the answer if the member had accepted all of it.
+        if self.index > last.index {
+            return true;
+        }
+
+        // Version 0.1 and the first 0.2.0 do not send `is_entry_of_term`. The end of their log
+        // shows the entry's term if the member had accepted all of that log.
         let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
         let is_of_term =
             (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
-        self.index > last.index || (is_of_term && last.term < self.term)
+        is_of_term && last.term < self.term
     }
 }

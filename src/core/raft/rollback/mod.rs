@@ -57,26 +57,8 @@
 //! its learners instead. If a learner has a longer log, the voter does not become leader, or steps
 //! down, and an operator must decide.
 //!
-//! **A leader's own writes.** A leader counts its own disk towards a quorum without sending a
-//! message, so no peer remembers a promise. Suppose that it restarts in the term in which it led,
-//! without some of its last entries. The cause may be an ordinary power cut before a sync, or a
-//! rollback that lost committed entries. In both cases a running voter has those entries. So for
-//! [`RESTART_TIMEOUTS`] election timeouts after a start, a member votes only for the longest log
-//! among the voters that have sent a handshake.
-//!
-//! ```text
-//!   the restarted member           a voter with a longer log
-//!      handshakes         <---->   it may still consider the member its leader, until its own timeout
-//!      pre-vote request    ---->   a leader never requests votes, so the voter campaigns
-//!      keeps waiting      <----    pre-vote request, immediately
-//! ```
-//!
-//! Each request from such a voter restarts the period, and the member keeps prompting the voter
-//! until there is a leader. So the voter only has to be running and reachable. It may have a longer
-//! timeout, a slower clock or a busy disk. If it stays silent for the whole period, the others
-//! continue without it, because a quorum must be enough after an ordinary power cut. This is a
-//! known limit: if the storage was rolled back and the voter is unreachable, entries that only
-//! these two members had are lost.
+//! **A leader's own writes.** No peer remembers what a leader wrote to its own disk. So for a
+//! period after a start, a member votes only for the longest log that it knows of (see `restart`).
 //!
 //! **Forgotten votes.** A restarted candidate has forgotten the votes it received, but its disk has
 //! the term. So the handshake includes the last term in which the sender may have been a candidate.
@@ -97,8 +79,10 @@
 
 mod memory;
 mod recovery;
+mod restart;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use solder_base::types::{
     Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProcessStart, StartHistory, Term,
@@ -107,7 +91,7 @@ use solder_base::types::{
 pub use self::memory::PeerMemory;
 use self::recovery::ConfirmationRequest;
 pub(super) use self::recovery::RepeatedProbe;
-use super::node::{RoleState, TERM_MAX};
+use super::node::TERM_MAX;
 use super::requests::is_term_independent;
 use super::{Envelope, Message, Node, Notice};
 
@@ -119,9 +103,6 @@ const ROLLED_BACK: NodeId = NodeId(u64::MAX);
 /// voters.
 const CANDIDATES_MAX: usize = 32;
 
-/// For this many election timeouts after a start, votes go to the longest log only.
-const RESTART_TIMEOUTS: u32 = 5;
-
 /// Whether this member's storage can be trusted. The module header describes the states.
 #[derive(Debug)]
 pub(super) enum StorageState {
@@ -132,12 +113,23 @@ pub(super) enum StorageState {
 
 #[derive(Debug, Default)]
 pub(super) struct Unchecked {
+    /// The time left to wait for handshakes.
     remaining_ticks: u32,
+    /// The peers whose handshake has arrived.
     handshakes: BTreeSet<NodeId>,
     /// The latest vote request from each candidate. They are processed when the check ends.
     candidates: BTreeMap<NodeId, Envelope>,
     /// The highest `last_candidacy` in the handshakes.
     last_candidacy: Term,
+}
+
+impl Unchecked {
+    /// Keeps a vote request until the check ends, unless there are too many candidates.
+    fn hold_vote_request(&mut self, request: &Envelope) {
+        if self.candidates.len() < CANDIDATES_MAX || self.candidates.contains_key(&request.from) {
+            self.candidates.insert(request.from, request.clone());
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -156,31 +148,46 @@ pub(super) struct RollbackRecovery {
 /// their handshakes.
 #[derive(Debug, Default)]
 pub(super) struct StartupState {
-    pub(super) starts: StartHistory,
+    starts: StartHistory,
     /// The current start, as other members know it.
-    pub(super) start: ProcessStart,
-    pub(super) term: Term,
-    pub(super) last: EntryId,
+    start: ProcessStart,
+    term: Term,
+    last: EntryId,
     /// Ticks since the start, or since a candidate with the longest log last asked for a vote.
-    pub(super) ticks: u32,
+    ticks: u32,
     /// The ends of other members' logs in their handshakes.
-    pub(super) log_ends: BTreeMap<NodeId, EntryId>,
+    log_ends: BTreeMap<NodeId, EntryId>,
     /// The members that reported this member as one of exactly two voters.
-    pub(super) two_voter_reports: BTreeSet<NodeId>,
+    two_voter_reports: BTreeSet<NodeId>,
     /// The members that reported that their own storage was rolled back.
-    pub(super) rolled_back: BTreeSet<NodeId>,
+    rolled_back: BTreeSet<NodeId>,
 }
 
 impl StartupState {
+    /// `term` and `last` are the term and the end of the log with which the node starts.
+    pub(super) fn new(starts: StartHistory, term: Term, last: EntryId) -> StartupState {
+        StartupState { start: starts.last(), starts, term, last, ..StartupState::default() }
+    }
+
+    fn record_handshake(&mut self, peer_id: NodeId, memory: &PeerMemory) {
+        self.log_ends.insert(peer_id, memory.last);
+        set_member(&mut self.two_voter_reports, peer_id, memory.is_one_of_two);
+        set_member(&mut self.rolled_back, peer_id, memory.is_rolled_back);
+    }
+
     /// Returns whether the disk is older than what a peer remembers. That is so if it lacks a start
     /// of this member, the term of a promise, or an entry that was acknowledged in the disk's own
     /// term.
     fn predates(&self, memory: &PeerMemory, bugs: Bugs) -> bool {
         // A peer that knows the current start has already reported what it knew of earlier starts.
-        memory.start != self.start
-            && (self.starts.is_missing(memory.start)
-                || memory.term > self.term
-                || memory.term == self.term && memory.exceeds(self.last, bugs))
+        if memory.start == self.start {
+            return false;
+        }
+
+        let lacks_start = self.starts.is_missing(memory.start);
+        let lacks_term = memory.term > self.term;
+        let lacks_entry = memory.term == self.term && memory.exceeds(self.last, bugs);
+        lacks_start || lacks_term || lacks_entry
     }
 }
 
@@ -190,10 +197,18 @@ pub(super) fn awaited_peers(
     membership: &Membership,
     own_id: NodeId,
 ) -> impl Iterator<Item = NodeId> {
-    let is_sole_voter = membership.voters.iter().eq([&own_id]);
-    membership
-        .members()
-        .filter(move |id| *id != own_id && (is_sole_voter || membership.voters.contains(id)))
+    let awaits_learners = is_sole_voter(membership, own_id);
+    let others = membership.members().filter(move |id| *id != own_id);
+    others.filter(move |id| awaits_learners || membership.voters.contains(id))
+}
+
+fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
+    membership.voters.len() == 1 && membership.voters.contains(&id)
+}
+
+/// Returns whether the process has run before the current start.
+fn is_restart(starts: &StartHistory) -> bool {
+    starts.iter().count() > 1
 }
 
 /// Adds `id` to the set or removes it, according to `belongs`.
@@ -217,15 +232,19 @@ impl StorageState {
         if hard_state.vote == Some(ROLLED_BACK) {
             return StorageState::RolledBack(RollbackRecovery::default());
         }
-        if starts.iter().count() < 2 || !has_others {
+        if !is_restart(starts) || !has_others {
             return StorageState::Trusted;
         }
+
         StorageState::Unchecked(Unchecked { remaining_ticks: ticks, ..Unchecked::default() })
     }
 
     /// The initial vote of a new term: `ROLLED_BACK` if the storage is rolled back, otherwise none.
     pub(super) fn initial_vote(&self) -> Option<NodeId> {
-        matches!(self, StorageState::RolledBack(_)).then_some(ROLLED_BACK)
+        match self {
+            StorageState::RolledBack(_) => Some(ROLLED_BACK),
+            StorageState::Unchecked(_) | StorageState::Trusted => None,
+        }
     }
 }
 
@@ -234,27 +253,30 @@ impl Node {
     /// member.
     pub fn on_handshake(&mut self, peer_id: NodeId, memory: PeerMemory) {
         self.relay_on_handshake(peer_id, memory.relays);
-        let memory =
-            if self.options.bugs.has(Bug::RollbackIgnored) { PeerMemory::NONE } else { memory };
         if let Some(peer) = self.state.peer_mut(peer_id) {
             peer.on_connected(&self.log);
         }
-        if self.members.latest().contains(peer_id) {
-            self.startup.log_ends.insert(peer_id, memory.last);
-            set_member(&mut self.startup.two_voter_reports, peer_id, memory.is_one_of_two);
-            set_member(&mut self.startup.rolled_back, peer_id, memory.is_rolled_back);
+
+        let memory =
+            if self.options.bugs.has(Bug::RollbackIgnored) { PeerMemory::NONE } else { memory };
+        let is_member = self.members.latest().contains(peer_id);
+        if is_member {
+            self.startup.record_handshake(peer_id, &memory);
         }
-        if matches!(self.state, RoleState::Candidate(_)) && !self.is_log_up_to_date(self.log.last())
-        {
+
+        // The handshake may have revealed a longer log, for which a candidate must make way.
+        if self.state.is_candidate() && !self.is_log_up_to_date(self.log.last()) {
             self.become_follower(self.hard_state.term, None);
         }
-        if self.predates(&memory) && memory.term <= TERM_MAX {
+
+        if self.proves_rollback(&memory) && memory.term <= TERM_MAX {
             self.on_rollback_detected(peer_id, memory.term, memory.index);
         }
         self.vote_again_if_one_of_two(peer_id);
+
         if let StorageState::Unchecked(unchecked) = &mut self.storage {
             unchecked.handshakes.insert(peer_id);
-            if self.members.latest().contains(peer_id) && memory.last_candidacy <= TERM_MAX {
+            if is_member && memory.last_candidacy <= TERM_MAX {
                 unchecked.last_candidacy = unchecked.last_candidacy.max(memory.last_candidacy);
             }
             self.maybe_finish_check();
@@ -262,69 +284,21 @@ impl Node {
     }
 
     /// Returns whether a peer's handshake proves that this member's storage was rolled back.
-    fn predates(&self, memory: &PeerMemory) -> bool {
-        let is_sole_voter = self.members.latest().voters.iter().eq([&self.options.id]);
+    fn proves_rollback(&self, memory: &PeerMemory) -> bool {
         // A learner may have entries that a single voter had sent but not synced when its power
         // failed. So only a longer log counts.
+        let has_longer_log = memory.last > self.startup.last;
+        if is_sole_voter(self.members.latest(), self.options.id) && !has_longer_log {
+            return false;
+        }
+
         self.startup.predates(memory, self.options.bugs)
-            && (!is_sole_voter || memory.last > self.startup.last)
-    }
-
-    fn has_just_restarted(&self) -> bool {
-        let is_restart = self.startup.starts.iter().count() > 1;
-        is_restart
-            && self.startup.ticks < self.options.election_ticks.saturating_mul(RESTART_TIMEOUTS)
-    }
-
-    /// The entry that a candidate's log must reach, in addition to this member's last entry.
-    /// Shortly after a start, it is the end of the longest log that a voter reported in its
-    /// handshake.
-    pub(super) fn longest_log(&self) -> EntryId {
-        let voters = self.startup.log_ends.iter().filter(|(id, _)| self.members.is_voter(**id));
-        let longest = voters.map(|(_, last)| *last).max();
-        longest.filter(|_| self.has_just_restarted()).unwrap_or_default()
-    }
-
-    /// Restarts the `RESTART_TIMEOUTS` period when a candidate with the longest log requests a
-    /// vote. This member thus keeps waiting for that candidate, however slow the network is.
-    pub(super) fn extend_restart_wait(&mut self, candidate_last: EntryId) {
-        let longest = self.longest_log();
-        if longest > self.log.last() && candidate_last >= longest {
-            self.startup.ticks = 0;
-        }
-    }
-
-    /// Returns whether a candidate whose log ends at `last` is up to date enough to be elected, as
-    /// far as is known.
-    pub(super) fn is_log_up_to_date(&self, last: EntryId) -> bool {
-        last >= self.log.last().max(self.longest_log()) && last.index >= self.follower.leader_commit
-    }
-
-    /// Tells whether this voter's log is too short to be elected, as far as is known.
-    pub(super) fn has_stale_log(&self, voter: NodeId) -> bool {
-        let lacks = |last: &EntryId| *last < self.longest_log().max(self.log.last());
-        self.has_just_restarted() && self.startup.log_ends.get(&voter).is_some_and(lacks)
-    }
-
-    /// Prompts the voters with the longest log to campaign, while this member waits for them.
-    fn prompt_longest_logs(&mut self) {
-        let every_ticks = (self.options.election_ticks / 2).max(1);
-        let is_due = self.startup.ticks.is_multiple_of(every_ticks)
-            && self.leader.is_none()
-            && self.is_storage_trusted();
-        let longest = if is_due { self.longest_log() } else { return };
-        if longest <= self.log.last() {
-            return;
-        }
-        let log_ends = self.startup.log_ends.iter().filter(|(id, _)| self.members.is_voter(**id));
-        let voters: Vec<_> =
-            log_ends.filter(|(_, last)| **last == longest).map(|(id, _)| *id).collect();
-        voters.into_iter().for_each(|voter| self.send_pre_vote_request(voter));
     }
 
     pub(super) fn tick_storage(&mut self) {
         self.startup.ticks = self.startup.ticks.saturating_add(1);
         self.prompt_longest_logs();
+
         match &mut self.storage {
             StorageState::Unchecked(unchecked) => {
                 unchecked.remaining_ticks = unchecked.remaining_ticks.saturating_sub(1);
@@ -348,12 +322,16 @@ impl Node {
         if unchecked.remaining_ticks > 0 && !has_all {
             return;
         }
-        let candidates = std::mem::take(&mut unchecked.candidates);
+
+        let candidates = mem::take(&mut unchecked.candidates);
         let last_candidacy = unchecked.last_candidacy;
         self.storage = StorageState::Trusted;
         self.abstain_through(last_candidacy);
         self.maybe_campaign_early();
-        candidates.into_values().for_each(|request| self.step(request));
+
+        for request in candidates.into_values() {
+            self.step(request);
+        }
     }
 
     /// Gives up the votes of all terms up to `term`, by voting for this member itself.
@@ -363,6 +341,7 @@ impl Node {
         if term <= self.log.last().term || term < self.hard_state.term {
             return;
         }
+
         self.become_follower(term, None);
         self.hard_state.vote.get_or_insert(self.options.id);
     }
@@ -377,11 +356,11 @@ impl Node {
     /// as this member's log may be from before the others were demoted.
     fn is_one_of_two(&self) -> bool {
         let StartupState { log_ends, two_voter_reports, .. } = &self.startup;
-        match log_ends.values().max().filter(|newest| **newest > self.log.last()) {
-            Some(newest) => {
+        match log_ends.values().max() {
+            Some(newest) if *newest > self.log.last() => {
                 log_ends.iter().any(|(id, last)| last == newest && two_voter_reports.contains(id))
             }
-            None => self.members.latest().voters.len() == 2,
+            _ => self.members.latest().voters.len() == 2,
         }
     }
 
@@ -389,14 +368,17 @@ impl Node {
     /// member may already have voted in the current term, so it votes only from the next term on.
     fn vote_again_if_one_of_two(&mut self, peer_id: NodeId) {
         if matches!(self.storage, StorageState::RolledBack(_)) && self.is_one_of_two() {
-            self.out.notices.push(Notice::StorageIsOld {
-                by: peer_id,
-                last: self.log.last(),
-                votes: true,
-            });
+            let keeps_voting = true;
+            self.report_rollback(peer_id, keeps_voting);
+
             self.storage = StorageState::Trusted;
             self.hard_state.vote = Some(self.options.id);
         }
+    }
+
+    fn report_rollback(&mut self, peer_id: NodeId, keeps_voting: bool) {
+        let last = self.log.last();
+        self.out.notices.push(Notice::StorageIsOld { by: peer_id, last, votes: keeps_voting });
     }
 
     /// Handles proof from peer `peer_id` that this member made a promise which is not on its disk.
@@ -408,23 +390,24 @@ impl Node {
         let is_first_proof = !matches!(self.storage, StorageState::RolledBack(_));
         let keeps_voting = self.is_one_of_two();
         if is_first_proof {
-            self.out.notices.push(Notice::StorageIsOld {
-                by: peer_id,
-                last: self.log.last(),
-                votes: keeps_voting,
-            });
+            self.report_rollback(peer_id, keeps_voting);
         }
         if keeps_voting {
             return;
         }
-        if is_first_proof {
-            self.storage = StorageState::RolledBack(RollbackRecovery::default());
+
+        if let StorageState::RolledBack(recovery) = &mut self.storage {
+            let is_later_promise = (term, index) > (recovery.term, recovery.index);
+            if !is_later_promise {
+                return;
+            }
+            recovery.term = term;
+            recovery.index = index;
+        } else {
+            let recovery = RollbackRecovery { term, index, ..RollbackRecovery::default() };
+            self.storage = StorageState::RolledBack(recovery);
         }
-        let StorageState::RolledBack(recovery) = &mut self.storage else { return };
-        if !is_first_proof && (term, index) <= (recovery.term, recovery.index) {
-            return;
-        }
-        (recovery.term, recovery.index) = (term, index);
+
         let term = term.max(self.hard_state.term);
         self.become_follower(term, None);
         self.hard_state = HardState { term, vote: Some(ROLLED_BACK) };
@@ -434,7 +417,8 @@ impl Node {
     /// Marks the leader as unconfirmed, for example because a new term has begun.
     pub(super) fn unconfirm_leader(&mut self) {
         if let StorageState::RolledBack(recovery) = &mut self.storage {
-            (recovery.read_request, recovery.recovered_at) = (None, None);
+            recovery.read_request = None;
+            recovery.recovered_at = None;
         }
     }
 
@@ -475,30 +459,41 @@ impl Node {
 
     /// Returns whether the storage state allows this message to be processed now. Forwarded client
     /// requests and their responses always are.
+    ///
+    /// An unchecked member also holds back vote requests here, and responds to heartbeats.
     pub(super) fn admit_message(&mut self, envelope: &Envelope) -> bool {
-        let own_term = self.hard_state.term;
-        match (&mut self.storage, &envelope.message) {
-            (StorageState::Trusted, _) => true,
-            (StorageState::RolledBack(_), message) => !matches!(
-                message,
-                Message::VoteRequest { .. } | Message::VoteResponse { .. } | Message::TimeoutNow
-            ),
-            (StorageState::Unchecked(unchecked), Message::VoteRequest { .. }) => {
-                let candidates = &mut unchecked.candidates;
-                if candidates.len() < CANDIDATES_MAX || candidates.contains_key(&envelope.from) {
-                    candidates.insert(envelope.from, envelope.clone());
+        match &mut self.storage {
+            StorageState::Trusted => true,
+            StorageState::RolledBack(_) => !is_election_message(&envelope.message),
+            StorageState::Unchecked(unchecked) => {
+                match envelope.message {
+                    Message::VoteRequest { .. } => unchecked.hold_vote_request(envelope),
+                    Message::Heartbeat { .. } => self.reply_while_unchecked(envelope),
+                    _ => {}
                 }
-                false
+                is_term_independent(&envelope.message)
             }
-            (StorageState::Unchecked(_), Message::Heartbeat { .. }) => {
-                if envelope.term >= own_term {
-                    let message = Message::Alive { has_room: false };
-                    let (from, to) = (self.options.id, envelope.from);
-                    self.out.send.push(Envelope { from, to, term: envelope.term, message });
-                }
-                false
-            }
-            (StorageState::Unchecked(_), message) => is_term_independent(message),
         }
     }
+
+    /// Shows the leader that this member is running, without adopting the leader's term.
+    fn reply_while_unchecked(&mut self, heartbeat: &Envelope) {
+        if heartbeat.term < self.hard_state.term {
+            return;
+        }
+
+        self.out.send.push(Envelope {
+            from: self.options.id,
+            to: heartbeat.from,
+            term: heartbeat.term,
+            message: Message::Alive { has_room: false },
+        });
+    }
+}
+
+fn is_election_message(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::VoteRequest { .. } | Message::VoteResponse { .. } | Message::TimeoutNow
+    )
 }

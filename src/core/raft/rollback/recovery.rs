@@ -32,55 +32,51 @@ pub(in crate::raft) struct RepeatedProbe {
 }
 
 impl Node {
-    /// Returns whether a message from the leader may be processed. If the storage is rolled back
-    /// and the leader is not confirmed yet, requests a read index from it.
-    pub(in crate::raft) fn may_follow(&mut self, leader: NodeId) -> bool {
-        if self.is_leader_confirmed() {
-            return true;
-        }
-        let (own_id, term) = (self.options.id, self.hard_state.term);
-        let retry_ticks = self.options.election_ticks;
-        let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
-        if recovery
-            .read_request
-            .is_none_or(|request| request.term != term || request.age_ticks >= retry_ticks)
+    /// Requests a read index from the unconfirmed leader of a rolled-back member. The request is
+    /// repeated in each new term, and after an election timeout.
+    pub(in crate::raft) fn request_confirmation(&mut self, leader: NodeId) {
+        let StorageState::RolledBack(recovery) = &mut self.storage else { return };
+
+        let term = self.hard_state.term;
+        if let Some(request) = recovery.read_request
+            && request.term == term
+            && request.age_ticks < self.options.election_ticks
         {
-            let id = ProposalId { origin: own_id, number: self.rng.u64(..) };
-            recovery.read_request = Some(ConfirmationRequest { id, term, age_ticks: 0 });
-            self.send(leader, Message::ReadIndex { id });
+            return;
         }
-        false
+
+        let id = ProposalId { origin: self.options.id, number: self.rng.u64(..) };
+        recovery.read_request = Some(ConfirmationRequest { id, term, age_ticks: 0 });
+        self.send(leader, Message::ReadIndex { id });
     }
 
-    /// Consumes the response to the read index request from `may_follow`. Returns false if `id` is
-    /// another request. `index` is the leader's read index, or `None` if the leader rejected the
-    /// request.
-    pub(in crate::raft) fn on_confirmation(
-        &mut self,
-        id: ProposalId,
-        index: Option<Index>,
-    ) -> bool {
-        let own_term = self.hard_state.term;
-        let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
-        let Some(request) = recovery.read_request.filter(|request| request.id == id) else {
-            return false;
-        };
+    /// Returns whether `id` is the latest request from `request_confirmation`.
+    pub(in crate::raft) fn is_confirmation_request(&self, id: ProposalId) -> bool {
+        let StorageState::RolledBack(recovery) = &self.storage else { return false };
+        recovery.read_request.is_some_and(|request| request.id == id)
+    }
 
-        if let Some(index) = index
-            && request.term == own_term
-            && recovery.recovered_at.is_none()
-        {
-            let accepted = if recovery.term == own_term { recovery.index } else { Index(0) };
-            recovery.recovered_at = Some(index.max(accepted));
+    /// Handles the leader's response to that request, which sets the goal of the recovery.
+    pub(in crate::raft) fn on_confirmation(&mut self, read_index: Index) {
+        let StorageState::RolledBack(recovery) = &mut self.storage else { return };
+
+        let term = self.hard_state.term;
+        let is_current = recovery.read_request.is_some_and(|request| request.term == term);
+        if !is_current || recovery.recovered_at.is_some() {
+            return;
         }
-        true
+
+        // This leader may still rely on what the member had acknowledged to it.
+        let acknowledged = if recovery.term == term { recovery.index } else { Index(0) };
+        recovery.recovered_at = Some(read_index.max(acknowledged));
     }
 
     /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so
     /// the member reports the rollback.
     pub(in crate::raft) fn request_appends(&mut self, leader: NodeId) {
         let StorageState::RolledBack(recovery) = &mut self.storage else { return };
-        if std::mem::take(&mut recovery.has_new_append) {
+        if recovery.has_new_append {
+            recovery.has_new_append = false;
             return;
         }
 
@@ -89,6 +85,7 @@ impl Node {
         self.send(leader, report);
     }
 
+    /// Records that the leader is sending entries, so that `request_appends` need not ask for them.
     pub(in crate::raft) fn record_append(&mut self) {
         if let StorageState::RolledBack(recovery) = &mut self.storage {
             recovery.has_new_append = true;
@@ -99,18 +96,22 @@ impl Node {
     pub(in crate::raft) fn maybe_finish_recovery(&mut self) {
         let StorageState::RolledBack(recovery) = &self.storage else { return };
         let Some(recovered_at) = recovery.recovered_at else { return };
-        if self.follower.catching_up
-            || self.matched_index() < recovered_at
-            || self.log.durable() < recovered_at
-        {
+
+        let has_entries =
+            self.matched_index() >= recovered_at && self.log.durable() >= recovered_at;
+        if self.follower.catching_up || !has_entries {
             return;
         }
+
         self.storage = StorageState::Trusted;
         self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
+
         // Peers that were offline for long still remember the lost state, so reset the list of
         // starts.
         self.startup.starts.reset();
-        (self.startup.term, self.startup.last) = (self.hard_state.term, self.log.last());
+        self.startup.term = self.hard_state.term;
+        self.startup.last = self.log.last();
+
         self.out.notices.push(Notice::StorageIsWhole { last: self.log.last() });
     }
 
