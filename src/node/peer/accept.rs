@@ -45,10 +45,12 @@ pub(super) async fn accept_loop(shared: Rc<Shared>, listener: PeerListener) {
                 Timer::after(RETRY_DELAY).await;
             }
         }
+
         yield_now().await;
     }
 }
 
+/// Serves a new connection in its own task, and registers the task as pending.
 fn spawn_connection(
     shared: &Rc<Shared>,
     socket: Async<TcpStream>,
@@ -58,15 +60,19 @@ fn spawn_connection(
     // On `[::]`, IPv4 callers appear with IPv6-mapped addresses.
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     shared.incoming.metrics.borrow_mut().accepted += 1;
+
     let mut pending = shared.incoming.pending.borrow_mut();
     let id = pending.next_id();
     let task = shared.executor.spawn(serve(shared.clone(), id, socket, address, is_tls));
+
     // Dropping the evicted task cancels it and closes its socket.
-    if pending.add(address.ip(), task).is_some() {
+    let evicted = pending.add(address.ip(), task);
+    if evicted.is_some() {
         shared.incoming.metrics.borrow_mut().evicted += 1;
     }
 }
 
+/// Serves one connection until it ends. `id` identifies it among the pending connections.
 async fn serve(
     shared: Rc<Shared>,
     id: u64,
@@ -74,130 +80,151 @@ async fn serve(
     address: SocketAddr,
     is_tls: bool,
 ) {
+    let (stream, theirs) = match handshake(&shared, socket, is_tls).await {
+        Ok(greeted) => greeted,
+        Err(error) => {
+            release_pending_slot(&shared, id);
+            report_failed_handshake(&shared, address, &error);
+            return;
+        }
+    };
+
+    // A member's lane stops being pending now, and a joining board once it has proven that it may
+    // join. A single request counts as pending until it closes.
     let timeout = shared.limits.greeting_timeout;
+    match theirs.purpose {
+        Purpose::Urgent | Purpose::Bulk => {
+            release_pending_slot(&shared, id);
+            serve_member(&shared, stream, theirs, address).await;
+            return;
+        }
+        Purpose::Join => {
+            let session = JoinSession { shared: &shared, theirs: &theirs, address };
+            session.run(stream, || release_pending_slot(&shared, id)).await;
+        }
+        Purpose::CaKey => {
+            with_timeout(timeout, ca_key::serve(&shared, stream, &theirs)).await;
+        }
+        Purpose::Certificate => {
+            with_timeout(timeout, certificate::serve(&shared, stream, &theirs)).await;
+        }
+        Purpose::MemberList => {
+            with_timeout(BYE_TIMEOUT, member_query::serve(&shared, stream, &theirs)).await;
+        }
+    }
+
+    release_pending_slot(&shared, id);
+}
+
+/// Starts TLS if the listener uses it, and reads the caller's greeting, with a timeout.
+async fn handshake(
+    shared: &Shared,
+    socket: Async<TcpStream>,
+    is_tls: bool,
+) -> io::Result<(PeerStream, Greeting)> {
     let handshake = async {
         configure_socket(&socket, shared.limits.ack_timeout)?;
         let mut stream =
             if is_tls { shared.accept_tls(socket).await? } else { PeerStream::Plain(socket) };
-        read_greeting(&mut stream).await.map(|theirs| (stream, theirs))
+        let theirs = read_greeting(&mut stream).await?;
+        Ok((stream, theirs))
     };
-    let result = with_timeout(timeout, handshake).await;
-    let result = result.unwrap_or_else(|| {
-        Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for the greeting"))
-    });
-    // A connection that is no longer pending cannot be evicted.
-    let release_slot =
-        || shared.incoming.pending.borrow_mut().remove(id).into_iter().for_each(smol::Task::detach);
-    match result {
-        Err(error) => {
-            release_slot();
-            shared.incoming.metrics.borrow_mut().handshakes_failed += 1;
-            let message = format!("peer handshake with {address} failed: {error}");
-            // A peer closes silently if this board is not the member that it wanted to reach.
-            match error.kind() {
-                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => log::debug!("{message}"),
-                _ => shared.warn_throttled(&message),
-            }
-        }
-        // From here on the connection no longer counts as pending.
-        Ok((stream, theirs)) if Purpose::LANES.contains(&theirs.purpose) => {
-            release_slot();
-            serve_member(&shared, stream, theirs, address).await;
-        }
-        // Other connections count as pending until they close, or until they prove that they may
-        // join.
-        Ok((stream, theirs)) if theirs.purpose == Purpose::Join => {
-            JoinSession { shared: &shared, theirs: &theirs, address }
-                .run(stream, release_slot)
-                .await;
-            release_slot();
-        }
-        Ok((stream, theirs)) => {
-            match theirs.purpose {
-                Purpose::CaKey => {
-                    with_timeout(timeout, ca_key::serve(&shared, stream, &theirs)).await
-                }
-                Purpose::Certificate => {
-                    with_timeout(timeout, certificate::serve(&shared, stream, &theirs)).await
-                }
-                _ => with_timeout(BYE_TIMEOUT, member_query::serve(&shared, stream, &theirs)).await,
-            };
-            release_slot();
-        }
+
+    match with_timeout(shared.limits.greeting_timeout, handshake).await {
+        Some(result) => result,
+        None => Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for the greeting")),
+    }
+}
+
+/// Stops counting a connection as pending, so that it cannot be evicted. Its task keeps running.
+fn release_pending_slot(shared: &Shared, id: u64) {
+    if let Some(task) = shared.incoming.pending.borrow_mut().remove(id) {
+        task.detach();
+    }
+}
+
+fn report_failed_handshake(shared: &Shared, address: SocketAddr, error: &io::Error) {
+    shared.incoming.metrics.borrow_mut().handshakes_failed += 1;
+
+    let message = format!("peer handshake with {address} failed: {error}");
+    match error.kind() {
+        // A peer closes silently if this board is not the member that it wanted to reach.
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => log::debug!("{message}"),
+        _ => shared.warn_throttled(&message),
     }
 }
 
 /// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.
-///
-/// Whether or not the caller is accepted, the engine is notified of two findings:
-///
-/// - An authenticated caller knows this board with another *incarnation* (the random ID of its data
-///   directory).
-/// - The caller belongs to the cluster from whose data an operator recovered or restored this
-///   board.
 async fn serve_member(
     shared: &Rc<Shared>,
     mut stream: PeerStream,
     theirs: Greeting,
     address: SocketAddr,
 ) {
-    let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
-    let is_restored = greeting_check::is_split_by_restore(
-        &theirs,
-        shared.local.cluster,
-        &shared.local.former_incarnations,
-        has_same_ca,
-    );
-    let refusal = if is_restored {
-        Some(PeerRejection::Restored)
-    } else {
-        shared.check_caller(&theirs, &stream)
-    };
+    let refusal = check_member(shared, &stream, &theirs);
     if refusal.is_none()
         && let Some(peer) = shared.peer(theirs.from)
     {
         peer.close_stale_connections(theirs.start);
     }
+
     let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
-    let is_mismatch = greeting_check::is_wrong_incarnation(&ours, &theirs);
-    if is_mismatch && shared.is_authenticated_as(theirs.from, &stream) {
-        shared.on_incarnation_mismatch(&theirs);
-    }
-    if is_restored || greeting_check::is_split_by_recovery(&theirs, &ours) {
-        shared.inbox.push(
-            PeerEvent::FormerPeer { address: address.ip(), has_leader: theirs.has_leader },
-            0,
-        );
-    } else if let Some(reason) = refusal {
-        shared.warn_throttled(&format!(
-            "refused a peer at {address}: {}",
-            reason.describe(&theirs, &ours)
-        ));
-    }
+    report_caller(shared, &stream, &ours, &theirs, address);
     if refusal.is_some() {
         shared.incoming.metrics.borrow_mut().refused += 1;
         with_timeout(BYE_TIMEOUT, stream::send_and_close(stream, &ours.encode())).await;
         return;
     }
+
     let sent = with_timeout(BYE_TIMEOUT, write_greeting(&mut stream, &ours)).await;
-    match sent.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())) {
-        Ok(()) => {
-            let greetings = Greetings { ours, theirs };
-            let is_outbound = false;
-            session::run(
-                shared.clone(),
-                shared.get_or_add_peer(theirs.from),
-                stream,
-                is_outbound,
-                greetings,
-            )
-            .await;
-        }
-        Err(error) => {
-            log::debug!(
-                "member {} at {address} disconnected before it was accepted: {error}",
-                theirs.from
-            )
-        }
+    if let Err(error) = sent.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())) {
+        let member = theirs.from;
+        log::debug!("member {member} at {address} disconnected before it was accepted: {error}");
+        return;
+    }
+
+    let peer = shared.get_or_add_peer(theirs.from);
+    let is_outbound = false;
+    session::run(shared.clone(), peer, stream, is_outbound, Greetings { ours, theirs }).await;
+}
+
+/// Returns the reason for rejecting a member's connection, or `None` to accept it.
+fn check_member(shared: &Shared, stream: &PeerStream, theirs: &Greeting) -> Option<PeerRejection> {
+    let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
+    let former = &shared.local.former_incarnations;
+    if greeting_check::is_split_by_restore(theirs, shared.local.cluster, former, has_same_ca) {
+        return Some(PeerRejection::Restored);
+    }
+
+    shared.check_caller(theirs, stream)
+}
+
+/// Notifies the engine of two findings, whether or not the caller is accepted:
+///
+/// - An authenticated caller knows this board with another *incarnation* (the random ID of its data
+///   directory).
+/// - The caller belongs to the cluster from whose data an operator recovered or restored this
+///   board.
+///
+/// The rejection of any caller outside that former cluster is logged.
+fn report_caller(
+    shared: &Shared,
+    stream: &PeerStream,
+    ours: &Greeting,
+    theirs: &Greeting,
+    address: SocketAddr,
+) {
+    let is_mismatch = greeting_check::is_wrong_incarnation(ours, theirs);
+    if is_mismatch && shared.is_authenticated_as(theirs.from, stream) {
+        shared.on_incarnation_mismatch(theirs);
+    }
+
+    let is_restored = ours.refusal == Some(PeerRejection::Restored);
+    if is_restored || greeting_check::is_split_by_recovery(theirs, ours) {
+        let event = PeerEvent::FormerPeer { address: address.ip(), has_leader: theirs.has_leader };
+        shared.inbox.push(event);
+    } else if let Some(reason) = ours.refusal {
+        let message = reason.describe(theirs, ours);
+        shared.warn_throttled(&format!("refused a peer at {address}: {message}"));
     }
 }

@@ -6,15 +6,21 @@
 //!   Peers::take_events <-- PeerInbox <---------------------- session <== both ways
 //! ```
 //!
-//! | layer, from the top | holds |
-//! |---|---|
-//! | `peers`, `accept` | the public interface; accepts connections and dispatches each by the purpose in its greeting |
-//! | `exchange` | short-lived connections for one request: the member list, the CA key, a certificate, joining |
-//! | `link` | long-lived connections: dialling, queues, sessions |
-//! | `tls` | keys and certificates of boards, certificate verification, handshakes on a dedicated thread |
-//! | `protocol` | the wire format of greetings and frames, limits, and support for older versions (`compat`); no sockets |
+//! The layers, from the top:
+//!
+//! - `peers` is the public interface. `accept` accepts connections, and dispatches each by the
+//!   purpose in its greeting.
+//! - `exchange` has the short-lived connections for one request: the member list, the CA key, a
+//!   certificate, or joining.
+//! - `link` has the long-lived connections: dialling, queues and sessions.
+//! - `tls` stores keys and certificates, verifies certificates, and runs handshakes on a dedicated
+//!   thread.
+//! - `protocol` has the wire format of greetings and frames, the limits, and the support for older
+//!   versions. It uses no sockets.
 //!
 //! A layer imports only those below it: see `tests/project/layers.rs`.
+//!
+//! # Behaviour
 //!
 //! - Sending never blocks. Each peer has its own queues. If a queue is full, messages are dropped
 //!   and counted (see `queue`).

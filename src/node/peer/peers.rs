@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
 use std::task::Waker;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use async_io::Timer;
 use smol::{LocalExecutor, Task};
@@ -31,6 +31,9 @@ use super::protocol::{
 };
 use super::tls::{Handshaker, Tls};
 use super::{ExchangeError, MemberAddress, PeerTable, PeerTlsError, accept};
+
+/// How often `Peers::stop` checks whether all connections have closed.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// This board's identity and limits.
 #[derive(Clone, Debug)]
@@ -101,10 +104,14 @@ impl Peers {
     }
 
     fn spawn_acceptors(&self, listeners: Vec<PeerListener>) {
-        let spawn = |listener| {
-            self.shared.executor.spawn(accept::accept_loop(self.shared.clone(), listener))
-        };
-        *self.accept_tasks.borrow_mut() = listeners.into_iter().map(spawn).collect();
+        let mut tasks = Vec::with_capacity(listeners.len());
+        for listener in listeners {
+            let accept_loop = accept::accept_loop(self.shared.clone(), listener);
+            tasks.push(self.shared.executor.spawn(accept_loop));
+        }
+
+        // Dropping the previous tasks closes their listeners.
+        *self.accept_tasks.borrow_mut() = tasks;
     }
 
     /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks
@@ -114,11 +121,15 @@ impl Peers {
         listeners: Vec<PeerListener>,
         tls: Option<Tls>,
     ) -> Result<(), PeerTlsError> {
-        self.shared.set_tls(start_tls(tls, self.wall_clock, &listeners)?);
+        let handshaker = start_tls(tls, self.wall_clock, &listeners)?;
+        self.shared.set_tls(handshaker);
         self.spawn_acceptors(listeners);
+
         // Peers that could not be reached before may be reachable now.
         for peer in self.shared.peers.borrow().values() {
-            Purpose::LANES.iter().for_each(|purpose| peer.lane(*purpose).redial_now.notify());
+            for purpose in Purpose::LANES {
+                peer.lane(purpose).redial_now.notify();
+            }
         }
         Ok(())
     }
@@ -184,15 +195,20 @@ impl Peers {
         two_voters: Option<[NodeId; 2]>,
         is_rolled_back: bool,
     ) {
-        let shared = &self.shared;
-        shared.raft.last_entry.set(last);
-        let previous = (
-            shared.raft.two_voters.replace(two_voters),
-            shared.raft.is_rolled_back.replace(is_rolled_back),
-        );
-        if previous != (two_voters, is_rolled_back) {
-            for peer in shared.peers.borrow().values() {
-                peer.connections().iter().for_each(|connection| connection.wake_writer.notify());
+        let raft = &self.shared.raft;
+        let must_notify_peers =
+            raft.two_voters.get() != two_voters || raft.is_rolled_back.get() != is_rolled_back;
+
+        raft.last_entry.set(last);
+        raft.two_voters.set(two_voters);
+        raft.is_rolled_back.set(is_rolled_back);
+
+        // Each writer compares the state with what it last sent.
+        if must_notify_peers {
+            for peer in self.shared.peers.borrow().values() {
+                for connection in peer.connections() {
+                    connection.wake_writer.notify();
+                }
             }
         }
     }
@@ -218,34 +234,38 @@ impl Peers {
     /// removed members. Other members keep their connections, even if their address has changed.
     pub fn set_members(&self, peer_table: PeerTable) {
         let PeerTable { members, removed, member_list, accepts_guests, has_leader } = peer_table;
+
+        let table = &self.shared.table;
+        *table.removed.borrow_mut() = removed;
+        *table.member_list.borrow_mut() = member_list;
+        table.accepts_guests.set(accepts_guests);
+        table.has_leader.set(has_leader);
+
         let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
-        *self.shared.table.removed.borrow_mut() = removed;
-        *self.shared.table.member_list.borrow_mut() = member_list;
-        self.shared.table.accepts_guests.set(accepts_guests);
-        self.shared.table.has_leader.set(has_leader);
         self.disconnect_unlisted(&listed);
-        for member in members.into_iter().filter(|member| member.id != self.shared.local.id) {
-            self.set_member(member);
+
+        for member in members {
+            if member.id != self.shared.local.id {
+                self.set_member(member);
+            }
         }
     }
 
     /// Drops the peers that are not in `listed`. A guest stays while guests are accepted, unless it
     /// was removed.
     fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>) {
-        let shared = &self.shared;
-        let is_removed = |id: &NodeId| shared.table.removed.borrow().contains(id);
-        shared.peers.borrow_mut().retain(|id, peer| {
-            let is_guest =
-                peer.is_guest.get() && shared.table.accepts_guests.get() && !is_removed(id);
-            let keep = listed.contains(id) || is_guest;
-            if !keep {
-                peer.disconnect(if is_removed(id) {
-                    CloseReason::Removed
-                } else {
-                    CloseReason::NotMember
-                });
+        let table = &self.shared.table;
+        self.shared.peers.borrow_mut().retain(|id, peer| {
+            let is_removed = table.removed.borrow().contains(id);
+            let is_accepted_guest =
+                peer.is_guest.get() && table.accepts_guests.get() && !is_removed;
+            if listed.contains(id) || is_accepted_guest {
+                return true;
             }
-            keep
+
+            let reason = if is_removed { CloseReason::Removed } else { CloseReason::NotMember };
+            peer.disconnect(reason);
+            false
         });
     }
 
@@ -256,16 +276,18 @@ impl Peers {
         let is_new = !shared.peers.borrow().contains_key(&member.id);
         let peer = shared.get_or_add_peer(member.id);
         let was_guest = peer.is_guest.replace(false);
-        let since = peer.keep_alive_since.get().unwrap_or_else(Instant::now);
-        peer.keep_alive_since.set(member.keep_alive.then_some(since));
+
+        peer.set_keep_alive(member.keep_alive);
         peer.set_incarnation(member.incarnation);
         peer.set_key(member.key);
         peer.is_voter.set(member.is_voter);
         peer.keep_bulk_alive.set(member.keep_bulk_alive);
+
         let urls_changed = peer.set_urls(member.urls);
         if is_new || urls_changed {
             warn_if_plaintext(&peer);
         }
+
         for purpose in Purpose::LANES {
             let lane = peer.lane(purpose);
             lane.wake_dialer.notify();
@@ -297,19 +319,26 @@ impl Peers {
     pub async fn stop(self) {
         self.accept_tasks.borrow_mut().clear();
         self.disconnect_all();
+
         let closed = async {
-            while self.shared.peers.borrow().values().any(|peer| !peer.connections().is_empty()) {
-                Timer::after(BYE_TIMEOUT / 100).await;
+            while self.has_connections() {
+                Timer::after(STOP_POLL_INTERVAL).await;
             }
         };
         with_timeout(BYE_TIMEOUT, closed).await;
     }
 
+    fn has_connections(&self) -> bool {
+        self.shared.peers.borrow().values().any(|peer| !peer.connections().is_empty())
+    }
+
     fn disconnect_all(&self) {
         self.shared.is_stopping.set(true);
         self.shared.incoming.pending.borrow_mut().clear();
+
         // The join handler may hold a reference to `Peers`, so drop it to break the cycle.
         self.shared.incoming.join_handler.borrow_mut().take();
+
         for peer in self.shared.peers.borrow().values() {
             peer.disconnect(CloseReason::Stopping);
         }
@@ -323,6 +352,7 @@ impl Drop for Peers {
     }
 }
 
+/// Starts the handshake thread if TLS is configured. Fails if a listener needs TLS and it is not.
 fn start_tls(
     tls: Option<Tls>,
     wall_clock: fn() -> SystemTime,
@@ -331,14 +361,15 @@ fn start_tls(
     if tls.is_none() && listeners.iter().any(|listener| listener.is_tls) {
         return Err(PeerTlsError::NotConfigured);
     }
+
     tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()
 }
 
 fn warn_if_plaintext(peer: &Peer) {
     for url in peer.urls.borrow().iter().filter(|url| !url.is_tls && !url.is_loopback()) {
         log::warn!(
-            "the peer URL of member {} is {url}, which does not use TLS. Any machine on the network path can \
-             read and change all data",
+            "the peer URL of member {} is {url}, which does not use TLS. Any machine on the \
+             network path can read and change all data",
             peer.id
         );
     }
@@ -348,7 +379,9 @@ fn warn_if_plaintext(peer: &Peer) {
 async fn tick_loop(shared: Rc<Shared>) {
     loop {
         Timer::after(shared.limits.tick_interval).await;
-        shared.peers.borrow().values().for_each(|peer| tick_peer(peer));
+        for peer in shared.peers.borrow().values() {
+            tick_peer(peer);
+        }
     }
 }
 
@@ -362,10 +395,12 @@ fn tick_peer(peer: &Peer) {
         for connection in lane.connections() {
             let idle_ticks = connection.tick();
             let keep_alive = peer.keeps_alive(purpose) && lane.sends_on(connection.id);
+
             // A pong tests the link as well as a ping does. Only voters need to measure round trips
             // themselves.
-            let skip_ping =
-                connection.pings.was_pinged.take() && !keep_alive && !connection.is_outbound;
+            let was_pinged = connection.pings.was_pinged.take();
+            let skip_ping = was_pinged && !keep_alive && !connection.is_outbound;
+
             // Only the dialling side closes an idle connection, because only it knows whether it
             // would redial.
             if idle_ticks >= IDLE_TICKS && connection.is_outbound && !keep_alive {

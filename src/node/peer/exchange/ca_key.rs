@@ -2,8 +2,11 @@
 //! voters is lost.
 //!
 //! ```text
-//!   client  | greeting: purpose CA key, as a member |
-//!   server  | greeting, or a refusal | frame: CaKey | frame: CaKey for HTTPS, if that CA exists |     both close
+//!   client  greeting as a member, with purpose CA key
+//!   server  greeting, which may be a refusal
+//!   server  frame: CaKey
+//!   server  frame: CaKey for HTTPS, if that CA exists
+//!   both close
 //! ```
 //!
 //! Version 0.1 closes the connection after the first key.
@@ -34,17 +37,20 @@ pub(crate) async fn request(
     shared: Rc<Shared>,
     only: Option<NodeId>,
 ) -> Result<CaKeys, ExchangeError> {
-    let exchange = async |stream: &mut PeerStream| {
-        let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_FRAME_BYTES_MAX).await? else {
-            return Err(io::Error::other("the response is not a key"));
-        };
-        let https_key = match read_frame(stream, CA_FRAME_BYTES_MAX).await {
-            Ok(Frame::CaKey(CaKey(key))) => Some(key),
-            _ => None,
-        };
-        Ok((key, https_key))
+    voters::request_any(&shared, only, "the CA key", Purpose::CaKey, read_keys).await
+}
+
+async fn read_keys(stream: &mut PeerStream) -> io::Result<CaKeys> {
+    let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_FRAME_BYTES_MAX).await? else {
+        return Err(io::Error::other("the response is not a key"));
     };
-    voters::request_any(&shared, only, "the CA key", Purpose::CaKey, exchange).await
+
+    // A voter without a separate HTTPS CA closes the connection here.
+    let https_key = match read_frame(stream, CA_FRAME_BYTES_MAX).await {
+        Ok(Frame::CaKey(CaKey(key))) => Some(key),
+        _ => None,
+    };
+    Ok((key, https_key))
 }
 
 /// Serves a request for the keys. The caller must apply a timeout.
@@ -53,34 +59,46 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
     // the CA key.
     let refusal = shared.authorize_ca_request(theirs, &stream, true);
     let ca_keys = if refusal.is_none() { load_ca_keys(shared).await } else { None };
+
     // The member table may have changed while the keys were loaded.
     let refusal = shared.authorize_ca_request(theirs, &stream, ca_keys.is_some());
     let ours = shared.greeting(theirs.from, Purpose::CaKey, refusal);
-    let mut bytes = ours.encode().to_vec();
-    match (refusal, ca_keys) {
-        (None, Some((key, https_key))) => {
-            for key in [Some(key), https_key].into_iter().flatten() {
-                let encoded = Frame::CaKey(CaKey(key)).encode(&mut bytes, CA_FRAME_BYTES_MAX);
-                assert!(encoded.is_ok(), "a key has a few hundred bytes: {encoded:?}");
-            }
-            let member = theirs.from;
-            log::info!(
-                "sending the CA key to member {member}, which is a voter or about to become one"
-            );
+
+    let mut response = ours.encode().to_vec();
+    if let Some(reason) = refusal {
+        shared.incoming.metrics.borrow_mut().refused += 1;
+        let message = reason.describe(theirs, &ours);
+        shared.warn_throttled(&format!("refused to send the CA key: {message}"));
+    } else if let Some((key, https_key)) = ca_keys {
+        encode_key(key, &mut response);
+        if let Some(https_key) = https_key {
+            encode_key(https_key, &mut response);
         }
-        (refusal, _) => {
-            shared.incoming.metrics.borrow_mut().refused += 1;
-            let message = refusal.map(|reason| reason.describe(theirs, &ours)).unwrap_or_default();
-            shared.warn_throttled(&format!("refused to send the CA key: {message}"));
-        }
+
+        let member = theirs.from;
+        log::info!(
+            "sending the CA key to member {member}, which is a voter or about to become one"
+        );
     }
-    stream::send_and_close(stream, &bytes).await;
+
+    stream::send_and_close(stream, &response).await;
 }
 
+fn encode_key(key: Bytes, out: &mut Vec<u8>) {
+    let encoded = Frame::CaKey(CaKey(key)).encode(out, CA_FRAME_BYTES_MAX);
+    assert!(encoded.is_ok(), "a key has a few hundred bytes: {encoded:?}");
+}
+
+/// Returns `None` if this board does not have the CA key, or cannot read it.
 async fn load_ca_keys(shared: &Shared) -> Option<CaKeys> {
-    let identity =
-        load_identity(shared).await.inspect_err(|error| log::warn!("{error}")).ok()??;
-    Some((identity.ca_key()?, identity.https_ca_key()))
+    match load_identity(shared).await {
+        Ok(Some(identity)) => Some((identity.ca_key()?, identity.https_ca_key())),
+        Ok(None) => None,
+        Err(error) => {
+            log::warn!("{error}");
+            None
+        }
+    }
 }
 
 /// Reads this board's key directory on another thread, because the disk may be slow.

@@ -2,8 +2,11 @@
 //! Members that do not hold the CA key need this, which includes all learners.
 //!
 //! ```text
-//!   client  | greeting: purpose certificate, as a member |          | frame: Certify, or CertifyListener |
-//!   server  | greeting, or a refusal                     |          | frame: Certificate |       both close
+//!   client  greeting as a member, with purpose certificate
+//!   server  greeting, which may be a refusal
+//!   client  frame: Certify, or CertifyListener
+//!   server  frame: Certificate
+//!   both close
 //! ```
 //!
 //! The requester must present the key that the member table lists for it, and the certificate is
@@ -52,6 +55,7 @@ pub(crate) async fn request_certificate(
             _ => Err(io::Error::other("the response is not a certificate")),
         }
     };
+
     voters::request_any(&shared, None, "a certificate", Purpose::Certificate, exchange).await
 }
 
@@ -59,31 +63,39 @@ pub(crate) async fn request_certificate(
 pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Greeting) {
     // Read the disk only for an authorized caller. Until then, `true` assumes that this board has
     // the CA key.
-    let has_ca_key = shared.authorize_ca_request(theirs, &stream, true).is_none()
-        && matches!(load_identity(shared).await, Ok(Some(identity)) if identity.has_ca_key());
+    let is_authorized = shared.authorize_ca_request(theirs, &stream, true).is_none();
+    let has_ca_key = is_authorized && has_ca_key(shared).await;
+
+    // The member table may have changed while the disk was read.
     let refusal = shared.authorize_ca_request(theirs, &stream, has_ca_key);
     let ours = shared.greeting(theirs.from, Purpose::Certificate, refusal);
     if let Some(reason) = refusal {
         shared.incoming.metrics.borrow_mut().refused += 1;
-        shared.warn_throttled(&format!(
-            "refused to issue a certificate: {}",
-            reason.describe(theirs, &ours)
-        ));
+        let message = reason.describe(theirs, &ours);
+        shared.warn_throttled(&format!("refused to issue a certificate: {message}"));
     }
     if write_greeting(&mut stream, &ours).await.is_err() {
         return;
     }
+
     if refusal.is_none()
         && let Err(error) = handle_request(shared, &mut stream, theirs).await
     {
-        shared.warn_throttled(&format!(
-            "cannot issue a certificate for member {}: {error}",
-            theirs.from
-        ));
+        let member = theirs.from;
+        shared.warn_throttled(&format!("cannot issue a certificate for member {member}: {error}"));
     }
+
     stream::close_and_drain(stream).await;
 }
 
+async fn has_ca_key(shared: &Shared) -> bool {
+    match load_identity(shared).await {
+        Ok(Some(identity)) => identity.has_ca_key(),
+        Ok(None) | Err(_) => false,
+    }
+}
+
+/// Reads the request that follows the greetings, and responds with the certificate.
 async fn handle_request(
     shared: &Shared,
     stream: &mut PeerStream,
@@ -106,6 +118,7 @@ async fn handle_request(
 /// Signs on another thread, because signing is slow on a small board.
 async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, IssueError> {
     let dir = dir.ok_or(IssueError::NoKeyDir)?;
+
     let signing = smol::unblock(move || {
         let identity = TlsIdentity::open(&dir)?.ok_or(IssueError::KeysMissing)?;
         match &frame {

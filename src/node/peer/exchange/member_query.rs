@@ -1,8 +1,10 @@
 //! Requests the member list from a board. The requester does not have to be a member.
 //!
 //! ```text
-//!   client  | greeting: purpose member list; cluster, from, to are 0 |
-//!   server  | greeting | frame: MemberList |                       both close
+//!   client  greeting with purpose member list; cluster, from and to are 0
+//!   server  greeting, which may be a refusal
+//!   server  frame: MemberList
+//!   both close
 //! ```
 //!
 //! The client needs no cluster or member ID. With TLS it needs a certificate that the server
@@ -19,7 +21,7 @@ use solder_base::input::Url;
 use solder_base::tls::Clock;
 
 use super::error::{AttemptError, ExchangeError};
-use crate::peer::link::{Shared, dial, greet_anonymously, read_frame};
+use crate::peer::link::{Shared, greet_anonymously, read_frame, tcp};
 use crate::peer::protocol::{
     Frame, Greeting, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose,
     greeting_check, with_timeout,
@@ -49,7 +51,8 @@ impl MemberListClient {
         urls: &[Url],
         timeout: Duration,
     ) -> Result<MemberList, ExchangeError> {
-        self.probe(urls, timeout).await.map(|(_, members)| members)
+        let (_greeting, members) = self.probe(urls, timeout).await?;
+        Ok(members)
     }
 
     /// Like `fetch`, but also returns the board's greeting, which has its last log entry and
@@ -61,19 +64,20 @@ impl MemberListClient {
     ) -> Result<(Greeting, MemberList), ExchangeError> {
         let mut errors = Vec::new();
         for url in urls {
-            let addresses = dial::resolve(&self.lookups, url).await;
+            let addresses = tcp::resolve(&self.lookups, url).await;
             match with_timeout(timeout, self.fetch_from(url, addresses, timeout)).await {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(error)) => errors.push(error),
                 None => errors.push(AttemptError::NoResponse { url: url.clone(), timeout }),
             }
         }
+
         Err(ExchangeError(errors))
     }
 
     /// Resolves the URL's host.
     pub async fn resolve(&self, url: &Url) -> Result<Vec<SocketAddr>, ExchangeError> {
-        dial::resolve(&self.lookups, url)
+        tcp::resolve(&self.lookups, url)
             .await
             .map_err(|error| ExchangeError(vec![AttemptError::io(url, error)]))
     }
@@ -86,17 +90,16 @@ impl MemberListClient {
     ) -> Result<(Greeting, MemberList), AttemptError> {
         let failed = |error| AttemptError::io(url, error);
         let addresses = addresses.map_err(failed)?;
-        let socket = dial::connect_tcp(&addresses, timeout).await.map_err(failed)?;
+        let socket = tcp::connect_tcp(&addresses, timeout).await.map_err(failed)?;
         let mut stream =
             handshake::upgrade(self.tls.as_ref(), socket, url).await.map_err(failed)?;
 
-        let greeting = greet_anonymously(&mut stream, Purpose::MemberList)
-            .await
-            .map_err(failed)?
-            .map_err(|refusal| AttemptError::Refused { url: url.clone(), refusal })?;
+        let response = greet_anonymously(&mut stream, Purpose::MemberList).await.map_err(failed)?;
+        let greeting =
+            response.map_err(|refusal| AttemptError::Refused { url: url.clone(), refusal })?;
 
         match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(failed)? {
-            Frame::MemberList(response) => Ok((greeting, response)),
+            Frame::MemberList(members) => Ok((greeting, members)),
             _ => Err(AttemptError::NotMemberList { url: url.clone() }),
         }
     }
@@ -105,24 +108,23 @@ impl MemberListClient {
 /// Serves a request for the member list. The client may read arbitrarily slowly, so the caller must
 /// apply a timeout.
 pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
-    let refusal = if shared.has_certificate(&stream) {
-        greeting_check::check_anonymous(
-            &shared.greeting(theirs.from, Purpose::MemberList, None),
-            theirs,
-        )
+    let mut ours = shared.greeting(theirs.from, Purpose::MemberList, None);
+    ours.refusal = if shared.has_certificate(&stream) {
+        greeting_check::check_anonymous(&ours, theirs)
     } else {
         Some(PeerRejection::NoCertificate)
     };
-    let mut bytes = shared.greeting(theirs.from, Purpose::MemberList, refusal).encode().to_vec();
-    if refusal.is_none() {
-        let response = Frame::MemberList(shared.member_list());
-        if let Err(error) =
-            response.encode(&mut bytes, theirs.frame_bytes_max.min(MEMBER_LIST_BYTES_MAX))
-        {
+
+    let mut response = ours.encode().to_vec();
+    if ours.refusal.is_none() {
+        let frame = Frame::MemberList(shared.member_list());
+        let bytes_max = theirs.frame_bytes_max.min(MEMBER_LIST_BYTES_MAX);
+        if let Err(error) = frame.encode(&mut response, bytes_max) {
             let message = format!("cannot send the member list to another board: {error}");
             shared.warn_throttled(&message);
             return;
         }
     }
-    stream::send_and_close(stream, &bytes).await;
+
+    stream::send_and_close(stream, &response).await;
 }

@@ -1,4 +1,5 @@
-//! Sends a request to each voter in turn until one succeeds.
+//! Sends a request to each voter in turn until one succeeds. Only voters hold the CA key, so
+//! requests for that key and for certificates go this way.
 
 use std::io;
 use std::rc::Rc;
@@ -8,7 +9,7 @@ use solder_base::input::Url;
 use solder_base::types::NodeId;
 
 use super::error::{AttemptError, ExchangeError};
-use crate::peer::link::{DialError, Peer, Shared, dial};
+use crate::peer::link::{DialError, Peer, Shared, dial, tcp};
 use crate::peer::protocol::{Purpose, with_timeout};
 use crate::peer::tls::PeerStream;
 
@@ -41,6 +42,7 @@ pub(crate) async fn request_any<T>(
     Err(ExchangeError(errors))
 }
 
+/// Runs `exchange` on a new connection to one URL of one voter.
 async fn request<T>(
     shared: &Shared,
     peer: &Peer,
@@ -48,7 +50,7 @@ async fn request<T>(
     purpose: Purpose,
     exchange: &impl AsyncFn(&mut PeerStream) -> io::Result<T>,
 ) -> Result<T, DialError> {
-    let addresses = dial::resolve(&shared.lookups, url).await;
+    let addresses = tcp::resolve(&shared.lookups, url).await;
     let (mut stream, _) = dial::connect(shared, peer, purpose, url, addresses).await?;
 
     let request = async {

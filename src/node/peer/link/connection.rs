@@ -27,6 +27,7 @@ pub(crate) struct Greetings {
 #[derive(Debug, Default)]
 pub(crate) struct Connection {
     pub(crate) id: u64,
+    /// This board dialled the connection.
     pub(crate) is_outbound: bool,
     /// The keys that the other side presented in the TLS handshake.
     pub(crate) peer_keys: Option<PresentedKeys>,
@@ -38,14 +39,27 @@ pub(crate) struct Connection {
     pub(crate) pings: Pings,
     /// Raised when there is something to write.
     pub(crate) wake_writer: Signal,
+    /// Raised when this board begins to close the connection.
     pub(super) closing: Signal,
     close_reason: Cell<Option<CloseReason>>,
     /// A message was sent or received since the last tick.
     pub(super) had_traffic: Cell<bool>,
     idle_ticks: Cell<u32>,
-    /// The values of `PeerMemory::is_one_of_two` and `PeerMemory::is_rolled_back` that the other
-    /// side was last sent.
-    sent_flags: Cell<(bool, bool)>,
+    /// The flags that the other side was last sent.
+    sent_flags: Cell<ReminderFlags>,
+}
+
+/// The parts of `PeerMemory` whose changes are sent in a `Reminder`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ReminderFlags {
+    is_one_of_two: bool,
+    is_rolled_back: bool,
+}
+
+impl ReminderFlags {
+    fn new(memory: &PeerMemory) -> ReminderFlags {
+        ReminderFlags { is_one_of_two: memory.is_one_of_two, is_rolled_back: memory.is_rolled_back }
+    }
 }
 
 /// The pings and pongs of a connection.
@@ -53,11 +67,20 @@ pub(crate) struct Connection {
 pub(crate) struct Pings {
     /// The other side has sent a ping since the last tick.
     pub(crate) was_pinged: Cell<bool>,
+    /// The number of the ping to send with the next write.
     queued: Cell<Option<u64>>,
+    /// The number of the pong to send with the next write.
     pub(super) queued_pong: Cell<Option<u64>>,
-    /// The number of the last ping that was sent, and when.
-    sent: Cell<Option<(u64, Instant)>>,
-    count: Cell<u64>,
+    /// The last ping that was sent, until its pong arrives.
+    sent: Cell<Option<SentPing>>,
+    /// The number that `Connection::ping` used last.
+    last_number: Cell<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SentPing {
+    number: u64,
+    sent_at: Instant,
 }
 
 impl Connection {
@@ -75,7 +98,7 @@ impl Connection {
             peer_start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
             capabilities: Capabilities::new(theirs),
-            sent_flags: Cell::new((ours.memory.is_one_of_two, ours.memory.is_rolled_back)),
+            sent_flags: Cell::new(ReminderFlags::new(&ours.memory)),
             ..Connection::default()
         }
     }
@@ -83,11 +106,16 @@ impl Connection {
     /// Closes the connection and sends the reason to the other side. Only the first call has an
     /// effect.
     pub(crate) fn close(&self, reason: CloseReason) {
-        if self.close_reason.get().is_none() {
+        if self.is_open() {
             self.close_reason.set(Some(reason));
             self.wake_writer.notify();
             self.closing.notify();
         }
+    }
+
+    /// Whether this board has not begun to close the connection.
+    pub(super) fn is_open(&self) -> bool {
+        self.close_reason.get().is_none()
     }
 
     pub(super) fn close_reason(&self) -> Option<CloseReason> {
@@ -103,8 +131,9 @@ impl Connection {
     /// Measures the round trip. Each ping has its own number, so that a late pong is not mistaken
     /// for a fast one.
     pub(crate) fn ping(&self) {
-        self.pings.count.set(self.pings.count.get() + 1);
-        self.queue_ping(self.pings.count.get());
+        let number = self.pings.last_number.get() + 1;
+        self.pings.last_number.set(number);
+        self.queue_ping(number);
     }
 
     pub(crate) fn queue_pong(&self, number: u64) {
@@ -113,32 +142,40 @@ impl Connection {
         self.wake_writer.notify();
     }
 
+    /// Takes the number of the queued ping, and starts timing its round trip.
     pub(super) fn take_ping(&self) -> Option<u64> {
         let number = self.pings.queued.take()?;
-        self.pings.sent.set(Some((number, Instant::now())));
+        self.pings.sent.set(Some(SentPing { number, sent_at: Instant::now() }));
         Some(number)
     }
 
     /// Handles a pong. Returns the round-trip time if the pong matches the latest ping.
     pub(crate) fn on_pong(&self, number: u64) -> Option<Duration> {
-        let (sent, at) = self.pings.sent.get()?;
-        (sent == number).then(|| {
-            self.pings.sent.set(None);
-            at.elapsed()
-        })
+        let ping = self.pings.sent.get()?;
+        if ping.number != number {
+            return None;
+        }
+
+        self.pings.sent.set(None);
+        Some(ping.sent_at.elapsed())
     }
 
-    /// Whether a `Reminder` must be sent because these flags changed, and records them as sent.
-    /// Always false if the peer cannot decode that frame.
+    /// Whether a `Reminder` must be sent because the flags in `memory` have changed. Always false
+    /// if the peer cannot decode that frame.
     pub(super) fn needs_reminder(&self, memory: &PeerMemory) -> bool {
-        let flags = (memory.is_one_of_two, memory.is_rolled_back);
-        self.capabilities.reminders && self.sent_flags.replace(flags) != flags
+        self.capabilities.reminders && self.sent_flags.get() != ReminderFlags::new(memory)
+    }
+
+    /// Records the flags in `memory` as sent.
+    pub(super) fn record_reminder(&self, memory: &PeerMemory) {
+        self.sent_flags.set(ReminderFlags::new(memory));
     }
 
     /// Counts a timer tick, and returns the number of consecutive ticks without a message.
     pub(crate) fn tick(&self) -> u32 {
-        let idle = if self.had_traffic.take() { 0 } else { self.idle_ticks.get() + 1 };
-        self.idle_ticks.set(idle);
-        idle
+        let had_traffic = self.had_traffic.take();
+        let idle_ticks = if had_traffic { 0 } else { self.idle_ticks.get() + 1 };
+        self.idle_ticks.set(idle_ticks);
+        idle_ticks
     }
 }

@@ -14,29 +14,30 @@
 //! A member is *recovered* when an operator makes a new cluster from its data.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_io::Async;
 use futures_lite::future::or;
 use smol::channel::bounded;
-use smol::lock::Semaphore;
 use solder_base::input::Url;
 use solder_base::signal::{returning, within};
-use solder_base::types::NodeId;
+use solder_base::types::{Backoff, NodeId};
 
 use super::lane::Lane;
+use super::tcp::{connect_tcp, resolve};
 use super::{
     DialError, Greetings, Peer, PeerEvent, Shared, read_greeting, session, write_greeting,
 };
 use crate::peer::protocol::{
-    Greeting, LOOKUP_TIMEOUT, PeerRejection, Purpose, Refusal, STABLE_AFTER, greeting_check,
+    Greeting, PeerRejection, Purpose, Refusal, STABLE_AFTER, greeting_check,
 };
-use crate::peer::tls::PeerStream;
-use crate::peer::tls::stream::{self, configure_socket};
 use crate::peer::tls::verifier::is_certificate_error;
+use crate::peer::tls::{PeerStream, stream};
+
+/// The first pause between attempts. It is short, because a restarted process serves again within
+/// moments.
+const REDIAL_MIN: Duration = Duration::from_millis(50);
 
 /// Keeps the lane connected for as long as it is needed, and reconnects after failures.
 pub(crate) async fn maintain(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
@@ -49,18 +50,18 @@ pub(crate) async fn maintain(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpos
 /// backoff jumps to its maximum, because a quick retry would fail in the same way.
 async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let lane = peer.lane(purpose);
-    // A restarted process serves again within moments, so the first pause is short.
-    let mut backoff =
-        solder_base::types::Backoff::new(Duration::from_millis(50), shared.limits.redial_max);
+    let mut backoff = Backoff::new(REDIAL_MIN, shared.limits.redial_max);
     let mut last_warning = String::new();
     let mut attempt = 0;
+
     loop {
         wait_until_needed(&peer, lane).await;
-        let index = attempt % peer.urls.borrow().len().max(1);
-        let Some(url) = peer.urls.borrow().get(index).cloned() else { continue };
+        let Some(url) = url_for_attempt(&peer, attempt) else { continue };
+
         let interrupted = returning(lane.redial_now.notified(), None);
         let lookup = async { Some(resolve(&shared.lookups, &url).await) };
         let Some(resolved) = or(lookup, interrupted).await else { continue };
+
         attempt += 1;
         match connect(&shared, &peer, purpose, &url, resolved).await {
             Ok((stream, greetings)) => {
@@ -79,13 +80,30 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
                 }
             }
         }
-        // Add jitter, because other boards lost the peer at the same moment.
-        let delay = backoff.next_pause().mul_f64(0.5 + shared.rng.borrow_mut().f64() / 2.0);
-        // The backoff ends early if the peer connects or gets a new address.
-        if within(delay, lane.redial_now.notified()).await.is_some() {
-            backoff.reset();
-        }
+
+        wait_before_redial(&shared, lane, &mut backoff).await;
         lane.queue.borrow_mut().mark_up();
+    }
+}
+
+fn url_for_attempt(peer: &Peer, attempt: usize) -> Option<Url> {
+    let urls = peer.urls.borrow();
+    if urls.is_empty() {
+        return None;
+    }
+    Some(urls[attempt % urls.len()].clone())
+}
+
+/// Waits for the next pause of the backoff. The pause ends early, and the backoff is reset, if the
+/// peer connects or gets a new address.
+async fn wait_before_redial(shared: &Shared, lane: &Lane, backoff: &mut Backoff) {
+    // Wait for 50 to 100 % of the pause, because other boards lost the peer at the same moment.
+    let jitter = 0.5 + shared.rng.borrow_mut().f64() / 2.0;
+    let delay = backoff.next_pause().mul_f64(jitter);
+
+    let was_interrupted = within(delay, lane.redial_now.notified()).await.is_some();
+    if was_interrupted {
+        backoff.reset();
     }
 }
 
@@ -98,13 +116,15 @@ async fn run_session(
     greetings: Greetings,
 ) {
     let (done, ended) = bounded::<()>(1);
-    let (task_shared, peer) = (shared.clone(), peer.clone());
+    let task_shared = shared.clone();
+    let peer = peer.clone();
     let task = async move {
         let is_outbound = true;
         session::run(task_shared, peer, stream, is_outbound, greetings).await;
         drop(done);
     };
     shared.executor.spawn(task).detach();
+
     // Nothing is ever sent: this waits until the sender is dropped.
     let _ = ended.recv().await;
 }
@@ -112,13 +132,15 @@ async fn run_session(
 /// Waits until a connection is needed. New messages, lost connections and member table changes can
 /// cause that.
 async fn wait_until_needed(peer: &Peer, lane: &Lane) {
-    let is_needed = || {
-        let is_wanted = peer.keeps_alive(lane.purpose) || !lane.queue.borrow().is_empty();
-        is_wanted && !lane.is_connected() && !peer.urls.borrow().is_empty()
-    };
-    while !is_needed() {
+    while !needs_connection(peer, lane) {
         lane.wake_dialer.notified().await;
     }
+}
+
+fn needs_connection(peer: &Peer, lane: &Lane) -> bool {
+    let is_wanted = peer.keeps_alive(lane.purpose) || !lane.queue.borrow().is_empty();
+    let has_address = !peer.urls.borrow().is_empty();
+    is_wanted && has_address && !lane.is_connected()
 }
 
 /// Handles a failed attempt. `last_warning` ensures that a repeated failure is logged only once.
@@ -137,34 +159,40 @@ fn handle_failure(
         lane.queue.borrow_mut().mark_down();
         peer.on_bulk_lost();
     }
-    let text = format!("cannot connect with member {}: {}", peer.id, failure.describe(url));
-    if let DialError::OtherMember(_) = failure {
+
+    log_failure(peer, url, failure, last_warning);
+
+    match failure {
         // A board that lost its disk has rejoined as another member. Stop dialling this address for
         // the old member until the table changes.
-        log::debug!("{text}");
-        peer.urls.borrow_mut().retain(|other| other != url);
-    } else if matches!(failure, DialError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof)
-    {
+        DialError::OtherMember(_) => peer.urls.borrow_mut().retain(|other| other != url),
+        DialError::Rejected(refusal) => shared.on_rejected(peer.id, refusal.reason),
+        DialError::LeftCluster => shared.inbox.push(PeerEvent::LeftCluster(peer.id)),
+        DialError::Restored => shared.inbox.push(PeerEvent::Restored(peer.id)),
+        _ => {}
+    }
+}
+
+fn log_failure(peer: &Peer, url: &Url, failure: &DialError, last_warning: &mut String) {
+    let is_expected = match failure {
+        DialError::OtherMember(_) => true,
         // A peer closes silently if it has just started and knows no members yet, or if it is
         // shutting down.
+        DialError::Io(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+        _ => false,
+    };
+
+    let text = format!("cannot connect with member {}: {}", peer.id, failure.describe(url));
+    if is_expected {
         log::debug!("{text}");
     } else if text != *last_warning {
         log::warn!("{text}");
         *last_warning = text;
     }
-    match failure {
-        DialError::Rejected(refusal) => shared.on_rejected(peer.id, refusal.reason),
-        DialError::LeftCluster => shared.inbox.push(PeerEvent::LeftCluster(peer.id), 0),
-        DialError::Restored => shared.inbox.push(PeerEvent::Restored(peer.id), 0),
-        _ => {}
-    }
 }
 
 /// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `resolved`
 /// is the result of `resolve`.
-///
-/// The peer's key is checked before anything is sent. In the response, a split by recovery and a
-/// wiped disk are reported in preference to the plain rejection that they cause.
 pub(crate) async fn connect(
     shared: &Shared,
     peer: &Peer,
@@ -172,43 +200,68 @@ pub(crate) async fn connect(
     url: &Url,
     resolved: io::Result<Vec<SocketAddr>>,
 ) -> Result<(PeerStream, Greetings), DialError> {
-    let addresses = &resolved?;
+    let addresses = resolved?;
     let handshake = async {
-        let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
-        let mut stream = match shared.connect(socket, url).await {
-            Err(error) if is_certificate_error(&error) && peer.has_key() => {
-                let departure = Box::pin(explain_other_ca(shared, peer, purpose, addresses)).await;
-                return Err(departure.unwrap_or(DialError::Io(error)));
-            }
-            stream => stream?,
-        };
-        if !shared.key_matches(peer.id, &stream) {
-            let error = Box::pin(explain_other_key(shared, peer, purpose, &mut stream)).await;
-            stream::close_quietly(stream).await;
-            return Err(error);
-        }
+        let mut stream = connect_authenticated(shared, peer, purpose, url, &addresses).await?;
 
         let ours = shared.greeting(peer.id, purpose, None);
         write_greeting(&mut stream, &ours).await?;
         let theirs = read_greeting(&mut stream).await?;
-        match greeting_check::check_response(&ours, &theirs) {
-            _ if greeting_check::is_split_by_recovery(&ours, &theirs) => {
-                Err(DialError::LeftCluster)
-            }
-            Some(PeerRejection::Restored) => Err(DialError::Restored),
-            None if !peer.check_incarnation(theirs.incarnation) => Err(DialError::WipedDisk),
-            // The peer's `NotMember` is a result of its changed data directory, which it can see
-            // from this board's greeting.
-            Some(PeerRejection::NotMember)
-                if greeting_check::is_wrong_incarnation(&theirs, &ours) =>
-            {
-                Err(DialError::WipedDisk)
-            }
-            None => Ok((stream, Greetings { ours, theirs })),
-            Some(reason) => Err(DialError::Rejected(Refusal::new(reason, &ours, &theirs))),
-        }
+
+        check_response(peer, &ours, &theirs)?;
+        Ok((stream, Greetings { ours, theirs }))
     };
+
     within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
+}
+
+/// Opens a connection, and checks the peer's key before anything is sent. If the check fails, tries
+/// to find out why. That is rare, so those futures are boxed to keep this future small.
+async fn connect_authenticated(
+    shared: &Shared,
+    peer: &Peer,
+    purpose: Purpose,
+    url: &Url,
+    addresses: &[SocketAddr],
+) -> Result<PeerStream, DialError> {
+    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
+    let mut stream = match shared.connect(socket, url).await {
+        Ok(stream) => stream,
+        Err(error) if is_certificate_error(&error) && peer.has_key() => {
+            let departure = Box::pin(explain_other_ca(shared, peer, purpose, addresses)).await;
+            return Err(departure.unwrap_or(DialError::Io(error)));
+        }
+        Err(error) => return Err(DialError::Io(error)),
+    };
+
+    if !shared.key_matches(peer.id, &stream) {
+        let error = Box::pin(explain_other_key(shared, peer, purpose, &mut stream)).await;
+        stream::close_quietly(stream).await;
+        return Err(error);
+    }
+    Ok(stream)
+}
+
+/// Checks the peer's greeting. A split by recovery and a wiped disk are reported in preference to
+/// the plain rejection that they cause.
+fn check_response(peer: &Peer, ours: &Greeting, theirs: &Greeting) -> Result<(), DialError> {
+    if greeting_check::is_split_by_recovery(ours, theirs) {
+        return Err(DialError::LeftCluster);
+    }
+
+    match greeting_check::check_response(ours, theirs) {
+        None => {
+            let has_same_data = peer.check_incarnation(theirs.incarnation);
+            if has_same_data { Ok(()) } else { Err(DialError::WipedDisk) }
+        }
+        Some(PeerRejection::Restored) => Err(DialError::Restored),
+        // The peer's `NotMember` is a result of its changed data directory, which it can see from
+        // this board's greeting.
+        Some(PeerRejection::NotMember) if greeting_check::is_wrong_incarnation(theirs, ours) => {
+            Err(DialError::WipedDisk)
+        }
+        Some(reason) => Err(DialError::Rejected(Refusal::new(reason, ours, theirs))),
+    }
 }
 
 /// Finds out why a board has this cluster's CA, but not the member's key.
@@ -256,50 +309,10 @@ async fn probe_departure(
 
     let has_own_key = peer.has_key() && peer.key_matches(stream.peer_keys());
     if has_own_key && greeting_check::is_split_by_recovery(ours, &theirs) {
-        return Some(DialError::LeftCluster);
+        Some(DialError::LeftCluster)
+    } else if theirs.refusal == Some(PeerRejection::Restored) {
+        Some(DialError::Restored)
+    } else {
+        None
     }
-    (theirs.refusal == Some(PeerRejection::Restored)).then_some(DialError::Restored)
-}
-
-/// Connects to the first address that answers.
-pub(crate) async fn connect_tcp(
-    addresses: &[SocketAddr],
-    ack_timeout: Duration,
-) -> io::Result<Async<TcpStream>> {
-    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for address in addresses {
-        match Async::<TcpStream>::connect(*address).await {
-            Ok(socket) => {
-                configure_socket(&socket, ack_timeout)?;
-                return Ok(socket);
-            }
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
-/// Resolves the URL's host, with a timeout of `LOOKUP_TIMEOUT`.
-pub(crate) async fn resolve(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(address) = url.host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(address, url.port)]);
-    }
-    let timed_out =
-        || io::Error::new(io::ErrorKind::TimedOut, format!("timed out resolving {}", url.host));
-    within(LOOKUP_TIMEOUT, resolve_blocking(lookups, url)).await.ok_or_else(timed_out)?
-}
-
-/// Calls the blocking system resolver on another thread. IPv4 addresses come first, as when
-/// binding. A semaphore limits concurrent lookups. Each lookup holds its permit until the resolver
-/// returns, even if the caller has given up.
-async fn resolve_blocking(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
-    let permit = lookups.acquire_arc().await;
-    let (host, port) = (url.host.clone(), url.port);
-    smol::unblock(move || {
-        let _permit = permit;
-        let mut addresses: Vec<SocketAddr> = (host.as_str(), port).to_socket_addrs()?.collect();
-        addresses.sort_by_key(SocketAddr::is_ipv6);
-        Ok(addresses)
-    })
-    .await
 }

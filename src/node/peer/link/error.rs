@@ -33,14 +33,15 @@ impl DialError {
     /// Describes a failed attempt to connect to `url`.
     pub(crate) fn describe(&self, url: &Url) -> String {
         match self {
-            Self::Io(error) => describe(url, error),
+            Self::Io(error) => describe_io_error(url, error),
             Self::TimedOut => format!("{url}: timed out"),
             Self::WipedDisk => format!(
-                "{url}: the remote board no longer has this member's data. Its disk may have been wiped"
+                "{url}: the remote board no longer has this member's data. Its disk may have been \
+                 wiped"
             ),
             Self::WrongKey => format!(
-                "{url}: the remote board did not present the key recorded for this member. It may be a \
-                 different board"
+                "{url}: the remote board did not present the key recorded for this member. It may \
+                 be a different board"
             ),
             Self::OtherMember(id) => format!("{url} belongs to member {id}"),
             Self::LeftCluster => {
@@ -80,8 +81,10 @@ fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
             "the peer closed the connection".to_owned()
         }
         kind => {
+            // The error number means nothing to users.
             let text = error.to_string();
             let text = text.split(" (os error").next().unwrap_or(&text);
+
             let is_handshake = is_tls && kind == io::ErrorKind::InvalidData;
             if is_handshake { format!("TLS: {text}") } else { text.to_owned() }
         }
@@ -98,13 +101,15 @@ pub(crate) fn error_text(error: &io::Error) -> String {
 }
 
 /// Describes a connection error for users, with advice.
-fn describe(url: &Url, error: &io::Error) -> String {
-    let advice = if url.is_tls && error.kind() == io::ErrorKind::InvalidData {
-        ". Both boards need certificates from the same CA. With --peer-trusted-ca-file, the certificates \
-         must match the names in the peer URLs. Without that flag, both boards must have joined the same \
-         cluster"
+fn describe_io_error(url: &Url, error: &io::Error) -> String {
+    let is_handshake = url.is_tls && error.kind() == io::ErrorKind::InvalidData;
+    let advice = if is_handshake {
+        ". Both boards need certificates from the same CA. With --peer-trusted-ca-file, the \
+         certificates must match the names in the peer URLs. Without that flag, both boards must \
+         have joined the same cluster"
     } else {
         ""
     };
+
     format!("{url}: {}{advice}", error_text(error))
 }

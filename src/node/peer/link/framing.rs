@@ -1,5 +1,8 @@
-//! Reads and writes single greetings and frames. Established sessions use buffered I/O instead: see
-//! `session`.
+//! Reads and writes single greetings and frames. The *greeting* is the first message that each side
+//! of a connection sends, and *frames* follow it.
+//!
+//! These functions never read ahead, so the stream can be handed on afterwards. Established
+//! sessions use buffered I/O instead: see `session`.
 
 use std::{fmt, io};
 
@@ -14,9 +17,11 @@ use crate::peer::tls::stream::send;
 
 pub(crate) async fn read_greeting(stream: &mut PeerStream) -> io::Result<Greeting> {
     let invalid = |error: GreetingError| io::Error::new(io::ErrorKind::InvalidData, error);
+
     let mut bytes = [0; GREETING_BYTES_MAX];
     stream.read_exact(&mut bytes[..GREETING_HEAD_BYTES]).await?;
     let length = Greeting::length(&bytes).map_err(invalid)?;
+
     stream.read_exact(&mut bytes[GREETING_HEAD_BYTES..length]).await?;
     Greeting::decode(&bytes[..length]).map_err(invalid)
 }
@@ -27,16 +32,21 @@ pub(crate) async fn write_greeting(stream: &mut PeerStream, greeting: &Greeting)
 
 /// Reads exactly one frame, without reading ahead.
 pub(crate) async fn read_frame(stream: &mut PeerStream, bytes_max: u32) -> io::Result<Frame> {
-    let invalid = |what: &dyn fmt::Display| {
-        io::Error::other(format!("cannot read the peer's message: {what}"))
-    };
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
     stream.read_exact(&mut bytes).await?;
-    let length = Frame::length(&bytes, bytes_max).map_err(|error| invalid(&error))?;
+    let length = Frame::length(&bytes, bytes_max).map_err(invalid_frame)?;
+
     bytes.resize(length.unwrap_or(FRAME_HEADER_BYTES), 0);
     stream.read_exact(&mut bytes[FRAME_HEADER_BYTES..]).await?;
-    let decoded = Frame::decode(&bytes, bytes_max).map_err(|error| invalid(&error))?;
-    decoded.map(|(frame, _)| frame).ok_or_else(|| invalid(&"the frame is truncated"))
+
+    match Frame::decode(&bytes, bytes_max).map_err(invalid_frame)? {
+        Some((frame, _length)) => Ok(frame),
+        None => Err(invalid_frame("the frame is truncated")),
+    }
+}
+
+fn invalid_frame(problem: impl fmt::Display) -> io::Error {
+    io::Error::other(format!("cannot read the peer's message: {problem}"))
 }
 
 pub(crate) async fn write_frame(
@@ -57,6 +67,7 @@ pub(crate) async fn greet_anonymously(
 ) -> io::Result<Result<Greeting, Refusal>> {
     let ours = Greeting::anonymous(purpose, MEMBER_LIST_BYTES_MAX);
     write_greeting(stream, &ours).await?;
+
     let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => io::Error::other(
             "the peer closed the connection without a response. It may run an older version",

@@ -1,8 +1,12 @@
-//! The queue of events from peers to the engine.
+//! The queue of events from peers to the engine, the member's event loop.
+//!
+//! The task of each connection pushes what it receives, and the engine takes all events at once.
+//! If the engine falls behind, the tasks stop reading, so that TCP slows the senders down.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::mem;
+use std::net::IpAddr;
 use std::task::{Poll, Waker};
 
 use solder_base::types::NodeId;
@@ -47,7 +51,7 @@ pub enum PeerEvent {
     Restored(NodeId),
     /// A board of the cluster that this one was recovered or restored from has tried to connect.
     FormerPeer {
-        address: std::net::IpAddr,
+        address: IpAddr,
         has_leader: bool,
     },
 }
@@ -57,9 +61,12 @@ pub enum PeerEvent {
 #[derive(Default)]
 pub(crate) struct PeerInbox {
     events: RefCell<Vec<PeerEvent>>,
+    /// The size of the received frames in `events`.
     bytes: Cell<u64>,
     bytes_max: u64,
+    /// Wakes the engine.
     waker: RefCell<Option<Waker>>,
+    /// The sessions that are in `wait_for_space`.
     blocked_readers: RefCell<Vec<Waker>>,
 }
 
@@ -68,10 +75,16 @@ impl PeerInbox {
         PeerInbox { bytes_max, ..PeerInbox::default() }
     }
 
-    /// Adds an event and wakes the engine. `bytes` is what the event counts against the size limit.
-    pub(crate) fn push(&self, event: PeerEvent, bytes: u64) {
+    /// Adds an event that does not count against the size limit, and wakes the engine.
+    pub(crate) fn push(&self, event: PeerEvent) {
+        self.push_received(event, 0);
+    }
+
+    /// Adds the event for a received frame of size `bytes`, and wakes the engine.
+    pub(crate) fn push_received(&self, event: PeerEvent, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         self.events.borrow_mut().push(event);
+
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
         }
@@ -83,6 +96,7 @@ impl PeerInbox {
             if self.bytes.get() < self.bytes_max {
                 return Poll::Ready(());
             }
+
             self.blocked_readers.borrow_mut().push(context.waker().clone());
             Poll::Pending
         })
@@ -93,12 +107,17 @@ impl PeerInbox {
     /// when more arrive.
     pub(crate) fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
         *self.waker.borrow_mut() = Some(waker.clone());
+
         self.bytes.set(0);
         if into.is_empty() {
-            mem::swap(&mut *self.events.borrow_mut(), into)
+            // Swapping copies nothing, and reuses both allocations.
+            mem::swap(&mut *self.events.borrow_mut(), into);
         } else {
-            into.append(&mut self.events.borrow_mut())
+            into.append(&mut self.events.borrow_mut());
         }
-        self.blocked_readers.borrow_mut().drain(..).for_each(Waker::wake);
+
+        for reader in self.blocked_readers.borrow_mut().drain(..) {
+            reader.wake();
+        }
     }
 }

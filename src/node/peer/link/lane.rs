@@ -20,7 +20,7 @@ pub(crate) struct Lane {
     pub(crate) purpose: Purpose,
     pub(crate) queue: RefCell<SendQueue>,
     connections: RefCell<Vec<Rc<Connection>>>,
-    /// The number of the connection that the queue is sent on.
+    /// The ID of the connection that the queue is sent on.
     sends_on: Cell<Option<u64>>,
     /// This board has the smaller ID, so the connection that it dialled is preferred.
     prefers_outbound: bool,
@@ -36,8 +36,10 @@ impl Lane {
         Lane { purpose, queue, prefers_outbound, ..Lane::default() }
     }
 
+    /// Queues a message, and wakes the task that sends it or that must connect first.
     pub(crate) fn push(&self, message: PeerMessage) {
         self.queue.borrow_mut().push(message);
+
         match self.connections.borrow().iter().find(|connection| self.sends_on(connection.id)) {
             Some(connection) => connection.wake_writer.notify(),
             None => self.wake_dialer.notify(),
@@ -61,14 +63,17 @@ impl Lane {
     pub(crate) fn add(&self, connection: Rc<Connection>) {
         // A peer that reconnects has lost its old connection. An impostor has the same effect,
         // which shows up in the log.
-        for old in
-            self.connections.borrow().iter().filter(|old| old.is_outbound == connection.is_outbound)
-        {
-            old.close(CloseReason::Replaced);
+        for old in self.connections.borrow().iter() {
+            if old.is_outbound == connection.is_outbound {
+                old.close(CloseReason::Replaced);
+            }
         }
+
+        // The peer is evidently up, so end the backoff.
         if !connection.is_outbound {
             self.redial_now.notify();
         }
+
         self.connections.borrow_mut().push(connection);
         self.queue.borrow_mut().mark_up();
         self.select_active();
@@ -80,10 +85,12 @@ impl Lane {
         self.connections.borrow_mut().retain(|connection| connection.id != closed.id);
         let was_active = self.sends_on(closed.id);
         self.select_active();
+
         // An idle connection had no messages in flight.
         if was_active && closed.close_reason() != Some(CloseReason::Idle) {
             self.queue.borrow_mut().drop_data();
         }
+
         self.wake_dialer.notify();
         !self.is_connected()
     }
@@ -91,13 +98,13 @@ impl Lane {
     /// Chooses the connection to send on: the newest that the member with the smaller ID dialled,
     /// or else the newest. An open connection always ranks above one that is closing.
     fn select_active(&self) {
-        let rank = |connection: &&Rc<Connection>| {
-            let is_preferred = connection.is_outbound == self.prefers_outbound;
-            (connection.close_reason().is_none(), is_preferred, connection.id)
-        };
         let connections = self.connections.borrow();
-        let chosen = connections.iter().max_by_key(rank);
+        let chosen = connections.iter().max_by_key(|connection| {
+            let is_preferred = connection.is_outbound == self.prefers_outbound;
+            (connection.is_open(), is_preferred, connection.id)
+        });
         self.sends_on.set(chosen.map(|connection| connection.id));
+
         if let Some(connection) = chosen {
             connection.wake_writer.notify();
         }
@@ -108,22 +115,34 @@ impl Lane {
 mod tests {
     use super::*;
     use crate::peer::link::connection::Greetings;
+    use crate::peer::protocol::Greeting;
 
     fn connection(id: u64, is_outbound: bool) -> Rc<Connection> {
-        let theirs = crate::peer::protocol::Greeting::anonymous(Purpose::Urgent, 0);
+        let theirs = Greeting::anonymous(Purpose::Urgent, 0);
         Rc::new(Connection::new(id, is_outbound, &Greetings { ours: theirs, theirs }, None))
     }
 
     #[test]
     fn both_sides_send_on_the_same_connection() {
-        for (prefers_outbound, chosen) in [(true, 1), (false, 2)] {
-            for order in [[1, 2], [2, 1]] {
+        const OUTBOUND: u64 = 1;
+        const INBOUND: u64 = 2;
+
+        let cases = [(true, OUTBOUND, INBOUND), (false, INBOUND, OUTBOUND)];
+        for (prefers_outbound, preferred, other) in cases {
+            for order in [[OUTBOUND, INBOUND], [INBOUND, OUTBOUND]] {
                 let lane = Lane::new(Purpose::Urgent, prefers_outbound, 1 << 20);
-                order.into_iter().for_each(|id| lane.add(connection(id, id == 1)));
-                assert!(lane.sends_on(chosen), "{order:?}");
-                assert!(!lane.remove(&connection(chosen, true)));
-                assert!(lane.sends_on(3 - chosen));
-                assert!(lane.remove(&connection(3 - chosen, true)) && !lane.sends_on(3 - chosen));
+                for id in order {
+                    lane.add(connection(id, id == OUTBOUND));
+                }
+                assert!(lane.sends_on(preferred), "{order:?}");
+
+                let was_last = lane.remove(&connection(preferred, true));
+                assert!(!was_last);
+                assert!(lane.sends_on(other));
+
+                let was_last = lane.remove(&connection(other, true));
+                assert!(was_last);
+                assert!(!lane.sends_on(other));
             }
         }
     }
@@ -131,11 +150,15 @@ mod tests {
     #[test]
     fn a_new_connection_replaces_the_old_one() {
         let lane = Lane::new(Purpose::Urgent, false, 1 << 20);
-        let (old, new) = (connection(1, false), connection(2, false));
+        let old = connection(1, false);
+        let new = connection(2, false);
+
         lane.add(old.clone());
         lane.add(new.clone());
-        assert_eq!((old.close_reason(), new.close_reason()), (Some(CloseReason::Replaced), None));
+        assert_eq!(old.close_reason(), Some(CloseReason::Replaced));
+        assert_eq!(new.close_reason(), None);
         assert!(lane.sends_on(2));
+
         lane.remove(&old);
         assert!(lane.sends_on(2));
     }

@@ -15,7 +15,7 @@ pub struct ListenError {
     error: io::Error,
 }
 
-/// A bound address.
+/// A listening socket for one of `--listen-peer-urls`.
 pub struct PeerListener {
     pub(in crate::peer) socket: Async<TcpListener>,
     pub(in crate::peer) is_tls: bool,
@@ -42,8 +42,9 @@ impl PeerListener {
 
         if !url.is_tls && !url.is_loopback() {
             log::warn!(
-                "listening for peers at {url} without TLS. Any machine that can connect can read and change \
-                 all data. Use https:// with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
+                "listening for peers at {url} without TLS. Any machine that can connect can read \
+                 and change all data. Use https:// with --peer-cert-file, --peer-key-file and \
+                 --peer-trusted-ca-file"
             );
         }
         Ok(listener)
@@ -60,6 +61,7 @@ fn bind(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> io::Res
     // Like Go programs, bind a name by its IPv4 address if it has one.
     let address =
         addresses.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable)?;
+
     let socket = listen(address)?;
     let address = socket.local_addr()?;
     Ok(PeerListener { socket: Async::new(socket)?, is_tls: url.is_tls, address })

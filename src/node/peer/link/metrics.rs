@@ -1,4 +1,7 @@
-//! Metrics of peers and connections.
+//! The counters that the peer transport keeps, for each peer and for incoming connections.
+//!
+//! A peer's *urgent* connection carries small messages such as heartbeats, and its *bulk*
+//! connection carries large ones. The *greeting* is the first message on a connection.
 
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use solder_base::types::{Histogram, NodeId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerMetrics {
     pub id: NodeId,
-    /// There is an urgent connection.
+    /// There is an urgent connection, and the peer responds to pings.
     pub is_active: bool,
     /// How long an urgent connection has existed without interruption.
     pub active_for: Option<Duration>,

@@ -1,5 +1,10 @@
 //! Long-lived connections to each peer: dialling, queues, sessions and metrics.
+//!
+//! `Shared` holds a `Peer` for each other member. A `Peer` has two `Lane`s, urgent and bulk, and
+//! each lane has a `SendQueue` and its `Connection`s. `dial` opens a connection when a lane needs
+//! one. `session` then sends the lane's queue, and passes received messages to the `inbox`.
 
+mod authorization;
 mod connection;
 pub(super) mod dial;
 mod error;
@@ -16,6 +21,7 @@ mod reachability;
 mod read_buffer;
 pub(super) mod session;
 mod shared;
+pub(super) mod tcp;
 
 pub(super) use self::connection::Greetings;
 pub(super) use self::error::{DialError, error_text};

@@ -31,6 +31,7 @@ use solder_core::replica::PeerMessage;
 use super::PeerMetrics;
 use super::connection::Connection;
 use super::lane::Lane;
+use super::reachability::FailedAttempt;
 use crate::peer::protocol::{CloseReason, Purpose, URGENT_BYTES_MAX, wire_bytes};
 use crate::peer::tls::PresentedKeys;
 
@@ -81,13 +82,16 @@ pub(super) struct Liveness {
     pub(super) responded_at: Cell<Option<Instant>>,
     /// When this board sent the first ping after `responded_at`.
     pub(super) awaited_since: Cell<Option<Instant>>,
-    /// Why the last attempts to connect failed, by address; see `reachability`.
-    pub(super) failures: RefCell<Vec<(Url, String)>>,
+    /// The last failed attempt to connect to each address.
+    pub(super) failures: RefCell<Vec<FailedAttempt>>,
 }
 
 impl Peer {
-    pub(super) fn new(id: NodeId, me: NodeId, queue_bytes_max: u64) -> Peer {
-        let lanes = Purpose::LANES.map(|purpose| Lane::new(purpose, me < id, queue_bytes_max));
+    pub(super) fn new(id: NodeId, local_id: NodeId, queue_bytes_max: u64) -> Peer {
+        let prefers_outbound = local_id < id;
+        let lanes =
+            Purpose::LANES.map(|purpose| Lane::new(purpose, prefers_outbound, queue_bytes_max));
+
         let liveness =
             Liveness { inactive_since: Cell::new(Some(Instant::now())), ..Liveness::default() };
         Peer { id, lanes, liveness, ..Peer::default() }
@@ -95,8 +99,17 @@ impl Peer {
 
     /// Tells whether to keep a connection even if there is nothing to send.
     pub(crate) fn keeps_alive(&self, purpose: Purpose) -> bool {
-        self.keep_alive_since.get().is_some()
-            && (purpose == Purpose::Urgent || self.keep_bulk_alive.get())
+        let applies_to_lane = purpose == Purpose::Urgent || self.keep_bulk_alive.get();
+        self.keep_alive_since.get().is_some() && applies_to_lane
+    }
+
+    /// Sets whether to keep the urgent connection open. Enabling it again keeps the earlier time.
+    pub(crate) fn set_keep_alive(&self, keep_alive: bool) {
+        if !keep_alive {
+            self.keep_alive_since.set(None);
+        } else if self.keep_alive_since.get().is_none() {
+            self.keep_alive_since.set(Some(Instant::now()));
+        }
     }
 
     /// Takes the incarnation from the member table, which overrides an earlier greeting. 0: the
@@ -105,7 +118,10 @@ impl Peer {
         if listed == 0 || listed == self.incarnation.get() {
             return;
         }
-        if self.incarnation.replace(listed) != 0 {
+
+        // Connections that greeted with another incarnation are not from this member.
+        let previous = self.incarnation.replace(listed);
+        if previous != 0 {
             self.disconnect(CloseReason::NotMember);
         }
     }
@@ -122,15 +138,17 @@ impl Peer {
     /// Closes connections from earlier runs of the peer's process. Their unread messages are
     /// discarded, because the process that sent them can no longer learn the outcome.
     pub(crate) fn close_stale_connections(&self, start: ProcessStart) {
-        for old in self.connections().iter().filter(|old| old.peer_start != start) {
-            old.close(CloseReason::Replaced);
+        for connection in self.connections() {
+            if connection.peer_start != start {
+                connection.close(CloseReason::Replaced);
+            }
         }
     }
 
     /// Records the peer's current `ProcessStart` once it has sent a frame, which shows that it has
     /// read this board's greeting. Later greetings then need not mention its earlier starts.
     pub(super) fn record_start(&self, connection: &Connection) {
-        if connection.peer_start != ProcessStart::NONE && connection.close_reason().is_none() {
+        if connection.peer_start != ProcessStart::NONE && connection.is_open() {
             self.memory.set(PeerMemory { start: connection.peer_start, ..self.memory.get() });
         }
     }
@@ -148,6 +166,7 @@ impl Peer {
         if *self.key.borrow() == listed {
             return;
         }
+
         *self.key.borrow_mut() = listed;
         for connection in self.connections() {
             if !self.key_matches(connection.peer_keys.as_ref()) {
@@ -177,18 +196,14 @@ impl Peer {
         counters.round_trips.observe(round_trip);
     }
 
+    /// Queues a message in the lane that suits it.
     pub(crate) fn send(&self, message: PeerMessage) {
-        if let PeerMessage::Raft(envelope) = &message
-            && matches!(
-                envelope.message,
-                Message::Heartbeat { .. }
-                    | Message::CommitUpdate { .. }
-                    | Message::VoteRequest { .. }
-            )
-        {
+        if is_heartbeat_or_vote_request(&message) {
             self.probe_if_silent();
         }
-        self.lane(self.choose_lane(&message)).push(message);
+
+        let purpose = self.choose_lane(&message);
+        self.lane(purpose).push(message);
     }
 
     /// Large messages go by bulk and small ones by the urgent lane, with three exceptions:
@@ -199,22 +214,25 @@ impl Peer {
     ///
     /// An Append that goes by bulk is also numbered and recorded in `last_bulk_append`.
     fn choose_lane(&self, message: &PeerMessage) -> Purpose {
-        let envelope = match message {
-            PeerMessage::Raft(envelope) => envelope,
-            PeerMessage::Transfer { .. } => return Purpose::Bulk,
-            _ if wire_bytes(message) > URGENT_BYTES_MAX => return Purpose::Bulk,
-            _ => return Purpose::Urgent,
-        };
-        let is_append = match &envelope.message {
-            Message::Append { .. } => true,
-            Message::Propose { .. } | Message::ChangeMembers { .. } | Message::Relay(_) => false,
-            _ => return Purpose::Urgent,
-        };
-        let is_large = wire_bytes(message) > URGENT_BYTES_MAX;
-        let is_bulk_append = is_append && (is_large || self.last_bulk_append.get().is_some());
-        if !is_bulk_append {
-            return if is_large { Purpose::Bulk } else { Purpose::Urgent };
+        match message {
+            PeerMessage::Transfer { .. } => Purpose::Bulk,
+            PeerMessage::Raft(envelope) => match envelope.message {
+                Message::Append { .. } => self.choose_append_lane(message),
+                Message::Propose { .. } | Message::ChangeMembers { .. } | Message::Relay(_) => {
+                    lane_by_size(message)
+                }
+                _ => Purpose::Urgent,
+            },
+            _ => lane_by_size(message),
         }
+    }
+
+    fn choose_append_lane(&self, append: &PeerMessage) -> Purpose {
+        let follows_bulk_append = self.last_bulk_append.get().is_some();
+        if lane_by_size(append) == Purpose::Urgent && !follows_bulk_append {
+            return Purpose::Urgent;
+        }
+
         // While the bulk lane is down, a large Append is dropped, so the following ones need not go
         // by bulk.
         if !self.lane(Purpose::Bulk).queue.borrow().is_down() {
@@ -253,27 +271,39 @@ impl Peer {
     /// Closes all connections and cancels the dial tasks.
     pub(crate) fn disconnect(&self, reason: CloseReason) {
         self.dial_tasks.borrow_mut().clear();
-        self.connections().iter().for_each(|connection| connection.close(reason));
+        for connection in self.connections() {
+            connection.close(reason);
+        }
     }
 
     pub(crate) fn metrics(&self) -> PeerMetrics {
         let counters = self.counters.borrow().clone();
         let dropped: u64 = self.lanes.iter().map(|lane| lane.queue.borrow().dropped()).sum();
+
         let is_active =
             self.lane(Purpose::Urgent).is_connected() && self.unresponsive_since().is_none();
+        let active_since = if is_active { self.liveness.active_since.get() } else { None };
+
         PeerMetrics {
             id: self.id,
             is_active,
-            active_for: self
-                .liveness
-                .active_since
-                .get()
-                .filter(|_| is_active)
-                .map(|since| since.elapsed()),
+            active_for: active_since.map(|since| since.elapsed()),
             dropped: counters.dropped + dropped,
             ..counters
         }
     }
+}
+
+fn lane_by_size(message: &PeerMessage) -> Purpose {
+    if wire_bytes(message) > URGENT_BYTES_MAX { Purpose::Bulk } else { Purpose::Urgent }
+}
+
+fn is_heartbeat_or_vote_request(message: &PeerMessage) -> bool {
+    let PeerMessage::Raft(envelope) = message else { return false };
+    matches!(
+        envelope.message,
+        Message::Heartbeat { .. } | Message::CommitUpdate { .. } | Message::VoteRequest { .. }
+    )
 }
 
 #[cfg(test)]
@@ -298,20 +328,28 @@ mod tests {
         let peer = Peer::new(NodeId(2), NodeId(1), 1 << 20);
         let large = URGENT_BYTES_MAX as usize;
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent);
+
+        // Later Appends follow a large Append, but heartbeats do not.
         assert_eq!(peer.choose_lane(&append(large)), Purpose::Bulk, "number 0");
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Bulk, "number 1");
         let heartbeat = raft(Message::Heartbeat { commit: Index(0), round: 1 });
         assert_eq!(peer.choose_lane(&heartbeat), Purpose::Urgent);
+
+        // Appends return to the urgent lane once the last bulk Append is confirmed.
         peer.on_bulk_acked(0);
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Bulk, "number 2: 1 may be under way");
         peer.on_bulk_acked(2);
         assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent);
+
+        // Appends do not follow a large proposal.
         let propose =
             raft(Message::Propose { id: ProposalId::default(), data: vec![0; large].into() });
         assert_eq!(peer.choose_lane(&propose), Purpose::Bulk);
-        assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent, "proposals bind nobody");
+        assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent);
+
+        // Nor do they follow a large Append that is dropped because the bulk lane is down.
         peer.lane(Purpose::Bulk).queue.borrow_mut().mark_down();
-        assert_eq!(peer.choose_lane(&append(large)), Purpose::Bulk, "to be dropped");
-        assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent, "nothing is before it");
+        assert_eq!(peer.choose_lane(&append(large)), Purpose::Bulk);
+        assert_eq!(peer.choose_lane(&append(10)), Purpose::Urgent);
     }
 }

@@ -12,10 +12,16 @@ use std::net::IpAddr;
 /// `T` represents a connection. Dropping it ends the connection.
 #[derive(Debug)]
 pub(crate) struct PendingConnections<T> {
-    /// In order of arrival.
-    connections: BTreeMap<u64, (IpAddr, T)>,
+    /// Keyed by ID, which is the order of arrival.
+    connections: BTreeMap<u64, Pending<T>>,
     next_id: u64,
     capacity: usize,
+}
+
+#[derive(Debug)]
+struct Pending<T> {
+    address: IpAddr,
+    connection: T,
 }
 
 impl<T> PendingConnections<T> {
@@ -24,7 +30,7 @@ impl<T> PendingConnections<T> {
         PendingConnections { connections: BTreeMap::new(), next_id: 0, capacity }
     }
 
-    /// The number that the next connection will get.
+    /// The ID that the next connection will get.
     pub(crate) fn next_id(&self) -> u64 {
         self.next_id
     }
@@ -32,23 +38,27 @@ impl<T> PendingConnections<T> {
     /// Adds a connection. Returns the connection that was evicted for it, if any.
     pub(crate) fn add(&mut self, address: IpAddr, connection: T) -> Option<T> {
         let evicted = if self.connections.len() >= self.capacity { self.evict() } else { None };
-        self.connections.insert(self.next_id, (address, connection));
+
+        self.connections.insert(self.next_id, Pending { address, connection });
         self.next_id += 1;
         evicted
     }
 
+    /// Removes the oldest connection of the address that has the most.
     fn evict(&mut self) -> Option<T> {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
-        self.connections
-            .values()
-            .for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
-        let (&address, _) = counts.iter().max_by_key(|(_, count)| **count)?;
-        let (&id, _) = self.connections.iter().find(|(_, (other, _))| *other == address)?;
-        self.remove(id)
+        for pending in self.connections.values() {
+            *counts.entry(pending.address).or_default() += 1;
+        }
+
+        let (&busiest, _) = counts.iter().max_by_key(|(_, count)| **count)?;
+        let (&oldest, _) =
+            self.connections.iter().find(|(_, pending)| pending.address == busiest)?;
+        self.remove(oldest)
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
-        self.connections.remove(&id).map(|(_, connection)| connection)
+        self.connections.remove(&id).map(|pending| pending.connection)
     }
 
     pub(crate) fn clear(&mut self) {
@@ -65,12 +75,16 @@ mod tests {
         let address = |last| IpAddr::from([10, 0, 0, last]);
         let mut pending = PendingConnections::new(4);
         assert_eq!(pending.add(address(1), 0), None);
-        assert_eq!((1..4).map(|id| pending.add(address(2), id)).collect::<Vec<_>>(), [None; 3]);
-        assert_eq!(
-            (4..7).map(|id| pending.add(address(2), id)).collect::<Vec<_>>(),
-            [1, 2, 3].map(Some)
-        );
-        assert_eq!(pending.add(address(3), 7), Some(4), "not the two that are alone");
+        for id in 1..4 {
+            assert_eq!(pending.add(address(2), id), None);
+        }
+
+        // At the limit, address 2 loses its oldest connection, whichever address is calling.
+        assert_eq!(pending.add(address(2), 4), Some(1));
+        assert_eq!(pending.add(address(2), 5), Some(2));
+        assert_eq!(pending.add(address(2), 6), Some(3));
+        assert_eq!(pending.add(address(3), 7), Some(4));
+
         assert_eq!(pending.remove(0), Some(0));
         assert_eq!(pending.remove(0), None);
         assert_eq!(pending.add(address(1), 8), None, "a slot is free again");

@@ -28,7 +28,7 @@
 //! a peer.
 
 use std::collections::VecDeque;
-use std::mem::discriminant;
+use std::mem::{self, discriminant};
 
 use solder_core::raft::{Envelope, Message, RelayMessage};
 use solder_core::replica::PeerMessage;
@@ -42,13 +42,19 @@ const CONTROL_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
     control: VecDeque<PeerMessage>,
-    /// Each message with its encoded size in bytes.
-    data: VecDeque<(PeerMessage, u64)>,
+    data: VecDeque<QueuedData>,
     data_bytes: u64,
     data_bytes_max: u64,
     /// The last attempt to connect failed.
     is_down: bool,
     dropped: u64,
+}
+
+#[derive(Debug)]
+struct QueuedData {
+    message: PeerMessage,
+    /// The size of the encoded message.
+    bytes: u64,
 }
 
 impl SendQueue {
@@ -57,7 +63,11 @@ impl SendQueue {
     }
 
     pub(crate) fn push(&mut self, message: PeerMessage) {
-        if is_control(&message) { self.push_control(message) } else { self.push_data(message) }
+        if is_control(&message) {
+            self.push_control(message);
+        } else {
+            self.push_data(message);
+        }
     }
 
     fn push_control(&mut self, message: PeerMessage) {
@@ -68,6 +78,7 @@ impl SendQueue {
             *old = message;
             return;
         }
+
         if self.control.len() >= CONTROL_MAX {
             self.control.pop_front();
             self.dropped += 1;
@@ -80,26 +91,30 @@ impl SendQueue {
             self.dropped += 1;
             return;
         }
+
         let bytes = wire_bytes(&message);
-        if let Some(index) = self.data.iter().rposition(|(old, _)| supersedes(&message, old)) {
-            let old = std::mem::replace(&mut self.data[index], (message, bytes));
-            self.data_bytes = self.data_bytes - old.1 + bytes;
+        if let Some(old) = self.data.iter_mut().rfind(|old| supersedes(&message, &old.message)) {
+            self.data_bytes = self.data_bytes - old.bytes + bytes;
+            *old = QueuedData { message, bytes };
             return;
         }
+
         // A single message is accepted, however large it is.
         if self.data_bytes > 0 && self.data_bytes + bytes > self.data_bytes_max {
             self.dropped += 1;
             return;
         }
+
         self.data_bytes += bytes;
-        self.data.push_back((message, bytes));
+        self.data.push_back(QueuedData { message, bytes });
     }
 
     pub(super) fn pop(&mut self) -> Option<PeerMessage> {
         if let Some(message) = self.control.pop_front() {
             return Some(message);
         }
-        let (message, bytes) = self.data.pop_front()?;
+
+        let QueuedData { message, bytes } = self.data.pop_front()?;
         self.data_bytes -= bytes;
         Some(message)
     }
@@ -125,7 +140,9 @@ impl SendQueue {
     pub(super) fn mark_down(&mut self) {
         self.drop_data();
         self.is_down = true;
-        for message in std::mem::take(&mut self.control) {
+
+        // Queueing the control messages again keeps only the newest of each kind.
+        for message in mem::take(&mut self.control) {
             self.push_control(message);
         }
     }
@@ -182,6 +199,7 @@ fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
     if new.term < old.term {
         return false;
     }
+
     let is_newer_term = new.term > old.term;
     match (&new.message, &old.message) {
         (Message::Heartbeat { round: new, .. }, Message::Heartbeat { round: old, .. })
@@ -216,12 +234,11 @@ mod tests {
 
     use super::*;
 
-    impl SendQueue {
-        /// The number of control messages, the number of data messages, and the bytes of the data
-        /// messages.
-        fn sizes(&self) -> (usize, usize, u64) {
-            (self.control.len(), self.data.len(), self.data_bytes)
-        }
+    #[track_caller]
+    fn assert_only_control(queue: &SendQueue, messages: usize) {
+        assert_eq!(queue.control.len(), messages);
+        assert_eq!(queue.data.len(), 0);
+        assert_eq!(queue.data_bytes, 0);
     }
 
     fn raft(term: u64, message: Message) -> PeerMessage {
@@ -284,7 +301,9 @@ mod tests {
 
     fn filled(messages: impl IntoIterator<Item = PeerMessage>) -> SendQueue {
         let mut queue = SendQueue::new(1 << 20);
-        messages.into_iter().for_each(|message| queue.push(message));
+        for message in messages {
+            queue.push(message);
+        }
         queue
     }
 
@@ -298,13 +317,17 @@ mod tests {
             commit_update(2),
         ]);
         assert_eq!(drain(&mut queue), ["commit update@2", "heartbeat 3@2"]);
+
         let mut queue = filled([heartbeat(2, 9), heartbeat(1, 10)]);
         assert_eq!(drain(&mut queue), ["heartbeat 9@2", "heartbeat 10@1"], "nothing older wins");
+
         let mut queue = filled([heartbeat(2, 9), heartbeat(2, 8)]);
         assert_eq!(drain(&mut queue), ["heartbeat 9@2", "heartbeat 8@2"], "nor anything smaller");
+
         let accepted = |matched| raft(1, Message::AppendAccepted { matched: Index(matched) });
         let mut queue = filled([accepted(4), accepted(7), accepted(5)]);
         assert_eq!(drain(&mut queue), ["accepted 7", "accepted 5"]);
+
         let mut queue = filled([want(1, 1), want(1, 2), want(2, 1)]);
         assert_eq!(drain(&mut queue), ["transfer 1", "transfer 2"]);
         assert_eq!(queue.dropped(), 0, "nothing of use was lost");
@@ -313,16 +336,18 @@ mod tests {
     #[test]
     fn control_messages_overtake_data() {
         let mut queue = filled([append(0, 2, 10), append(2, 1, 10), heartbeat(1, 1)]);
+
         assert_eq!(drain(&mut queue), ["heartbeat 1@1", "append 0+2", "append 2+1"]);
-        assert_eq!(queue.sizes(), (0, 0, 0));
+        assert_only_control(&queue, 0);
     }
 
     #[test]
-    fn a_repeated_message_waits_once() {
+    fn a_repeated_append_is_queued_once() {
         let mut queue =
             filled([append(0, 2, 10), append(0, 3, 10), append(0, 1, 10), append(0, 0, 0)]);
+
         assert_eq!(drain(&mut queue), ["append 0+0", "append 0+3", "append 0+1"]);
-        assert_eq!(queue.sizes().2, 0);
+        assert_eq!(queue.data_bytes, 0);
     }
 
     #[test]
@@ -332,15 +357,13 @@ mod tests {
             queue.push(append(prev, 1, 300));
         }
         assert_eq!(queue.dropped(), 7);
+
         queue.push(heartbeat(1, 1));
         assert_eq!(drain(&mut queue), ["heartbeat 1@1", "append 0+1", "append 1+1", "append 2+1"]);
+
         queue.push(append(0, 1, 5000));
         queue.push(append(1, 1, 1));
-        assert_eq!(
-            drain(&mut queue),
-            ["append 0+1"],
-            "one that is larger than the bound goes alone"
-        );
+        assert_eq!(drain(&mut queue), ["append 0+1"], "an oversized message is queued alone");
     }
 
     #[test]
@@ -349,28 +372,32 @@ mod tests {
             let last = EntryId::new(1, number);
             raft(1, Message::VoteRequest { pre: false, last, transfer: false })
         };
+
         let mut queue = filled((0..CONTROL_MAX as u64 + 3).map(vote));
-        assert_eq!((queue.dropped(), queue.sizes().0), (3, CONTROL_MAX));
+
+        assert_eq!(queue.dropped(), 3);
+        assert_eq!(queue.control.len(), CONTROL_MAX);
         assert_eq!(describe(&queue.pop().expect("full")), "vote 3@1");
     }
 
     #[test]
     fn an_unreachable_peer_gets_the_newest_of_each_kind() {
         let vote = |term| {
-            raft(
-                term,
-                Message::VoteRequest { pre: true, last: EntryId::default(), transfer: false },
-            )
+            let last = EntryId::default();
+            raft(term, Message::VoteRequest { pre: true, last, transfer: false })
         };
         let mut queue = filled([append(0, 1, 10), vote(1), vote(2), heartbeat(2, 1)]);
+
         queue.mark_down();
-        assert_eq!(queue.sizes(), (2, 0, 0));
+        assert_only_control(&queue, 2);
+
         for round in 2..500 {
             queue.push(heartbeat(2, round));
             queue.push(append(round, 1, 10));
             queue.push(vote(round));
         }
-        assert_eq!(queue.sizes(), (2, 0, 0));
+        assert_only_control(&queue, 2);
+
         queue.mark_up();
         queue.push(append(0, 1, 10));
         assert_eq!(drain(&mut queue), ["vote 0@0", "heartbeat 499@2", "append 0+1"]);
@@ -379,7 +406,10 @@ mod tests {
     #[test]
     fn a_lost_connection_drops_the_data() {
         let mut queue = filled([append(0, 1, 10), heartbeat(1, 1)]);
+
         queue.drop_data();
-        assert_eq!((queue.sizes(), queue.dropped()), ((1, 0, 0), 1));
+
+        assert_only_control(&queue, 1);
+        assert_eq!(queue.dropped(), 1);
     }
 }

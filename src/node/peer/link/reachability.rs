@@ -28,6 +28,12 @@ pub struct PeerReachability {
     pub attempts: Vec<(Url, Option<String>)>,
 }
 
+/// A failed attempt to connect to one address.
+pub(super) struct FailedAttempt {
+    url: Url,
+    reason: String,
+}
+
 impl Peer {
     /// Sends a ping, and starts waiting for any data from the peer.
     pub(crate) fn ping(&self, connection: &Connection) {
@@ -41,13 +47,16 @@ impl Peer {
     pub(super) fn probe_if_silent(&self) {
         let is_silent =
             self.liveness.responded_at.get().is_some_and(|at| at.elapsed() >= PROBE_AFTER);
-        if is_silent && self.liveness.awaited_since.get().is_none() {
+        let is_ping_outstanding = self.liveness.awaited_since.get().is_some();
+
+        if is_silent && !is_ping_outstanding {
             for connection in self.lane(Purpose::Urgent).connections() {
                 self.ping(&connection);
             }
         }
     }
 
+    /// Records that the peer has sent data, which counts as the response to any ping.
     pub(super) fn record_response(&self) {
         self.liveness.responded_at.set(Some(Instant::now()));
         self.liveness.awaited_since.set(None);
@@ -59,40 +68,60 @@ impl Peer {
     }
 
     pub(crate) fn reachability(&self) -> PeerReachability {
-        let failures = self.liveness.failures.borrow();
-        let frozen_since =
-            self.unresponsive_since().filter(|_| self.liveness.inactive_since.get().is_none());
-        let reason = |url: &Url| match frozen_since {
-            Some(_) => Some(NOT_RESPONDING.to_owned()),
-            None => failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone()),
+        let inactive_since = self.liveness.inactive_since.get();
+        let is_connected = inactive_since.is_none();
+        let frozen_since = if is_connected { self.unresponsive_since() } else { None };
+        let disconnected_for = inactive_since.or(frozen_since).map(|since| since.elapsed());
+
+        let tried_for = match (disconnected_for, self.keep_alive_since.get()) {
+            (Some(downtime), Some(needed_since)) => Some(downtime.min(needed_since.elapsed())),
+            _ => None,
         };
+
+        let attempts = self.attempts(frozen_since.is_some());
+        PeerReachability { id: self.id, disconnected_for, tried_for, attempts }
+    }
+
+    /// Returns `PeerReachability::attempts`. A frozen peer is connected, but does not respond.
+    fn attempts(&self, is_frozen: bool) -> Vec<(Url, Option<String>)> {
+        let failures = self.liveness.failures.borrow();
         let urls = self.urls.borrow();
+
+        let mut attempts = Vec::with_capacity(urls.len());
+        for url in urls.iter() {
+            let reason = if is_frozen {
+                Some(NOT_RESPONDING.to_owned())
+            } else {
+                let failure = failures.iter().find(|failure| failure.url == *url);
+                failure.map(|failure| failure.reason.clone())
+            };
+            attempts.push((url.clone(), reason));
+        }
+
         // Addresses that another board has taken are no longer dialled, but they still explain the
         // failure.
-        let reassigned = failures.iter().filter(|(at, _)| !urls.contains(at));
-        let reassigned = reassigned.map(|(at, why)| (at.clone(), Some(why.clone())));
-        let disconnected_for =
-            self.liveness.inactive_since.get().or(frozen_since).map(|since| since.elapsed());
-        let keep_alive_for = self.keep_alive_since.get().map(|since| since.elapsed());
-        PeerReachability {
-            id: self.id,
-            disconnected_for,
-            tried_for: disconnected_for.zip(keep_alive_for).map(|(down, kept)| down.min(kept)),
-            attempts: urls.iter().map(|url| (url.clone(), reason(url))).chain(reassigned).collect(),
+        for failure in failures.iter() {
+            if !urls.contains(&failure.url) {
+                attempts.push((failure.url.clone(), Some(failure.reason.clone())));
+            }
         }
+        attempts
     }
 
     /// Replaces the peer's URLs. Returns whether they changed.
     pub(crate) fn set_urls(&self, urls: Vec<Url>) -> bool {
-        self.liveness.failures.borrow_mut().retain(|(at, _)| urls.contains(at));
-        self.urls.replace(urls) != *self.urls.borrow()
+        self.liveness.failures.borrow_mut().retain(|failure| urls.contains(&failure.url));
+
+        let has_changed = *self.urls.borrow() != urls;
+        *self.urls.borrow_mut() = urls;
+        has_changed
     }
 
     /// Keeps the reason of a failed attempt, one for each address.
     pub(super) fn record_failure(&self, url: &Url, error: &DialError) {
         let mut failures = self.liveness.failures.borrow_mut();
-        failures.retain(|(at, _)| at != url);
-        failures.push((url.clone(), error.summary(url)));
+        failures.retain(|failure| failure.url != *url);
+        failures.push(FailedAttempt { url: url.clone(), reason: error.summary(url) });
     }
 }
 
@@ -102,21 +131,27 @@ mod tests {
 
     use super::*;
 
+    const ECONNREFUSED: i32 = 111;
+    const EHOSTUNREACH: i32 = 113;
+
     #[test]
-    fn reasons_of_failed_attempts() {
+    fn reports_the_last_failure_of_each_address() {
         let peer = Peer::new(NodeId(2), NodeId(1), 1 << 20);
         let url = |url| Url::parse(url).expect("a URL");
-        let (plain, tls) = (url("http://10.0.0.2:2380"), url("https://10.0.0.2:2380"));
+        let plain = url("http://10.0.0.2:2380");
+        let tls = url("https://10.0.0.2:2380");
         peer.set_urls(vec![plain.clone(), tls.clone()]);
-        let os = io::Error::from_raw_os_error;
-        peer.record_failure(&plain, &DialError::Io(os(113)));
-        peer.record_failure(&plain, &DialError::Io(os(111)));
+
+        peer.record_failure(&plain, &DialError::Io(io::Error::from_raw_os_error(EHOSTUNREACH)));
+        peer.record_failure(&plain, &DialError::Io(io::Error::from_raw_os_error(ECONNREFUSED)));
         let handshake = io::Error::new(io::ErrorKind::InvalidData, "unknown issuer");
         peer.record_failure(&tls, &DialError::Io(handshake));
+
         let reach = peer.reachability();
         assert!(reach.disconnected_for.is_some());
         let reasons = [(plain, "connection refused"), (tls.clone(), "TLS: unknown issuer")];
         assert_eq!(reach.attempts, reasons.map(|(url, why)| (url, Some(why.to_owned()))));
+
         // The reason is dropped with its address.
         let new = url("http://10.0.0.3:2380");
         assert!(peer.set_urls(vec![new.clone(), tls.clone()]));
@@ -125,6 +160,7 @@ mod tests {
             peer.reachability().attempts,
             [(new, None), (tls.clone(), Some("timed out".to_owned()))]
         );
+
         // The reason is kept if another board has taken the address, although it is no longer
         // dialled.
         peer.record_failure(&tls, &DialError::OtherMember(NodeId(3)));

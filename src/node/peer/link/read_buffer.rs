@@ -1,4 +1,10 @@
 //! Buffers the bytes that a session receives until they form whole frames.
+//!
+//! ```text
+//! | processed | unread | spare |
+//!             ^        ^
+//!             consumed filled
+//! ```
 
 use crate::peer::protocol::{Frame, FrameError, READ_BYTES, READ_SHRINK_BYTES};
 
@@ -41,14 +47,16 @@ impl ReadBuffer {
         self.bytes.copy_within(self.consumed..self.filled, 0);
         self.filled -= self.consumed;
         self.consumed = 0;
-        let needed = Frame::length(self.unread(), bytes_max)?.unwrap_or(READ_BYTES).max(READ_BYTES);
-        if self.bytes.len() > READ_SHRINK_BYTES
-            && needed <= READ_SHRINK_BYTES
-            && self.filled <= READ_BYTES
-        {
+
+        let next_frame_bytes = Frame::length(self.unread(), bytes_max)?;
+        let needed = next_frame_bytes.unwrap_or(READ_BYTES).max(READ_BYTES);
+
+        let is_oversized = self.bytes.len() > READ_SHRINK_BYTES && needed <= READ_SHRINK_BYTES;
+        if is_oversized && self.filled <= READ_BYTES {
             self.bytes.truncate(READ_BYTES);
             self.bytes.shrink_to_fit();
         }
+
         if self.filled == self.bytes.len() {
             let bytes = needed.min(2 * self.bytes.len());
             assert!(
@@ -65,23 +73,29 @@ impl ReadBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer::protocol::FRAME_HEADER_BYTES;
 
     #[test]
     fn the_input_buffer_grows_with_received_bytes_and_shrinks_again() {
         const MAX: u32 = 4 << 20;
         let mut buffer = ReadBuffer::new();
+
         buffer.bytes[..4].copy_from_slice(&MAX.to_le_bytes());
         buffer.filled = 4;
         buffer.reserve(MAX).expect("allowed");
-        assert_eq!(buffer.bytes.len(), READ_BYTES, "a promise costs nothing");
-        while buffer.filled < MAX as usize + 8 {
+        assert_eq!(buffer.bytes.len(), READ_BYTES, "a header alone allocates nothing");
+
+        let frame_bytes = FRAME_HEADER_BYTES + MAX as usize;
+        while buffer.filled < frame_bytes {
             buffer.reserve(MAX).expect("allowed");
             buffer.filled += buffer.spare().len();
             assert!(buffer.bytes.len() <= 2 * buffer.filled);
         }
-        assert_eq!(buffer.bytes.len(), MAX as usize + 8, "the frame and not a byte more");
+        assert_eq!(buffer.bytes.len(), frame_bytes);
+
         buffer.consumed = buffer.filled;
         buffer.reserve(MAX).expect("allowed");
-        assert_eq!((buffer.bytes.len(), buffer.bytes.capacity()), (READ_BYTES, READ_BYTES));
+        assert_eq!(buffer.bytes.len(), READ_BYTES);
+        assert_eq!(buffer.bytes.capacity(), READ_BYTES);
     }
 }

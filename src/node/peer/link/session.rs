@@ -12,7 +12,7 @@
 //! The *greeting* is the first message that each side of a connection sends. A peer has two
 //! *lanes*, each with its own queue and connections: *urgent* for small messages such as
 //! heartbeats, and *bulk* for large ones. The *inbox* is the queue of events for the engine. Its
-//! size limit counts only received frames, so other events are pushed with a size of 0.
+//! size limit counts only received frames.
 //!
 //! Each side tells the other what it remembers about it (`PeerMemory`), so that a board can detect
 //! that its own storage was rolled back. The greeting carries this first, and a `Reminder` frame
@@ -39,6 +39,9 @@ use crate::peer::protocol::{
 use crate::peer::tls::PeerStream;
 use crate::peer::tls::stream::send;
 
+/// How much input is discarded at a time. Every session reserves this space, so it is small.
+const DISCARD_BYTES: usize = 1024;
+
 /// Invalid input from a peer.
 #[derive(Debug, thiserror::Error)]
 enum InputError {
@@ -62,6 +65,13 @@ enum SessionEnd {
     Io(io::Error),
 }
 
+impl From<FrameError> for SessionEnd {
+    fn from(error: FrameError) -> SessionEnd {
+        SessionEnd::Malformed(InputError::Frame(error))
+    }
+}
+
+/// The state that the reading and the writing half of a session share.
 struct PeerSession<'a> {
     shared: &'a Shared,
     peer: &'a Rc<Peer>,
@@ -77,70 +87,93 @@ pub(crate) async fn run(
     is_outbound: bool,
     greetings: Greetings,
 ) {
-    let id = shared.next_connection.replace(shared.next_connection.get() + 1);
-    let connection =
-        Rc::new(Connection::new(id, is_outbound, &greetings, stream.peer_keys().cloned()));
+    let id = shared.next_connection_id();
+    let peer_keys = stream.peer_keys().cloned();
+    let connection = Rc::new(Connection::new(id, is_outbound, &greetings, peer_keys));
+
     let theirs = greetings.theirs;
     let lane = peer.lane(theirs.purpose);
     let session = PeerSession { shared: &shared, peer: &peer, lane, connection: &connection };
     session.start(&theirs);
+
+    // The session ends as soon as one of these three does.
     let (reader, writer) = split(stream);
     let end =
         or(session.read(reader), or(session.write_loop(writer), session.close_timeout())).await;
+
     session.finish(end);
 }
 
 impl PeerSession<'_> {
     /// Adds the connection to its lane, and closes it if the peer is no longer acceptable. If it
-    /// stays open, reports the peer's memory to the engine, and then `Connected` if the urgent lane
-    /// had no connection before.
+    /// stays open, notifies the engine.
     fn start(&self, theirs: &Greeting) {
         if !self.peer.check_incarnation(theirs.incarnation) {
             self.connection.close(CloseReason::NotMember);
         }
+
         let was_connected = self.lane.is_connected();
         self.lane.add(self.connection.clone());
         self.peer.counters.borrow_mut().connections[self.lane.purpose as usize] += 1;
         self.shared.on_accepted(self.peer.id);
-        if self.lane.purpose == Purpose::Urgent {
-            self.peer.liveness.reported_lost.set(false);
-            self.peer.record_response();
-            self.peer.ping(self.connection);
-            if !was_connected {
-                self.peer.liveness.active_since.set(Some(Instant::now()));
-                self.peer.liveness.inactive_since.set(None);
-                log::info!("connected with member {}", self.peer.id);
-            }
+        if self.is_urgent() {
+            self.mark_peer_active(was_connected);
         }
-        if let Some(reason) = self.close_reason() {
+
+        if let Some(reason) = self.reason_to_close() {
             self.connection.close(reason);
         }
-        let is_open = self.connection.close_reason().is_none();
+        if self.connection.is_open() {
+            self.report_start(theirs.memory, was_connected);
+        }
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.lane.purpose == Purpose::Urgent
+    }
+
+    /// Records a new urgent connection, and measures its round trip.
+    fn mark_peer_active(&self, was_connected: bool) {
+        let liveness = &self.peer.liveness;
+        liveness.reported_lost.set(false);
+        self.peer.record_response();
+        self.peer.ping(self.connection);
+
+        if !was_connected {
+            liveness.active_since.set(Some(Instant::now()));
+            liveness.inactive_since.set(None);
+            log::info!("connected with member {}", self.peer.id);
+        }
+    }
+
+    /// Reports the peer's memory to the engine, and then `Connected` if the urgent lane had no
+    /// connection before.
+    fn report_start(&self, memory: PeerMemory, was_connected: bool) {
         // After this board restarts, the first connection in either lane reports what the peer
         // remembers of earlier runs.
-        let remembers_other_run = theirs.memory.start != self.shared.local.start;
-        if (self.lane.purpose == Purpose::Urgent || remembers_other_run) && is_open {
-            let (by, memory) = (self.peer.id, theirs.memory);
-            self.shared.inbox.push(PeerEvent::MemoryReport { by, memory }, 0);
+        let remembers_other_run = memory.start != self.shared.local.start;
+        if self.is_urgent() || remembers_other_run {
+            self.shared.inbox.push(PeerEvent::MemoryReport { by: self.peer.id, memory });
         }
-        if self.lane.purpose == Purpose::Urgent && !was_connected && is_open {
-            self.shared.inbox.push(PeerEvent::Connected(self.peer.id), 0);
+
+        if self.is_urgent() && !was_connected {
+            self.shared.inbox.push(PeerEvent::Connected(self.peer.id));
         }
     }
 
     /// Returns a reason to close the session immediately. Since the greeting, the member table may
     /// have changed or shutdown may have begun.
-    fn close_reason(&self) -> Option<CloseReason> {
-        match () {
-            () if self.shared.is_stopping.get() => Some(CloseReason::Stopping),
-            () if self.shared.table.removed.borrow().contains(&self.peer.id) => {
-                Some(CloseReason::Removed)
-            }
-            () if !self.shared.is_current(self.peer) => Some(CloseReason::NotMember),
-            () if !self.peer.key_matches(self.connection.peer_keys.as_ref()) => {
-                Some(CloseReason::WrongKey)
-            }
-            () => None,
+    fn reason_to_close(&self) -> Option<CloseReason> {
+        if self.shared.is_stopping.get() {
+            Some(CloseReason::Stopping)
+        } else if self.shared.table.removed.borrow().contains(&self.peer.id) {
+            Some(CloseReason::Removed)
+        } else if !self.shared.is_current(self.peer) {
+            Some(CloseReason::NotMember)
+        } else if !self.peer.key_matches(self.connection.peer_keys.as_ref()) {
+            Some(CloseReason::WrongKey)
+        } else {
+            None
         }
     }
 
@@ -151,46 +184,63 @@ impl PeerSession<'_> {
         if self.lane.purpose == Purpose::Bulk {
             self.peer.on_bulk_lost();
         }
-        let is_local =
-            self.connection.close_reason().is_some_and(|bye| bye != CloseReason::Malformed);
-        let end = if is_local { SessionEnd::ClosedLocally } else { end };
-        self.report_end(&end, is_last);
+
+        let end = match self.connection.close_reason() {
+            None | Some(CloseReason::Malformed) => end,
+            Some(_) => SessionEnd::ClosedLocally,
+        };
+        self.report_end(&end);
+        if self.is_urgent() && is_last {
+            self.mark_peer_inactive(&end);
+        }
+
         self.shared.remove_idle_guest(self.peer);
     }
 
-    /// Logs why the session ended, and notifies the engine. `is_last`: the lane has no other
-    /// connection. `Disconnected` is sent only for the last urgent connection, and only if the peer
-    /// closed it or is stopping. A network failure does not show that the peer's process has
-    /// exited.
-    fn report_end(&self, end: &SessionEnd, is_last: bool) {
-        let (id, purpose) = (self.peer.id, self.lane.purpose);
+    /// Logs why the session ended, or notifies the engine if the peer has rejected this board.
+    fn report_end(&self, end: &SessionEnd) {
+        let id = self.peer.id;
+        let purpose = self.lane.purpose;
+
         match end {
-            SessionEnd::Bye(CloseReason::Removed) => self.shared.on_rejected(id, PeerRejection::Removed),
-            SessionEnd::Bye(CloseReason::NotMember) => self.shared.on_rejected(id, PeerRejection::NotMember),
+            SessionEnd::Bye(CloseReason::Removed) => {
+                self.shared.on_rejected(id, PeerRejection::Removed)
+            }
+            SessionEnd::Bye(CloseReason::NotMember) => {
+                self.shared.on_rejected(id, PeerRejection::NotMember)
+            }
             SessionEnd::Io(error) => log::debug!("{purpose} connection with member {id}: {error}"),
             SessionEnd::Bye(CloseReason::Replaced) => self.shared.warn_throttled(&format!(
-                "member {id} has a newer {purpose} connection from member {}. Check whether another board \
-                 uses this ID",
+                "member {id} has a newer {purpose} connection from member {}. Check whether \
+                 another board uses this ID",
                 self.shared.local.id
             )),
-            SessionEnd::Bye(reason) => log::debug!("member {id} closed the {purpose} connection: {reason:?}"),
+            SessionEnd::Bye(reason) => {
+                log::debug!("member {id} closed the {purpose} connection: {reason:?}")
+            }
             SessionEnd::ClosedByPeer | SessionEnd::ClosedLocally | SessionEnd::Malformed(_) => {}
         }
-        if purpose != Purpose::Urgent || !is_last {
-            return;
-        }
-        self.peer.liveness.active_since.set(None);
-        self.peer
-            .liveness
-            .inactive_since
-            .set(Some(self.peer.unresponsive_since().unwrap_or_else(Instant::now)));
+    }
+
+    /// Records the end of the last urgent connection. The engine gets `Disconnected` only if the
+    /// peer closed it or is stopping. A network failure does not show that the peer's process has
+    /// exited.
+    fn mark_peer_inactive(&self, end: &SessionEnd) {
+        let id = self.peer.id;
+        let liveness = &self.peer.liveness;
+
+        let inactive_since = self.peer.unresponsive_since().unwrap_or_else(Instant::now);
+        liveness.active_since.set(None);
+        liveness.inactive_since.set(Some(inactive_since));
         if !matches!(end, SessionEnd::ClosedLocally) {
             log::info!("connection with member {id} lost");
         }
+
         let has_exited =
             matches!(end, SessionEnd::ClosedByPeer | SessionEnd::Bye(CloseReason::Stopping));
-        if has_exited && !self.peer.liveness.reported_lost.replace(true) {
-            self.shared.inbox.push(PeerEvent::Disconnected(id), 0);
+        if has_exited && !liveness.reported_lost.get() {
+            liveness.reported_lost.set(true);
+            self.shared.inbox.push(PeerEvent::Disconnected(id));
         }
     }
 
@@ -211,12 +261,14 @@ impl PeerSession<'_> {
                 self.connection.wake_writer.notified().await;
                 continue;
             }
+
             if let Err(error) = send(&mut writer, &out).await {
                 return classify_error(error);
             }
             self.record_write(out.len(), messages);
             out.clear();
-            if self.connection.close_reason().is_some() {
+
+            if !self.connection.is_open() {
                 return self.close(writer).await;
             }
         }
@@ -237,36 +289,49 @@ impl PeerSession<'_> {
             self.encode(&Frame::Bye(reason), out);
             return 0;
         }
+
         if let Some(number) = self.connection.pings.queued_pong.take() {
             self.encode(&Frame::Pong { number }, out);
         }
+
         let memory = self.shared.memory_of(self.peer.id);
-        if self.lane.purpose == Purpose::Urgent && self.connection.needs_reminder(&memory) {
+        if self.is_urgent() && self.connection.needs_reminder(&memory) {
+            self.connection.record_reminder(&memory);
             self.encode(&Frame::Reminder(memory), out);
         }
+
         let messages =
             if self.lane.sends_on(self.connection.id) { self.batch_messages(out) } else { 0 };
+
+        // The ping goes last, so that its pong confirms the messages before it.
         if let Some(number) = self.connection.take_ping() {
             self.encode(&Frame::Ping { number }, out);
         }
         messages
     }
 
+    /// Moves queued messages to `out` until it holds enough for one write. Returns their number.
     fn batch_messages(&self, out: &mut Vec<u8>) -> u64 {
         let mut queue = self.lane.queue.borrow_mut();
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
+
             // This is checked here because the peer may have restarted with an older version since
             // the message was queued.
             if !self.connection.capabilities.supports(&message) {
                 if let Some(reply) = compat::fallback_reply(&message) {
-                    self.shared.inbox.push(PeerEvent::Received(reply), 0);
+                    self.shared.inbox.push(PeerEvent::Received(reply));
                 }
                 continue;
             }
-            messages += u64::from(self.encode(&Frame::Message(message), out));
+
+            let is_encoded = self.encode(&Frame::Message(message), out);
+            if is_encoded {
+                messages += 1;
+            }
         }
+
         if messages > 0 && queue.is_empty() && self.lane.purpose == Purpose::Bulk {
             self.peer.on_bulk_drained(self.connection);
         }
@@ -276,10 +341,14 @@ impl PeerSession<'_> {
     /// Appends a frame to `out`. Returns false if the frame is too large for the peer, and was
     /// dropped.
     fn encode(&self, frame: &Frame, out: &mut Vec<u8>) -> bool {
-        let Err(error) = frame.encode(out, self.connection.frame_bytes_max) else { return true };
-        self.peer.counters.borrow_mut().dropped += 1;
-        log::error!("cannot send a message to member {}: {error}", self.peer.id);
-        false
+        match frame.encode(out, self.connection.frame_bytes_max) {
+            Ok(()) => true,
+            Err(error) => {
+                self.peer.counters.borrow_mut().dropped += 1;
+                log::error!("cannot send a message to member {}: {error}", self.peer.id);
+                false
+            }
+        }
     }
 
     fn record_write(&self, bytes: usize, messages: u64) {
@@ -287,6 +356,7 @@ impl PeerSession<'_> {
         counters.bytes_sent += bytes as u64;
         counters.writes += 1;
         counters.messages_sent += messages;
+
         if messages > 0 {
             self.connection.had_traffic.set(true);
         }
@@ -294,38 +364,38 @@ impl PeerSession<'_> {
 
     /// Reads until the session ends. After invalid input, closes the connection with a warning.
     async fn read(&self, mut reader: ReadHalf<PeerStream>) -> SessionEnd {
-        let mut buffer = ReadBuffer::new();
-        let end = self.read_loop(&mut reader, &mut buffer).await;
+        let end = self.read_loop(&mut reader).await;
         let SessionEnd::Malformed(problem) = &end else { return end };
+
         self.peer.counters.borrow_mut().malformed += 1;
-        let (id, purpose) = (self.peer.id, self.lane.purpose);
+        let id = self.peer.id;
+        let purpose = self.lane.purpose;
         self.shared.warn_throttled(&format!(
             "member {id} sent {problem}. Closing its {purpose} connection"
         ));
         self.connection.close(CloseReason::Malformed);
-        drop(buffer);
+
         // Discard input until the other side closes, so that this side's `Bye` is not lost in a
         // reset.
-        let mut discard = [0; 1024];
+        let mut discard = [0; DISCARD_BYTES];
         while reader.read(&mut discard).await.is_ok_and(|bytes| bytes > 0) {
             yield_now().await;
         }
         end
     }
 
-    async fn read_loop(
-        &self,
-        reader: &mut ReadHalf<PeerStream>,
-        buffer: &mut ReadBuffer,
-    ) -> SessionEnd {
+    async fn read_loop(&self, reader: &mut ReadHalf<PeerStream>) -> SessionEnd {
         let bytes_max = self.shared.limits.frame_bytes_max;
+        let mut buffer = ReadBuffer::new();
+
         loop {
-            if let Err(end) = self.process_frames(buffer, bytes_max).await {
+            if let Err(end) = self.process_frames(&mut buffer, bytes_max).await {
                 return end;
             }
             if let Err(error) = buffer.reserve(bytes_max) {
-                return SessionEnd::Malformed(InputError::Frame(error));
+                return error.into();
             }
+
             match reader.read(buffer.spare()).await {
                 Ok(0) => return SessionEnd::ClosedByPeer,
                 Ok(bytes) => {
@@ -338,18 +408,17 @@ impl PeerSession<'_> {
         }
     }
 
+    /// Handles each complete frame in the buffer. Pauses while the inbox is full.
     async fn process_frames(
         &self,
         buffer: &mut ReadBuffer,
         bytes_max: u32,
     ) -> Result<(), SessionEnd> {
         let mut has_message = false;
-        let malformed = |error: FrameError| SessionEnd::Malformed(InputError::Frame(error));
-        while let Some((frame, length)) =
-            Frame::decode(buffer.unread(), bytes_max).map_err(malformed)?
-        {
+        while let Some((frame, length)) = Frame::decode(buffer.unread(), bytes_max)? {
             buffer.consume(length);
             self.peer.record_start(self.connection);
+
             let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
             self.handle_frame(frame, length as u64)?;
             if is_for_inbox {
@@ -357,6 +426,7 @@ impl PeerSession<'_> {
                 self.shared.inbox.wait_for_space().await;
             }
         }
+
         // Lets other tasks run, however fast this peer sends.
         if has_message {
             yield_now().await;
@@ -367,9 +437,10 @@ impl PeerSession<'_> {
     /// Handles a `Reminder`. It counts against the inbox limit like a message, so that a peer
     /// cannot exhaust memory by repeating it.
     fn on_reminder(&self, memory: PeerMemory, bytes: u64) {
-        if self.connection.close_reason().is_none() {
+        if self.connection.is_open() {
             let memory = PeerMemory { relays: self.connection.capabilities.relay, ..memory };
-            self.shared.inbox.push(PeerEvent::MemoryReport { by: self.peer.id, memory }, bytes);
+            let event = PeerEvent::MemoryReport { by: self.peer.id, memory };
+            self.shared.inbox.push_received(event, bytes);
         }
     }
 
@@ -377,15 +448,29 @@ impl PeerSession<'_> {
         if message.endpoints() != (self.peer.id, self.shared.local.id) {
             return Err(SessionEnd::Malformed(InputError::Misdirected));
         }
+
         // Messages are ignored once this board has ended the connection.
-        if self.connection.close_reason().is_none() {
-            self.connection.had_traffic.set(true);
-            if let PeerMessage::Raft(envelope) = &message {
-                self.peer.record_message(envelope, self.shared.raft.term_start.get());
-            }
-            self.shared.inbox.push(PeerEvent::Received(message), bytes);
+        if !self.connection.is_open() {
+            return Ok(());
         }
+
+        self.connection.had_traffic.set(true);
+        if let PeerMessage::Raft(envelope) = &message {
+            self.peer.record_message(envelope, self.shared.raft.term_start.get());
+        }
+        self.shared.inbox.push_received(PeerEvent::Received(message), bytes);
         Ok(())
+    }
+
+    fn on_pong(&self, number: u64) {
+        let round_trip = self.connection.on_pong(number);
+
+        if !self.is_urgent() {
+            // Only pings in the bulk lane carry an Append's number.
+            self.peer.on_bulk_acked(number);
+        } else if let Some(round_trip) = round_trip {
+            self.peer.record_round_trip(round_trip);
+        }
     }
 
     fn handle_frame(&self, frame: Frame, bytes: u64) -> Result<(), SessionEnd> {
@@ -393,12 +478,7 @@ impl PeerSession<'_> {
             Frame::Message(message) => self.on_message(message, bytes)?,
             Frame::Reminder(memory) => self.on_reminder(memory, bytes),
             Frame::Ping { number } => self.connection.queue_pong(number),
-            Frame::Pong { number } => match (self.lane.purpose, self.connection.on_pong(number)) {
-                (Purpose::Urgent, Some(round_trip)) => self.peer.record_round_trip(round_trip),
-                (Purpose::Urgent, None) => {}
-                // Only pings in the bulk lane carry an Append's number.
-                _ => self.peer.on_bulk_acked(number),
-            },
+            Frame::Pong { number } => self.on_pong(number),
             Frame::Bye(reason) => return Err(SessionEnd::Bye(reason)),
             // These frames belong on `exchange` connections.
             Frame::MemberList(_)
@@ -442,6 +522,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
         let stream = PeerStream::Plain(Async::new(socket).expect("a socket"));
+
         let rng = fastrand::Rng::with_seed(1);
         let local = LocalMember {
             cluster: ClusterId(1),
@@ -450,22 +531,17 @@ mod tests {
             former_incarnations: Default::default(),
             start: ProcessStart::NONE,
         };
-        let shared = Rc::new(Shared::new(
-            local,
-            Limits::default(),
-            None,
-            Rc::new(LocalExecutor::new()),
-            rng,
-        ));
+        let executor = Rc::new(LocalExecutor::new());
+        let shared = Rc::new(Shared::new(local, Limits::default(), None, executor, rng));
         let peer = shared.get_or_add_peer(NodeId(2));
         let theirs = shared.greeting(NodeId(1), Purpose::Urgent, None);
         let greetings = Greetings { ours: theirs, theirs };
+
         let dialling = size_of_val(&dial::maintain(shared.clone(), peer.clone(), Purpose::Urgent));
         let session = size_of_val(&run(shared, peer, stream, true, greetings));
+
         println!("a session {session} bytes, dialling {dialling}, a peer {}", size_of::<Peer>());
-        assert!(
-            session <= 4096 && dialling <= 4096,
-            "a session {session} bytes, dialling {dialling}"
-        );
+        assert!(session <= 4096, "a session takes {session} bytes");
+        assert!(dialling <= 4096, "a dial task takes {dialling} bytes");
     }
 }

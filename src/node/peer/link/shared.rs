@@ -1,15 +1,13 @@
 //! The state that all connections to all peers share.
 //!
-//! It also builds this board's greetings, authorizes callers, and reports rejections to the engine
-//! without duplicates.
+//! It also builds this board's greetings, and reports rejections to the engine without duplicates.
+//! The methods that authorize callers are in `authorization`.
 //!
 //! - The *greeting* is the first message that each side of a connection sends.
 //! - An *incarnation* is the random ID of a board's data directory, so it changes if the disk is
 //!   wiped.
 //! - A *guest* is a caller from this cluster that this board's member table does not list, such as
 //!   a new leader that it has not learned of yet.
-//! - Boards are *identified by keys* if they create their own keys (`key_dir` is set) and use no
-//!   configured certificate files. The member table then lists the hash of each member's key.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +29,6 @@ use solder_core::raft::PeerMemory;
 use super::inbox::PeerInbox;
 use super::pending::PendingConnections;
 use super::{AcceptMetrics, JoinHandler, Peer, PeerEvent};
-use crate::peer::protocol::greeting_check::{self, CallerInfo};
 use crate::peer::protocol::{
     Greeting, JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MemberList, PeerRejection, Purpose,
     WARN_INTERVAL,
@@ -53,7 +50,7 @@ pub(crate) struct Shared {
     /// Permits for DNS lookups.
     pub(crate) lookups: Arc<Semaphore>,
     pub(crate) rng: RefCell<fastrand::Rng>,
-    pub(super) next_connection: Cell<u64>,
+    next_connection_id: Cell<u64>,
     warnings: RefCell<RateLimit>,
     reported: Reported,
 }
@@ -102,14 +99,19 @@ pub(crate) struct TableState {
     pub(crate) has_leader: Cell<bool>,
 }
 
-/// What the engine has already been told.
+/// The events that the engine has already received, to prevent duplicates.
 #[derive(Default)]
 struct Reported {
     /// The refusals that were reported, one for each refusing member.
     rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
-    /// The last caller that knew this board with a different incarnation, and whether it knew a
-    /// leader. Prevents duplicate events.
-    mismatch: Cell<Option<(NodeId, bool)>>,
+    last_mismatch: Cell<Option<Mismatch>>,
+}
+
+/// A caller that knew this board with a different incarnation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Mismatch {
+    by: NodeId,
+    has_leader: bool,
 }
 
 impl Shared {
@@ -137,27 +139,35 @@ impl Shared {
             is_stopping: Cell::new(false),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             rng: RefCell::new(rng),
-            next_connection: Cell::new(1),
+            next_connection_id: Cell::new(1),
             warnings: RefCell::new(RateLimit::every(WARN_INTERVAL)),
             reported: Reported::default(),
             limits,
         }
     }
 
+    /// Allocates a connection ID. Newer connections have higher IDs.
+    pub(super) fn next_connection_id(&self) -> u64 {
+        let id = self.next_connection_id.get();
+        self.next_connection_id.set(id + 1);
+        id
+    }
+
+    /// Returns this board's greeting for member `to`.
     pub(crate) fn greeting(
         &self,
         to: NodeId,
         purpose: Purpose,
         refusal: Option<PeerRejection>,
     ) -> Greeting {
-        let peer = self.peer(to);
+        let your_incarnation = self.peer(to).map_or(0, |peer| peer.incarnation.get());
         Greeting {
             refusal,
             cluster: self.local.cluster,
             from: self.local.id,
             to,
             incarnation: self.local.incarnation,
-            your_incarnation: peer.as_ref().map_or(0, |peer| peer.incarnation.get()),
+            your_incarnation,
             has_leader: self.table.has_leader.get(),
             start: self.local.start,
             memory: self.memory_of(to),
@@ -167,82 +177,15 @@ impl Shared {
 
     /// Returns what this board remembers about member `id`, together with its own Raft state.
     pub(super) fn memory_of(&self, id: NodeId) -> PeerMemory {
+        let remembered = self.peer(id).map_or(PeerMemory::NONE, |peer| peer.memory.get());
         PeerMemory {
             last: self.raft.last_entry.get(),
             last_candidacy: self.raft.last_candidacy.get(),
             is_one_of_two: self.raft.two_voters.get().is_some_and(|voters| voters.contains(&id)),
             is_rolled_back: self.raft.is_rolled_back.get(),
             relays: true,
-            ..self.peer(id).map_or(PeerMemory::NONE, |peer| peer.memory.get())
+            ..remembered
         }
-    }
-
-    /// Decides whether to accept a caller. Returns the reason for rejecting it, or `None` to accept
-    /// it.
-    pub(crate) fn check_caller(
-        &self,
-        theirs: &Greeting,
-        stream: &PeerStream,
-    ) -> Option<PeerRejection> {
-        let peers = self.peers.borrow();
-        let peer = peers.get(&theirs.from);
-        let caller = CallerInfo {
-            is_member: peer.is_some(),
-            incarnation: peer.map_or(0, |peer| peer.incarnation.get()),
-            key_matches: self.key_matches(theirs.from, stream),
-            has_certificate: self.has_certificate(stream),
-            removed: &self.table.removed.borrow(),
-            accepts_guests: self.table.accepts_guests.get(),
-            has_guest_slot: peers.values().filter(|peer| peer.is_guest.get()).count()
-                < self.limits.guests_max,
-        };
-        greeting_check::check_incoming(
-            &self.greeting(theirs.from, theirs.purpose, None),
-            theirs,
-            &caller,
-        )
-    }
-
-    /// Authorizes a request for a certificate or for the CA key. The member must have presented the
-    /// key that the member table lists for it. Only voters get the CA key. Returns the reason for a
-    /// rejection, or `None` to allow the request. `has_ca_key` says whether this board holds the CA
-    /// key.
-    pub(crate) fn authorize_ca_request(
-        &self,
-        theirs: &Greeting,
-        stream: &PeerStream,
-        has_ca_key: bool,
-    ) -> Option<PeerRejection> {
-        let listed = self.peer(theirs.from).filter(|peer| !peer.is_guest.get());
-        match (self.check_caller(theirs, stream), listed) {
-            (Some(refusal), _) => Some(refusal),
-            (None, None) => Some(PeerRejection::NotMember),
-            (None, Some(peer)) if !peer.has_key() => Some(PeerRejection::WrongKey),
-            (None, Some(peer)) if theirs.purpose == Purpose::CaKey && !peer.is_voter.get() => {
-                Some(PeerRejection::NotVoter)
-            }
-            (None, Some(_)) => (!has_ca_key).then_some(PeerRejection::NoCaKey),
-        }
-    }
-
-    /// Whether the stream presented the key that the member table lists for `id`. If no key is
-    /// listed and boards are identified by keys, the certificate must have been issued for `id`.
-    pub(super) fn key_matches(&self, id: NodeId, stream: &PeerStream) -> bool {
-        match self.peer(id).filter(|peer| !peer.is_guest.get() && peer.has_key()) {
-            Some(member) => member.key_matches(stream.peer_keys()),
-            None => self.key_dir().is_none() || stream.has_certificate_for(id),
-        }
-    }
-
-    /// Whether the stream is authenticated as member `id`, as far as this board can check.
-    pub(crate) fn is_authenticated_as(&self, id: NodeId, stream: &PeerStream) -> bool {
-        self.has_certificate(stream) && self.key_matches(id, stream)
-    }
-
-    /// Whether the stream presented a certificate or needs none. If boards are identified by keys,
-    /// a connection without a certificate may only join.
-    pub(crate) fn has_certificate(&self, stream: &PeerStream) -> bool {
-        stream.peer_keys().is_some() || self.key_dir().is_none()
     }
 
     /// Returns the directory of this board's keys, if it uses `Tls::Board`.
@@ -257,9 +200,12 @@ impl Shared {
 
     /// The members as this board knows them.
     pub(crate) fn member_list(&self) -> MemberList {
-        let (members, removed) =
-            (self.table.member_list.borrow().clone(), self.table.removed.borrow().clone());
-        MemberList { cluster: self.local.cluster, member: self.local.id, members, removed }
+        MemberList {
+            cluster: self.local.cluster,
+            member: self.local.id,
+            members: self.table.member_list.borrow().clone(),
+            removed: self.table.removed.borrow().clone(),
+        }
     }
 
     pub(crate) fn peer(&self, id: NodeId) -> Option<Rc<Peer>> {
@@ -269,22 +215,20 @@ impl Shared {
     /// The member that has this key in the member table.
     pub(super) fn member_with_key(&self, presented: Option<&PresentedKeys>) -> Option<NodeId> {
         let peers = self.peers.borrow();
-        peers
-            .values()
-            .find(|peer| peer.has_key() && peer.key_matches(presented))
-            .map(|peer| peer.id)
+        let owner = peers.values().find(|peer| peer.has_key() && peer.key_matches(presented))?;
+        Some(owner.id)
     }
 
     /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown
     /// ID is added as a guest, which exists only while it is connected.
     pub(crate) fn get_or_add_peer(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
-        let guest = || {
-            let peer = Peer::new(id, self.local.id, self.limits.queue_bytes_max);
-            peer.is_guest.set(true);
-            Rc::new(peer)
-        };
-        peers.entry(id).or_insert_with(guest).clone()
+        let peer = peers.entry(id).or_insert_with(|| {
+            let guest = Peer::new(id, self.local.id, self.limits.queue_bytes_max);
+            guest.is_guest.set(true);
+            Rc::new(guest)
+        });
+        peer.clone()
     }
 
     /// Whether `peer` is still the entry for its ID. It may have been removed or replaced while a
@@ -303,23 +247,29 @@ impl Shared {
     /// Handles a member's rejection of this board. Each non-transient reason is reported to the
     /// engine once.
     pub(super) fn on_rejected(&self, by: NodeId, reason: PeerRejection) {
-        let is_permanent = !matches!(
+        let is_transient = matches!(
             reason,
             PeerRejection::Busy | PeerRejection::WrongMember | PeerRejection::Unknown(_)
         );
-        if is_permanent && self.reported.rejections.borrow_mut().insert(by, reason) != Some(reason)
-        {
-            self.inbox.push(PeerEvent::Rejected { by, reason }, 0);
+        if is_transient {
+            return;
+        }
+
+        let previous = self.reported.rejections.borrow_mut().insert(by, reason);
+        if previous != Some(reason) {
+            self.inbox.push(PeerEvent::Rejected { by, reason });
         }
     }
 
     /// Reports that a caller knows this board's ID with a different incarnation. The caller need
     /// not be a member and may repeat this on every connection, so it is reported only once.
     pub(crate) fn on_incarnation_mismatch(&self, theirs: &Greeting) {
-        let (by, has_leader) = (theirs.from, theirs.has_leader);
-        let report = Some((by, has_leader));
-        if self.reported.mismatch.replace(report) != report {
-            self.inbox.push(PeerEvent::IncarnationMismatch { by, has_leader }, 0);
+        let Greeting { from: by, has_leader, .. } = *theirs;
+        let mismatch = Some(Mismatch { by, has_leader });
+
+        if self.reported.last_mismatch.get() != mismatch {
+            self.reported.last_mismatch.set(mismatch);
+            self.inbox.push(PeerEvent::IncarnationMismatch { by, has_leader });
         }
     }
 
@@ -330,7 +280,8 @@ impl Shared {
 
     /// Logs a rate-limited warning, for events that any host can trigger repeatedly.
     pub(crate) fn warn_throttled(&self, text: &str) {
-        if self.warnings.borrow_mut().try_acquire(Instant::now()).is_some() {
+        let may_warn = self.warnings.borrow_mut().try_acquire(Instant::now()).is_some();
+        if may_warn {
             log::warn!("{text}");
         } else {
             log::debug!("{text}");
@@ -348,9 +299,11 @@ impl Shared {
         socket: Async<TcpStream>,
     ) -> io::Result<PeerStream> {
         let tls = self.tls.borrow().clone().ok_or_else(handshake::missing_tls_error)?;
-        tls.thread.connect(socket, verifier::anonymous_client_config(None).into()).await
+        let config = Arc::new(verifier::anonymous_client_config(None));
+        tls.thread.connect(socket, config).await
     }
 
+    /// Starts TLS on a socket that this board dialled, if `url` requires it.
     pub(crate) async fn connect(
         &self,
         socket: Async<TcpStream>,

@@ -1,13 +1,14 @@
 //! Support for peers that run an older version of Solder.
 //!
-//! | the peer runs | it lacks | what this board does |
-//! |---|---|---|
-//! | early 0.2.0 or older | `PeerRequest::Conditions` | replies in the peer's place (`fallback_reply`) |
-//! | 0.2 or older | `PeerRequest::HasRetention` | replies in the peer's place that it has none |
-//! | 0.2 or older | the greeting's last fields | reads them as 0 (`Greeting::decode`) |
-//! | 0.1 | relay messages | drops them |
-//! | early 0.1 | `Frame::Reminder` | does not send it |
-//! | early 0.1 | join proofs by signature | uses an HMAC of the secret in both directions |
+//! - Early 0.2.0 and older lack `PeerRequest::Conditions`. This board replies on the peer's behalf
+//!   (`fallback_reply`).
+//! - 0.2 and older lack `PeerRequest::HasRetention`. This board replies on the peer's behalf that
+//!   it has none.
+//! - 0.2 and older omit the last fields of the *greeting*, the first message on a connection. This
+//!   board reads them as 0 (`Greeting::decode`).
+//! - 0.1 lacks relay messages, so this board drops them.
+//! - Early 0.1 lacks `Frame::Reminder`, so this board does not send it.
+//! - Early 0.1 lacks join proofs by signature, so both sides use an HMAC of the secret.
 //!
 //! Later builds of 0.1 already have the last two features. So the code never compares version
 //! numbers: it detects each feature from the greeting or, for join proofs, with ALPN (RFC 7301).
@@ -34,10 +35,9 @@ pub(crate) struct Capabilities {
 
 impl Capabilities {
     pub(crate) fn new(theirs: &Greeting) -> Capabilities {
-        let reminders = theirs.start != ProcessStart::NONE;
         Capabilities {
             relay: theirs.memory.relays,
-            reminders,
+            reminders: theirs.start != ProcessStart::NONE,
             conditions: theirs.reports_conditions,
             retention: theirs.reports_retention,
         }
@@ -57,6 +57,7 @@ impl Capabilities {
 /// for a timeout.
 pub(crate) fn fallback_reply(unsupported: &PeerMessage) -> Option<PeerMessage> {
     let &PeerMessage::Request { from, to, number, ref request } = unsupported else { return None };
+
     let response = match request {
         PeerRequest::HasRetention => PeerResponse::HasRetention(false),
         _ => PeerResponse::NotLeading,
@@ -71,7 +72,8 @@ pub(crate) fn hmac_join_proof(
     token: &str,
     exporter: &Exporter,
 ) -> (Bytes, Vec<u8>) {
-    (join_proof::compute_mac(secret, Role::Joiner, token, exporter), secret.to_vec())
+    let proof = join_proof::compute_mac(secret, Role::Joiner, token, exporter);
+    (proof, secret.to_vec())
 }
 
 /// Returns the HMAC key for both proofs when a board of version 0.1 joins. That key is the secret

@@ -1,4 +1,5 @@
-//! The frames on a connection, once both sides have greeted.
+//! Encodes and decodes *frames*, which carry everything on a peer connection after each side's
+//! first message, the *greeting*.
 //!
 //! ```text
 //! | 0      | 4     | 8 ..    |
@@ -18,6 +19,7 @@
 //! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already
 //! detects errors and tampering.
 
+use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_core::raft::PeerMemory;
@@ -26,6 +28,7 @@ use solder_core::replica::PeerMessage;
 use super::join::JoinFrame;
 use super::member_list::MemberList;
 
+/// The size of the length and the checksum that precede each payload.
 pub const FRAME_HEADER_BYTES: usize = 8;
 
 /// The unit of data on a connection after the greetings.
@@ -116,30 +119,35 @@ pub enum FrameError {
 impl Frame {
     /// Appends the frame to `out`. Fails if its payload has more than `bytes_max` bytes.
     pub fn encode(&self, out: &mut Vec<u8>, bytes_max: u32) -> Result<(), FrameError> {
+        // The header depends on the payload, so it is filled in last.
         let start = out.len();
         out.extend([0; FRAME_HEADER_BYTES]);
         postcard::to_io(self, &mut *out).expect("writing to a Vec cannot fail");
+
         let payload = &out[start + FRAME_HEADER_BYTES..];
-        let (bytes, checksum) =
-            (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
+        let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         if bytes > bytes_max {
             out.truncate(start);
             return Err(FrameError::TooLong { bytes, bytes_max });
         }
+
+        let checksum = crc32fast::hash(payload);
         out[start..start + 4].copy_from_slice(&bytes.to_le_bytes());
         out[start + 4..start + 8].copy_from_slice(&checksum.to_le_bytes());
         Ok(())
     }
 
-    /// The frame at the beginning of `bytes`, and its length. `None`: the frame is not complete
-    /// yet.
+    /// Returns the frame at the beginning of `bytes` and its length, or `None` if the frame is not
+    /// complete yet.
     pub fn decode(bytes: &[u8], bytes_max: u32) -> Result<Option<(Frame, usize)>, FrameError> {
         let Some(length) = Frame::length(bytes, bytes_max)? else { return Ok(None) };
         let Some(payload) = bytes.get(FRAME_HEADER_BYTES..length) else { return Ok(None) };
-        let checksum = [bytes[4], bytes[5], bytes[6], bytes[7]];
-        if crc32fast::hash(payload) != u32::from_le_bytes(checksum) {
+
+        let checksum = u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]);
+        if crc32fast::hash(payload) != checksum {
             return Err(FrameError::Checksum);
         }
+
         match postcard::take_from_bytes(payload) {
             Ok((frame, [])) => Ok(Some((frame, length))),
             Ok(_) => Err(FrameError::Trailing),
@@ -147,23 +155,27 @@ impl Frame {
         }
     }
 
-    /// The length of the frame that begins with these bytes, header included. `None`: there are too
-    /// few bytes to tell.
+    /// Returns the length, including the header, of the frame that begins with `bytes`. Returns
+    /// `None` if there are too few bytes to tell.
     pub fn length(bytes: &[u8], bytes_max: u32) -> Result<Option<usize>, FrameError> {
-        let Some(first) = bytes.first_chunk() else { return Ok(None) };
-        let bytes = u32::from_le_bytes(*first);
-        if bytes > bytes_max {
-            return Err(FrameError::TooLong { bytes, bytes_max });
+        let Some(length_field) = bytes.first_chunk() else { return Ok(None) };
+        let payload_bytes = u32::from_le_bytes(*length_field);
+        if payload_bytes > bytes_max {
+            return Err(FrameError::TooLong { bytes: payload_bytes, bytes_max });
         }
-        Ok(Some(FRAME_HEADER_BYTES + bytes as usize))
+
+        Ok(Some(FRAME_HEADER_BYTES + payload_bytes as usize))
     }
 }
 
 /// The size of a message on the wire.
 pub(crate) fn wire_bytes(message: &PeerMessage) -> u64 {
-    let size = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
-    // One byte for the variant of `Frame`, and the header.
-    (size.expect("counting bytes cannot fail") + 1 + FRAME_HEADER_BYTES) as u64
+    /// The tag of `Frame::Message`.
+    const VARIANT_BYTES: usize = 1;
+
+    let message_bytes = postcard::serialize_with_flavor(message, Size::default())
+        .expect("counting bytes cannot fail");
+    (FRAME_HEADER_BYTES + VARIANT_BYTES + message_bytes) as u64
 }
 
 #[cfg(test)]
@@ -192,31 +204,37 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_frames() {
+    fn encodes_the_documented_bytes() {
         let ping = bytes_of(&Frame::Ping { number: 7 });
         assert_eq!(ping, [2, 0, 0, 0, 0x1d, 0xb6, 0xa6, 0xc6, 1, 7], "{ping:02x?}");
+
         let beat = bytes_of(&heartbeat());
         assert_eq!(beat[..4], [9, 0, 0, 0]);
         // Message, Raft, from, to, term, Heartbeat, commit as a varint, round.
         assert_eq!(beat[8..], [0, 0, 1, 2, 3, 5, 0xac, 2, 1], "{beat:02x?}");
+
         assert_eq!(bytes_of(&Frame::Bye(CloseReason::Malformed))[8..], [3, 5]);
     }
 
     #[test]
-    fn frames_come_in_any_pieces() {
+    fn decodes_a_frame_only_when_it_is_complete() {
         let bytes = [bytes_of(&heartbeat()), bytes_of(&Frame::Pong { number: u64::MAX })].concat();
+
         let (frame, length) = Frame::decode(&bytes, MAX).expect("good").expect("whole");
         assert!(matches!(frame, Frame::Message(PeerMessage::Raft(_))));
+
         let rest = &bytes[length..];
         for end in 0..rest.len() {
             assert!(matches!(Frame::decode(&rest[..end], MAX), Ok(None)), "{end} bytes");
         }
+
         let (frame, length) = Frame::decode(rest, MAX).expect("good").expect("whole");
-        assert!(matches!(frame, Frame::Pong { number: u64::MAX }) && length == rest.len());
+        assert!(matches!(frame, Frame::Pong { number: u64::MAX }));
+        assert_eq!(length, rest.len());
     }
 
     #[test]
-    fn invalid_frames_are_refused() {
+    fn rejects_a_frame_with_any_corrupt_byte() {
         let good = bytes_of(&heartbeat());
         for offset in 0..good.len() {
             let mut bad = good.clone();
@@ -224,25 +242,34 @@ mod tests {
             let decoded = Frame::decode(&bad, MAX);
             assert!(!matches!(decoded, Ok(Some(_))), "byte {offset} is wrong: {decoded:?}");
         }
+    }
+
+    #[test]
+    fn rejects_an_oversized_frame_from_its_header_alone() {
         let too_long = FrameError::TooLong { bytes: u32::MAX, bytes_max: MAX };
-        assert_eq!(
-            Frame::decode(&[0xff; 4], MAX).err(),
-            Some(too_long),
-            "rejected from the header alone"
-        );
-        let with_sum = |payload: &[u8]| {
+
+        assert_eq!(Frame::decode(&[0xff; 4], MAX).err(), Some(too_long));
+    }
+
+    #[test]
+    fn rejects_an_invalid_payload_with_a_valid_checksum() {
+        let decode = |payload: &[u8]| {
             let length = u32::try_from(payload.len()).expect("small").to_le_bytes();
-            [&length[..], &crc32fast::hash(payload).to_le_bytes(), payload].concat()
+            let checksum = crc32fast::hash(payload).to_le_bytes();
+            Frame::decode(&[&length[..], &checksum, payload].concat(), MAX)
         };
-        assert!(matches!(Frame::decode(&with_sum(&[9]), MAX), Err(FrameError::Malformed(_))));
-        assert!(matches!(Frame::decode(&with_sum(&[]), MAX), Err(FrameError::Malformed(_))));
-        assert_eq!(Frame::decode(&with_sum(&[1, 7, 0]), MAX).err(), Some(FrameError::Trailing));
+
+        assert!(matches!(decode(&[9]), Err(FrameError::Malformed(_))));
+        assert!(matches!(decode(&[]), Err(FrameError::Malformed(_))));
+        assert_eq!(decode(&[1, 7, 0]).err(), Some(FrameError::Trailing));
     }
 
     #[test]
     fn a_frame_that_is_too_long_is_not_encoded() {
         let mut out = vec![1];
+
         let refused = heartbeat().encode(&mut out, 8);
+
         assert_eq!(refused, Err(FrameError::TooLong { bytes: 9, bytes_max: 8 }));
         assert_eq!(out, [1]);
     }
@@ -250,6 +277,7 @@ mod tests {
     #[test]
     fn the_wire_size_is_known_before_encoding() {
         let Frame::Message(message) = heartbeat() else { unreachable!("it is a message") };
+
         assert_eq!(wire_bytes(&message), bytes_of(&heartbeat()).len() as u64);
     }
 }

@@ -2,37 +2,39 @@
 //! receiver, and says what the sender supports.
 //!
 //! ```text
-//! | 0     | 8      | 10     | 12      | 14      | 15      | 16      | 24   | 32 | 40              | 44          |
-//! | magic | length | min_v  | max_v   | purpose | refusal | cluster | from | to | frame_bytes_max | incarnation |
-//! | your_incarnation | has_leader | start  | your_start | term | index | last  | flags | last_candidacy | crc32 |
-//! | 52               | 60         | 61     | 77         | 93   | 101   | 109   | 125   | 126            | 134   |
+//! offset  field             meaning (all numbers are little endian)
+//!      0  magic             "SolderPe"
+//!      8  length            of the whole greeting; 138 in this version
+//!     10  min_version       the range of protocol versions that the sender supports;
+//!     12  max_version       the highest common version is used
+//!     14  purpose           0 urgent, 1 bulk, 2 member list, 3 join, 4 CA key, 5 certificate
+//!     15  refusal           the reason for rejecting; 0 in the first greeting, and to accept
+//!     16  cluster           these three IDs are 0 if the sender is not a member,
+//!     24  from              and requests the member list or asks to join
+//!     32  to
+//!     40  frame_bytes_max   the longest frame payload that the sender accepts
+//!     44  incarnation       the random ID of the sender's data directory; new after a disk wipe
+//!     52  your_incarnation  the receiver's incarnation as the sender knows it; 0 if unknown
+//!     60  has_leader        1 if the sender knows a leader, so its cluster has a quorum
+//!     61  start             the current run of the sender's process: number and mark,
+//!                           8 bytes each; 0 if not tracked
+//!     77  your_start        these three are what the sender remembers about the receiver
+//!     93  term              (see `raft::PeerMemory`); 0 if nothing
+//!    101  index
+//!    109  last              the term and index of the last entry in the sender's log
+//!    125  flags             see the `FLAG_` constants
+//!    126  last_candidacy    the highest term in which the sender may have been a candidate
+//!    134  crc32             always last, and covers everything before it
+//! ```
 //!
-//! magic "SolderPe"; all numbers little endian; `length` covers the whole greeting and is 138 in this version.
-//! Version 0.2 ends after `flags`, and version 0.1 may also end after `incarnation` or `has_leader`. Newer versions may
-//! add fields before the CRC, which is always last and covers everything before it.
-//! min_v, max_v      protocol versions that the sender supports; the highest common one is used
-//! purpose           0 urgent, 1 bulk, 2 member list: a non-member (cluster, from and to are 0) requests it,
-//!                   3 join: a non-member asks to join, 4 CA key: a voter requests the CA key,
-//!                   5 certificate: a member requests a certificate
-//! refusal           0 in the first greeting and in a response that accepts; otherwise the reason for rejecting
-//! frame_bytes_max   the longest frame payload that the sender accepts
-//! incarnation       a random ID created with the sender's data directory; it changes if the disk is wiped
-//! your_incarnation  the receiver's incarnation as the sender knows it; 0: unknown
-//! has_leader        1: the sender knows a leader, so its cluster has a quorum
-//! start             the current run of the sender's process: number and mark, 8 bytes each; 0: not tracked
-//! your_start, term, index   what the sender remembers about the receiver (see `raft::PeerMemory`); 0: nothing
-//! last              the term and index of the last entry in the sender's log
-//! flags             1: as far as the sender knows, the receiver is one of exactly two voters
-//!                   2: the sender's storage was rolled back, so it does not vote
-//!                   4: the sender supports the relay messages for learners
-//!                   8: the entry at `index` is from `term`
-//!                   16: the sender supports `PeerRequest::Conditions`
-//!                   32: the sender supports `PeerRequest::HasRetention`
-//! last_candidacy    the highest term in which the sender may have been a candidate
+//! Version 0.2 has no fields after `flags`, and version 0.1 may also stop after `incarnation` or
+//! `has_leader`. Newer versions may add fields before the CRC.
 //!
-//! Example: member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection to member 2, accepting
-//! frames of 4 MiB. It knows member 2 with incarnation 7, second start, term 6 and index 40, as one of two voters.
-//! Its own log ends at 41@7, and it is the leader of term 7.
+//! In this example, member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection
+//! to member 2, accepting frames of 4 MiB. It knows member 2 with incarnation 7, second start, term
+//! 6 and index 40, as one of two voters. Its own log ends at 41@7, and it is the leader of term 7.
+//!
+//! ```text
 //!   53 6f 6c 64 65 72 50 65 8a 00 01 00 01 00 00 00  magic, 138, versions 1 to 1, urgent, accepted
 //!   05 00 00 00 00 00 00 00 01 00 00 00 00 00 00 00  cluster, from
 //!   02 00 00 00 00 00 00 00 00 00 40 00              to, frame_bytes_max
@@ -72,6 +74,19 @@ pub(crate) const GREETING_HEAD_BYTES: usize = 10;
 
 /// The supported protocol versions. `frame` describes them.
 const VERSIONS: RangeInclusive<u16> = 1..=1;
+
+/// As far as the sender knows, the receiver is one of exactly two voters.
+const FLAG_ONE_OF_TWO: u8 = 1;
+/// The sender's storage was rolled back, so it does not vote.
+const FLAG_ROLLED_BACK: u8 = 2;
+/// The sender supports the relay messages for learners.
+const FLAG_RELAYS: u8 = 4;
+/// The entry at `index` is from `term`.
+const FLAG_ENTRY_OF_TERM: u8 = 8;
+/// The sender supports `PeerRequest::Conditions`.
+const FLAG_CONDITIONS: u8 = 16;
+/// The sender supports `PeerRequest::HasRetention`.
+const FLAG_RETENTION: u8 = 32;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -169,6 +184,7 @@ impl Greeting {
         bytes[12..14].copy_from_slice(&self.max_version.to_le_bytes());
         bytes[14] = self.purpose as u8;
         bytes[15] = self.refusal.map_or(0, PeerRejection::code);
+
         bytes[16..24].copy_from_slice(&self.cluster.0.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.from.0.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.to.0.to_le_bytes());
@@ -176,24 +192,33 @@ impl Greeting {
         bytes[44..52].copy_from_slice(&self.incarnation.to_le_bytes());
         bytes[52..60].copy_from_slice(&self.your_incarnation.to_le_bytes());
         bytes[60] = self.has_leader.into();
-        let memory @ PeerMemory { start, term, index, last, last_candidacy, .. } = self.memory;
-        let starts = [self.start.number, self.start.mark, start.number, start.mark];
-        let positions = [term.0, index.0, last.term.0, last.index.0];
-        for (field, value) in
-            bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(positions))
-        {
-            field.copy_from_slice(&value.to_le_bytes());
-        }
-        bytes[125] = u8::from(memory.is_one_of_two)
-            | u8::from(memory.is_rolled_back) << 1
-            | u8::from(memory.relays) << 2
-            | u8::from(memory.is_entry_of_term) << 3
-            | u8::from(self.reports_conditions) << 4
-            | u8::from(self.reports_retention) << 5;
-        bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
+        bytes[61..69].copy_from_slice(&self.start.number.to_le_bytes());
+        bytes[69..77].copy_from_slice(&self.start.mark.to_le_bytes());
+
+        let memory = &self.memory;
+        bytes[77..85].copy_from_slice(&memory.start.number.to_le_bytes());
+        bytes[85..93].copy_from_slice(&memory.start.mark.to_le_bytes());
+        bytes[93..101].copy_from_slice(&memory.term.0.to_le_bytes());
+        bytes[101..109].copy_from_slice(&memory.index.0.to_le_bytes());
+        bytes[109..117].copy_from_slice(&memory.last.term.0.to_le_bytes());
+        bytes[117..125].copy_from_slice(&memory.last.index.0.to_le_bytes());
+        bytes[125] = self.flags();
+        bytes[126..134].copy_from_slice(&memory.last_candidacy.0.to_le_bytes());
+
         let checksum = crc32fast::hash(&bytes[..134]);
         bytes[134..].copy_from_slice(&checksum.to_le_bytes());
         bytes
+    }
+
+    fn flags(&self) -> u8 {
+        let flag_if = |is_set, flag| if is_set { flag } else { 0 };
+
+        flag_if(self.memory.is_one_of_two, FLAG_ONE_OF_TWO)
+            | flag_if(self.memory.is_rolled_back, FLAG_ROLLED_BACK)
+            | flag_if(self.memory.relays, FLAG_RELAYS)
+            | flag_if(self.memory.is_entry_of_term, FLAG_ENTRY_OF_TERM)
+            | flag_if(self.reports_conditions, FLAG_CONDITIONS)
+            | flag_if(self.reports_retention, FLAG_RETENTION)
     }
 
     /// The length of the greeting that begins with `head`, which needs at least
@@ -203,6 +228,7 @@ impl Greeting {
         if !head.starts_with(MAGIC) {
             return Err(GreetingError::Magic);
         }
+
         let length = u16::from_le_bytes([head[8], head[9]]);
         match usize::from(length) {
             bytes @ GREETING_BYTES_MIN..=GREETING_BYTES_MAX => Ok(bytes),
@@ -212,27 +238,20 @@ impl Greeting {
 
     /// Decodes exactly as many bytes as `length` returned.
     pub fn decode(bytes: &[u8]) -> Result<Greeting, GreetingError> {
-        let length = Greeting::length(bytes)?;
-        let (fields, checksum) = match bytes.split_last_chunk() {
-            Some((fields, checksum)) if bytes.len() == length => {
-                (fields, u32::from_le_bytes(*checksum))
-            }
-            _ => return Err(GreetingError::Length(u16::try_from(bytes.len()).unwrap_or(u16::MAX))),
+        let fields = verified_fields(bytes)?;
+
+        let purpose_code = fields[14];
+        let Some(&purpose) = Purpose::ALL.get(usize::from(purpose_code)) else {
+            return Err(GreetingError::Purpose(purpose_code));
         };
-        if crc32fast::hash(fields) != checksum {
-            return Err(GreetingError::Checksum);
-        }
-        let purpose =
-            *Purpose::ALL.get(usize::from(fields[14])).ok_or(GreetingError::Purpose(fields[14]))?;
-        let (min_version, max_version) =
-            (read_le(&fields[10..12]) as u16, read_le(&fields[12..14]) as u16);
+
+        let min_version = read_le(&fields[10..12]) as u16;
+        let max_version = read_le(&fields[12..14]) as u16;
         if min_version > max_version {
             return Err(GreetingError::Versions);
         }
-        // Older versions omit the fields from offset 52 on.
-        let optional = |offset| fields.get(offset..offset + 8).map_or(0, read_le);
+
         let flags = fields.get(125).copied().unwrap_or_default();
-        let start = |offset| ProcessStart { number: optional(offset), mark: optional(offset + 8) };
         Ok(Greeting {
             min_version,
             max_version,
@@ -243,30 +262,59 @@ impl Greeting {
             to: NodeId(read_le(&fields[32..40])),
             frame_bytes_max: read_le(&fields[40..44]) as u32,
             incarnation: read_le(&fields[44..52]),
-            your_incarnation: optional(52),
+            your_incarnation: read_optional(fields, 52),
             has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
-            reports_conditions: flags & 16 != 0,
-            reports_retention: flags & 32 != 0,
-            start: start(61),
-            memory: PeerMemory {
-                start: start(77),
-                term: Term(optional(93)),
-                index: Index(optional(101)),
-                last: EntryId::new(optional(109), optional(117)),
-                is_one_of_two: flags & 1 != 0,
-                is_rolled_back: flags & 2 != 0,
-                relays: flags & 4 != 0,
-                is_entry_of_term: flags & 8 != 0,
-                last_candidacy: Term(optional(126)),
-            },
+            reports_conditions: flags & FLAG_CONDITIONS != 0,
+            reports_retention: flags & FLAG_RETENTION != 0,
+            start: read_process_start(fields, 61),
+            memory: read_memory(fields, flags),
         })
     }
 
     /// The highest version that both sides support.
     pub fn common_version(&self, other: &Greeting) -> Option<u16> {
+        let min_version = self.min_version.max(other.min_version);
         let max_version = self.max_version.min(other.max_version);
-        (max_version >= self.min_version.max(other.min_version)).then_some(max_version)
+        if min_version <= max_version { Some(max_version) } else { None }
     }
+}
+
+/// Checks the magic, length and checksum of a greeting. Returns everything before the checksum.
+fn verified_fields(bytes: &[u8]) -> Result<&[u8], GreetingError> {
+    if Greeting::length(bytes)? != bytes.len() {
+        let actual_length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
+        return Err(GreetingError::Length(actual_length));
+    }
+
+    // `length` has rejected anything shorter than `GREETING_BYTES_MIN`.
+    let (fields, checksum) = bytes.split_at(bytes.len() - size_of::<u32>());
+    if crc32fast::hash(fields).to_le_bytes() != checksum {
+        return Err(GreetingError::Checksum);
+    }
+    Ok(fields)
+}
+
+fn read_memory(fields: &[u8], flags: u8) -> PeerMemory {
+    PeerMemory {
+        start: read_process_start(fields, 77),
+        term: Term(read_optional(fields, 93)),
+        index: Index(read_optional(fields, 101)),
+        last: EntryId::new(read_optional(fields, 109), read_optional(fields, 117)),
+        is_one_of_two: flags & FLAG_ONE_OF_TWO != 0,
+        is_rolled_back: flags & FLAG_ROLLED_BACK != 0,
+        relays: flags & FLAG_RELAYS != 0,
+        is_entry_of_term: flags & FLAG_ENTRY_OF_TERM != 0,
+        last_candidacy: Term(read_optional(fields, 126)),
+    }
+}
+
+fn read_process_start(fields: &[u8], offset: usize) -> ProcessStart {
+    ProcessStart { number: read_optional(fields, offset), mark: read_optional(fields, offset + 8) }
+}
+
+/// Reads an 8-byte field that older versions omit. A missing field is 0.
+fn read_optional(fields: &[u8], offset: usize) -> u64 {
+    fields.get(offset..offset + 8).map_or(0, read_le)
 }
 
 /// Reads a little-endian integer of up to 8 bytes.
@@ -307,7 +355,7 @@ mod tests {
     };
 
     #[test]
-    fn the_bytes_of_a_greeting() {
+    fn encodes_the_documented_bytes() {
         let bytes = GREETING.encode();
         let expected = [
             0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0,
@@ -317,6 +365,7 @@ mod tests {
             0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0,
             0, 0x61, 0x5b, 0xa5, 0xe6,
         ];
+
         assert_eq!(bytes, expected, "{bytes:02x?}");
         assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
     }
@@ -327,22 +376,24 @@ mod tests {
             memory: PeerMemory { is_entry_of_term: true, ..GREETING.memory },
             ..GREETING
         };
+
         assert_eq!(greeting.encode()[125], 1 | 8);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
 
     #[test]
-    fn every_refusal_has_its_number() {
+    fn every_refusal_code_round_trips() {
         for code in 0..=255 {
             let refusal = PeerRejection::from_code(code);
             assert_eq!(refusal.map_or(0, PeerRejection::code), code);
+
             let greeting = Greeting { refusal, purpose: Purpose::Bulk, ..GREETING };
             assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
         }
     }
 
     #[test]
-    fn every_purpose_has_its_number() {
+    fn every_purpose_code_round_trips() {
         let purposes = [
             Purpose::Urgent,
             Purpose::Bulk,
@@ -351,6 +402,7 @@ mod tests {
             Purpose::CaKey,
             Purpose::Certificate,
         ];
+
         for (code, purpose) in (0..).zip(purposes) {
             assert_eq!(purpose as u8, code);
             let greeting = Greeting { purpose, ..GREETING };
@@ -359,31 +411,33 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_greeting_of_a_later_build_is_understood() {
+    fn decodes_a_longer_greeting_from_a_newer_version() {
         let mut bytes = GREETING.encode()[..134].to_vec();
         bytes.extend(b"more");
         bytes[8] += 4;
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+
         assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
     }
 
     #[test]
-    fn a_shorter_greeting_of_an_earlier_build_is_understood() {
+    fn decodes_a_shorter_greeting_from_an_older_version() {
         let shorter = |fields: u8| {
             let mut bytes = GREETING.encode()[..fields.into()].to_vec();
             bytes[8] = fields + 4;
             bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
             Greeting::decode(&bytes)
         };
+
         let memory = PeerMemory { last_candidacy: Term(0), ..GREETING.memory };
         assert_eq!(shorter(126), Ok(Greeting { memory, ..GREETING }));
+
         let without_starts =
             Greeting { start: ProcessStart::NONE, memory: PeerMemory::NONE, ..GREETING };
         assert_eq!(shorter(61), Ok(without_starts));
-        assert_eq!(
-            shorter(52),
-            Ok(Greeting { your_incarnation: 0, has_leader: false, ..without_starts })
-        );
+
+        let shortest = Greeting { your_incarnation: 0, has_leader: false, ..without_starts };
+        assert_eq!(shorter(52), Ok(shortest));
     }
 
     #[test]
@@ -395,17 +449,20 @@ mod tests {
             assert!(Greeting::decode(&bad).is_err(), "byte {offset} is wrong");
             assert!(Greeting::decode(&bytes[..offset]).is_err(), "{offset} bytes");
         }
+
         assert_eq!(Greeting::length(b"GET / HTTP/1.1"), Err(GreetingError::Magic));
         assert_eq!(Greeting::length(b"SolderPe\xff\xff"), Err(GreetingError::Length(0xffff)));
+
         let upside_down = Greeting { min_version: 2, max_version: 1, ..GREETING };
         assert_eq!(Greeting::decode(&upside_down.encode()), Err(GreetingError::Versions));
     }
 
     #[test]
     fn the_highest_common_version_is_used() {
-        let of = |min_version, max_version| Greeting { min_version, max_version, ..GREETING };
-        assert_eq!(of(1, 3).common_version(&of(2, 5)), Some(3));
-        assert_eq!(of(2, 5).common_version(&of(1, 3)), Some(3));
-        assert_eq!(of(1, 1).common_version(&of(2, 5)), None);
+        let versions = |min_version, max_version| Greeting { min_version, max_version, ..GREETING };
+
+        assert_eq!(versions(1, 3).common_version(&versions(2, 5)), Some(3));
+        assert_eq!(versions(2, 5).common_version(&versions(1, 3)), Some(3));
+        assert_eq!(versions(1, 1).common_version(&versions(2, 5)), None);
     }
 }

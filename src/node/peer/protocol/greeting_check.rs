@@ -44,24 +44,46 @@ pub(crate) fn check_incoming(
     theirs: &Greeting,
     caller: &CallerInfo<'_>,
 ) -> Option<PeerRejection> {
-    let refusal = match () {
-        () if ours.common_version(theirs).is_none() => PeerRejection::VersionMismatch,
-        () if !caller.has_certificate => PeerRejection::NoCertificate,
-        () if theirs.cluster != ours.cluster => PeerRejection::OtherCluster,
-        () if theirs.to != ours.from => PeerRejection::WrongMember,
-        () if theirs.from == ours.from => PeerRejection::DuplicateId,
-        () if caller.removed.contains(&theirs.from) => PeerRejection::Removed,
-        () if caller.is_member && !caller.key_matches => PeerRejection::WrongKey,
-        () if caller.incarnation != 0 && caller.incarnation != theirs.incarnation => {
-            PeerRejection::WipedDisk
-        }
-        () if caller.is_member => return None,
-        () if !caller.accepts_guests || theirs.from == NodeId(0) => PeerRejection::NotMember,
-        () if !caller.key_matches => PeerRejection::WrongKey,
-        () if !caller.has_guest_slot => PeerRejection::Busy,
-        () => return None,
-    };
-    Some(refusal)
+    if ours.common_version(theirs).is_none() {
+        return Some(PeerRejection::VersionMismatch);
+    }
+    if !caller.has_certificate {
+        return Some(PeerRejection::NoCertificate);
+    }
+
+    if theirs.cluster != ours.cluster {
+        return Some(PeerRejection::OtherCluster);
+    }
+    if theirs.to != ours.from {
+        return Some(PeerRejection::WrongMember);
+    }
+    if theirs.from == ours.from {
+        return Some(PeerRejection::DuplicateId);
+    }
+    if caller.removed.contains(&theirs.from) {
+        return Some(PeerRejection::Removed);
+    }
+
+    if caller.is_member && !caller.key_matches {
+        return Some(PeerRejection::WrongKey);
+    }
+    if caller.incarnation != 0 && caller.incarnation != theirs.incarnation {
+        return Some(PeerRejection::WipedDisk);
+    }
+
+    if caller.is_member { None } else { check_guest(theirs, caller) }
+}
+
+fn check_guest(theirs: &Greeting, caller: &CallerInfo<'_>) -> Option<PeerRejection> {
+    if !caller.accepts_guests || theirs.from == NodeId(0) {
+        Some(PeerRejection::NotMember)
+    } else if !caller.key_matches {
+        Some(PeerRejection::WrongKey)
+    } else if !caller.has_guest_slot {
+        Some(PeerRejection::Busy)
+    } else {
+        None
+    }
 }
 
 /// Whether the caller knows this board's ID with a different incarnation, that is, a different data
@@ -97,24 +119,32 @@ pub(crate) fn is_split_by_restore(
 
 /// Checks the greeting that the dialled member sent in response.
 pub(crate) fn check_response(ours: &Greeting, theirs: &Greeting) -> Option<PeerRejection> {
-    match () {
-        () if theirs.refusal.is_some() => theirs.refusal,
-        () if ours.common_version(theirs).is_none() => Some(PeerRejection::VersionMismatch),
-        () if theirs.cluster != ours.cluster => Some(PeerRejection::OtherCluster),
-        () if theirs.from != ours.to || theirs.to != ours.from => Some(PeerRejection::WrongMember),
-        () if theirs.purpose != ours.purpose => Some(PeerRejection::WrongMember),
-        () => None,
+    let ids_match = theirs.from == ours.to && theirs.to == ours.from;
+
+    if theirs.refusal.is_some() {
+        theirs.refusal
+    } else if ours.common_version(theirs).is_none() {
+        Some(PeerRejection::VersionMismatch)
+    } else if theirs.cluster != ours.cluster {
+        Some(PeerRejection::OtherCluster)
+    } else if !ids_match || theirs.purpose != ours.purpose {
+        Some(PeerRejection::WrongMember)
+    } else {
+        None
     }
 }
 
 /// Checks a greeting for a member list or join request. These need a common version and purpose,
 /// but no IDs.
 pub(crate) fn check_anonymous(ours: &Greeting, theirs: &Greeting) -> Option<PeerRejection> {
-    match () {
-        () if theirs.refusal.is_some() => theirs.refusal,
-        () if ours.common_version(theirs).is_none() => Some(PeerRejection::VersionMismatch),
-        () if theirs.purpose != ours.purpose => Some(PeerRejection::WrongMember),
-        () => None,
+    if theirs.refusal.is_some() {
+        theirs.refusal
+    } else if ours.common_version(theirs).is_none() {
+        Some(PeerRejection::VersionMismatch)
+    } else if theirs.purpose != ours.purpose {
+        Some(PeerRejection::WrongMember)
+    } else {
+        None
     }
 }
 
@@ -123,10 +153,11 @@ mod tests {
     use solder_base::types::ProcessStart;
     use solder_core::raft::PeerMemory;
 
+    use super::PeerRejection::*;
     use super::*;
     use crate::peer::protocol::greeting::Purpose;
 
-    const MINE: Greeting = Greeting {
+    const OURS: Greeting = Greeting {
         min_version: 2,
         max_version: 3,
         purpose: Purpose::Urgent,
@@ -144,127 +175,135 @@ mod tests {
         memory: PeerMemory::NONE,
     };
 
-    const THEIRS: Greeting = Greeting { from: NodeId(2), to: NodeId(1), ..MINE };
+    const THEIRS: Greeting = Greeting { from: NodeId(2), to: NodeId(1), ..OURS };
 
-    fn check(
-        theirs: Greeting,
-        is_member: bool,
-        accepts_guests: bool,
-        has_guest_slot: bool,
-    ) -> Option<PeerRejection> {
-        let incarnation = if is_member { MINE.incarnation } else { 0 };
-        let removed = BTreeSet::from([NodeId(9)]);
-        let caller = CallerInfo {
-            is_member,
-            incarnation,
+    static NONE_REMOVED: BTreeSet<NodeId> = BTreeSet::new();
+
+    /// A listed member, calling a board that accepts no guests.
+    fn member() -> CallerInfo<'static> {
+        CallerInfo {
+            is_member: true,
+            incarnation: THEIRS.incarnation,
             key_matches: true,
             has_certificate: true,
+            removed: &NONE_REMOVED,
+            accepts_guests: false,
+            has_guest_slot: false,
+        }
+    }
+
+    /// An unlisted member, calling a board that has a slot for a guest.
+    fn guest() -> CallerInfo<'static> {
+        CallerInfo {
+            is_member: false,
+            incarnation: 0,
+            accepts_guests: true,
+            has_guest_slot: true,
+            ..member()
+        }
+    }
+
+    #[test]
+    fn a_member_needs_a_common_version() {
+        let check = |min_version, max_version| {
+            check_incoming(&OURS, &Greeting { min_version, max_version, ..THEIRS }, &member())
+        };
+
+        assert_eq!(check(3, 9), None);
+        assert_eq!(check(4, 9), Some(VersionMismatch));
+        assert_eq!(check(1, 1), Some(VersionMismatch));
+    }
+
+    #[test]
+    fn a_member_needs_matching_ids() {
+        let check = |theirs: Greeting| check_incoming(&OURS, &theirs, &member());
+
+        assert_eq!(check(THEIRS), None);
+        assert_eq!(check(Greeting { cluster: ClusterId(6), ..THEIRS }), Some(OtherCluster));
+        assert_eq!(check(Greeting { to: NodeId(3), ..THEIRS }), Some(WrongMember));
+        assert_eq!(check(Greeting { from: NodeId(1), ..THEIRS }), Some(DuplicateId));
+        assert_eq!(check(Greeting { incarnation: 7, ..THEIRS }), Some(WipedDisk));
+    }
+
+    #[test]
+    fn rejects_only_the_removed_member() {
+        let removed = BTreeSet::from([NodeId(9)]);
+        let caller = CallerInfo {
             removed: &removed,
-            accepts_guests,
-            has_guest_slot,
+            accepts_guests: true,
+            has_guest_slot: true,
+            ..member()
         };
-        check_incoming(&MINE, &theirs, &caller)
+        let from_removed = Greeting { from: NodeId(9), ..THEIRS };
+
+        assert_eq!(check_incoming(&OURS, &from_removed, &caller), Some(Removed));
+        assert_eq!(check_incoming(&OURS, &THEIRS, &caller), None);
     }
 
     #[test]
-    fn callers() {
-        let member = |theirs| check(theirs, true, false, false);
-        assert_eq!(member(THEIRS), None);
-        assert_eq!(member(Greeting { min_version: 3, max_version: 9, ..THEIRS }), None);
-        assert_eq!(
-            member(Greeting { min_version: 4, max_version: 9, ..THEIRS }),
-            Some(PeerRejection::VersionMismatch)
-        );
-        assert_eq!(
-            member(Greeting { min_version: 1, max_version: 1, ..THEIRS }),
-            Some(PeerRejection::VersionMismatch)
-        );
-        assert_eq!(
-            member(Greeting { cluster: ClusterId(6), ..THEIRS }),
-            Some(PeerRejection::OtherCluster)
-        );
-        assert_eq!(member(Greeting { to: NodeId(3), ..THEIRS }), Some(PeerRejection::WrongMember));
-        assert_eq!(
-            member(Greeting { from: NodeId(1), ..THEIRS }),
-            Some(PeerRejection::DuplicateId)
-        );
-        assert_eq!(member(Greeting { incarnation: 7, ..THEIRS }), Some(PeerRejection::WipedDisk));
-        assert_eq!(
-            check(Greeting { incarnation: 7, ..THEIRS }, false, true, true),
-            None,
-            "not known yet"
-        );
-        let removed = Greeting { from: NodeId(9), ..THEIRS };
-        assert_eq!(check(removed, true, true, true), Some(PeerRejection::Removed));
-        assert_eq!(check(THEIRS, false, false, true), Some(PeerRejection::NotMember));
-        assert_eq!(check(THEIRS, false, true, false), Some(PeerRejection::Busy));
-        assert_eq!(check(THEIRS, false, true, true), None);
-        let nobody = Greeting { from: NodeId(0), ..THEIRS };
-        assert_eq!(check(nobody, false, true, true), Some(PeerRejection::NotMember));
+    fn a_guest_needs_permission_and_a_slot() {
+        let check = |caller: CallerInfo<'_>| check_incoming(&OURS, &THEIRS, &caller);
+
+        assert_eq!(check(guest()), None);
+        assert_eq!(check(CallerInfo { accepts_guests: false, ..guest() }), Some(NotMember));
+        assert_eq!(check(CallerInfo { has_guest_slot: false, ..guest() }), Some(Busy));
     }
 
     #[test]
-    fn callers_that_know_this_board_with_other_data() {
-        let your_incarnation = |your_incarnation| {
-            is_wrong_incarnation(&MINE, &Greeting { your_incarnation, ..THEIRS })
-        };
-        assert!(your_incarnation(7) && !your_incarnation(MINE.incarnation) && !your_incarnation(0));
-        let stranger = Greeting { your_incarnation: 7, cluster: ClusterId(6), ..THEIRS };
-        assert!(!is_wrong_incarnation(&MINE, &stranger), "of another cluster");
-        assert!(
-            !is_wrong_incarnation(
-                &MINE,
-                &Greeting { your_incarnation: 7, to: NodeId(3), ..THEIRS }
-            ),
-            "of another member"
-        );
-        assert!(
-            !is_wrong_incarnation(
-                &MINE,
-                &Greeting { your_incarnation: 7, from: NodeId(1), ..THEIRS }
-            ),
-            "of itself"
-        );
+    fn a_guest_needs_an_id_but_may_have_any_incarnation() {
+        let check = |theirs: Greeting| check_incoming(&OURS, &theirs, &guest());
+
+        assert_eq!(check(Greeting { from: NodeId(0), ..THEIRS }), Some(NotMember));
+        assert_eq!(check(Greeting { incarnation: 7, ..THEIRS }), None);
     }
 
     #[test]
-    fn questions() {
-        let ask = Greeting {
+    fn detects_a_caller_that_knows_another_incarnation_of_this_board() {
+        let is_wrong = |theirs: Greeting| is_wrong_incarnation(&OURS, &theirs);
+        let mismatch = Greeting { your_incarnation: 7, ..THEIRS };
+
+        assert!(is_wrong(mismatch));
+        assert!(!is_wrong(Greeting { your_incarnation: OURS.incarnation, ..THEIRS }));
+        assert!(!is_wrong(Greeting { your_incarnation: 0, ..THEIRS }));
+
+        assert!(!is_wrong(Greeting { cluster: ClusterId(6), ..mismatch }), "from another cluster");
+        assert!(!is_wrong(Greeting { to: NodeId(3), ..mismatch }), "for another member");
+        assert!(!is_wrong(Greeting { from: NodeId(1), ..mismatch }), "from this member");
+    }
+
+    #[test]
+    fn an_anonymous_request_needs_only_a_common_version_and_purpose() {
+        let request = Greeting {
             purpose: Purpose::MemberList,
             cluster: ClusterId(0),
             from: NodeId(0),
             to: NodeId(0),
-            ..MINE
+            ..OURS
         };
-        let asked = Greeting { cluster: ClusterId(5), from: NodeId(2), ..ask };
-        assert_eq!((check_anonymous(&ask, &asked), check_anonymous(&asked, &ask)), (None, None));
-        let newer = Greeting { min_version: 4, max_version: 9, ..asked };
-        assert_eq!(check_anonymous(&ask, &newer), Some(PeerRejection::VersionMismatch));
-        let refused = Greeting { refusal: Some(PeerRejection::VersionMismatch), ..asked };
-        assert_eq!(check_anonymous(&ask, &refused), Some(PeerRejection::VersionMismatch));
-        assert_eq!(check_anonymous(&ask, &MINE), Some(PeerRejection::WrongMember));
+        let response = Greeting { cluster: ClusterId(5), from: NodeId(2), ..request };
+        assert_eq!(check_anonymous(&request, &response), None);
+        assert_eq!(check_anonymous(&response, &request), None);
+
+        let newer = Greeting { min_version: 4, max_version: 9, ..response };
+        assert_eq!(check_anonymous(&request, &newer), Some(VersionMismatch));
+
+        let refused = Greeting { refusal: Some(VersionMismatch), ..response };
+        assert_eq!(check_anonymous(&request, &refused), Some(VersionMismatch));
+
+        assert_eq!(check_anonymous(&request, &OURS), Some(WrongMember));
     }
 
     #[test]
-    fn answers() {
-        assert_eq!(check_response(&MINE, &THEIRS), None);
-        let refused = Greeting { refusal: Some(PeerRejection::Removed), ..THEIRS };
-        assert_eq!(check_response(&MINE, &refused), Some(PeerRejection::Removed));
-        assert_eq!(
-            check_response(&MINE, &Greeting { from: NodeId(3), ..THEIRS }),
-            Some(PeerRejection::WrongMember)
-        );
-        assert_eq!(
-            check_response(&MINE, &Greeting { to: NodeId(3), ..THEIRS }),
-            Some(PeerRejection::WrongMember)
-        );
-        assert_eq!(
-            check_response(&MINE, &Greeting { cluster: ClusterId(6), ..THEIRS }),
-            Some(PeerRejection::OtherCluster)
-        );
-        assert_eq!(
-            check_response(&MINE, &Greeting { min_version: 9, max_version: 9, ..THEIRS }),
-            Some(PeerRejection::VersionMismatch)
-        );
+    fn a_response_must_be_an_acceptance_from_the_dialled_member() {
+        let check = |theirs: Greeting| check_response(&OURS, &theirs);
+
+        assert_eq!(check(THEIRS), None);
+        assert_eq!(check(Greeting { refusal: Some(Removed), ..THEIRS }), Some(Removed));
+        assert_eq!(check(Greeting { from: NodeId(3), ..THEIRS }), Some(WrongMember));
+        assert_eq!(check(Greeting { to: NodeId(3), ..THEIRS }), Some(WrongMember));
+        assert_eq!(check(Greeting { cluster: ClusterId(6), ..THEIRS }), Some(OtherCluster));
+
+        let newer = Greeting { min_version: 9, max_version: 9, ..THEIRS };
+        assert_eq!(check(newer), Some(VersionMismatch));
     }
 }

@@ -1,4 +1,8 @@
-//! The frames of a joining connection: see `exchange::join` for their order.
+//! The frames that a new board and a member exchange when the board joins the cluster.
+//!
+//! Each side first sends a *proof* that it knows the secret of an invitation, which is identified
+//! by its *token*. The board then sends a `JoinRequest`, and receives a `JoinResponse`. See
+//! `exchange::join` for the whole protocol.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, ClusterId, NodeId};
@@ -23,9 +27,10 @@ pub struct JoinRequest {
     pub level: u32,
 }
 
-/// A member's answer to a request.
+/// A member's response to a `JoinRequest`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinResponse {
+    /// The board is now a member.
     Welcome {
         cluster: ClusterId,
         member: NodeId,

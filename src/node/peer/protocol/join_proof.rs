@@ -1,11 +1,14 @@
-//! Proves to the other side of one connection that this side knows a secret.
+//! The proofs with which a joining board and a member show each other that they know the secret of
+//! an invitation, without sending it. The *token* is the invitation's ID.
 //!
 //! ```text
-//! transcript = "solder join: " role NUL token exporter                       role: newcomer, or member
-//! exporter   = 32 bytes of TLS's keying material for the label EXPORTER-solder-join (RFC 8446, 7.5)
+//! role       = "newcomer" or "member"
+//! exporter   = 32 bytes of TLS keying material for the label EXPORTER-solder-join (RFC 8446, 7.5)
+//! transcript = "solder join: " role NUL token exporter
+//! key pair   = Ed25519, from the seed HMAC-SHA256(secret, "solder join key")
 //!
-//! newcomer   Ed25519 signature of the transcript by the key pair of the seed HMAC-SHA256(secret, "solder join key")
-//! member     HMAC-SHA256(public key of that pair, transcript)
+//! the joining board's proof = signature of the transcript by the key pair
+//! the member's proof        = HMAC-SHA256(public key of the pair, transcript)
 //! ```
 //!
 //! The exporter differs for each connection, and is the same at both ends only if there is no man
@@ -37,6 +40,7 @@ pub enum JoinVerifier {
     PublicKey([u8; 32]),
 }
 
+/// The side that makes a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Joiner,
@@ -52,7 +56,8 @@ fn transcript(role: Role, token: &str, exporter: &Exporter) -> Vec<u8> {
 }
 
 fn key_pair(secret: &[u8; 16]) -> Ed25519KeyPair {
-    let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"solder join key");
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+    let seed = hmac::sign(&key, b"solder join key");
     Ed25519KeyPair::from_seed_unchecked(seed.as_ref()).expect("a seed has 32 bytes")
 }
 
@@ -61,11 +66,10 @@ impl JoinVerifier {
     pub fn public_key(&self) -> [u8; 32] {
         match self {
             JoinVerifier::PublicKey(public) => *public,
-            JoinVerifier::Secret(secret) => key_pair(secret)
-                .public_key()
-                .as_ref()
-                .try_into()
-                .expect("a public key has 32 bytes"),
+            JoinVerifier::Secret(secret) => {
+                let pair = key_pair(secret);
+                pair.public_key().as_ref().try_into().expect("a public key has 32 bytes")
+            }
         }
     }
 
@@ -83,17 +87,19 @@ impl JoinVerifier {
 
 /// The joining board's proof.
 pub(crate) fn sign(secret: &[u8; 16], token: &str, exporter: &Exporter) -> Bytes {
-    Bytes::from(key_pair(secret).sign(&transcript(Role::Joiner, token, exporter)).as_ref())
+    let signature = key_pair(secret).sign(&transcript(Role::Joiner, token, exporter));
+    Bytes::from(signature.as_ref())
 }
 
 /// Computes an HMAC proof with a key that both sides know: the secret or, for a member's proof, the
 /// public key.
 pub(crate) fn compute_mac(key: &[u8], role: Role, token: &str, exporter: &Exporter) -> Bytes {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-    Bytes::from(hmac::sign(&key, &transcript(role, token, exporter)).as_ref())
+    let mac = hmac::sign(&key, &transcript(role, token, exporter));
+    Bytes::from(mac.as_ref())
 }
 
-/// Compares in constant time.
+/// Verifies a proof from `compute_mac`, in constant time.
 pub(crate) fn verify_mac(
     key: &[u8],
     role: Role,
@@ -117,24 +123,25 @@ mod tests {
     #[test]
     fn a_proof_belongs_to_one_secret_role_token_and_connection() {
         let mac = compute_mac(SECRET, Role::Joiner, "t", &EXPORTER);
-        let verifies = |secret: &[u8], role, token, exporter, mac: &[u8]| {
-            verify_mac(secret, role, token, exporter, mac)
-        };
-        assert!(verifies(SECRET, Role::Joiner, "t", &EXPORTER, &mac));
-        assert!(!verifies(b"0123456789abcdeg", Role::Joiner, "t", &EXPORTER, &mac));
-        assert!(!verifies(SECRET, Role::Member, "t", &EXPORTER, &mac));
-        assert!(!verifies(SECRET, Role::Joiner, "u", &EXPORTER, &mac));
-        assert!(!verifies(SECRET, Role::Joiner, "t", &[8; 32], &mac));
-        assert!(!verifies(SECRET, Role::Joiner, "t", &EXPORTER, &mac[..31]));
-        assert!(!verifies(SECRET, Role::Joiner, "t", &EXPORTER, &[]));
-        assert_eq!(mac[..4], [0xb4, 0x99, 0x71, 0x81], "as another build makes it");
+
+        assert!(verify_mac(SECRET, Role::Joiner, "t", &EXPORTER, &mac));
+        assert_eq!(mac[..4], [0xb4, 0x99, 0x71, 0x81], "the same bytes as in other versions");
+
+        assert!(!verify_mac(b"0123456789abcdeg", Role::Joiner, "t", &EXPORTER, &mac));
+        assert!(!verify_mac(SECRET, Role::Member, "t", &EXPORTER, &mac));
+        assert!(!verify_mac(SECRET, Role::Joiner, "u", &EXPORTER, &mac));
+        assert!(!verify_mac(SECRET, Role::Joiner, "t", &[8; 32], &mac));
+        assert!(!verify_mac(SECRET, Role::Joiner, "t", &EXPORTER, &mac[..31]));
+        assert!(!verify_mac(SECRET, Role::Joiner, "t", &EXPORTER, &[]));
     }
 
     #[test]
     fn a_signature_belongs_to_one_secret_token_and_connection() {
-        let (verifier, signature) = (JoinVerifier::Secret(*SECRET), sign(SECRET, "t", &EXPORTER));
+        let signature = sign(SECRET, "t", &EXPORTER);
+        let verifier = JoinVerifier::Secret(*SECRET);
         let stored = JoinVerifier::PublicKey(verifier.public_key());
         assert_eq!(stored.public_key(), verifier.public_key());
+
         for verifier in [verifier, stored] {
             assert!(verifier.verify_signature("t", &EXPORTER, &signature));
             assert!(!verifier.verify_signature("u", &EXPORTER, &signature));
@@ -142,18 +149,21 @@ mod tests {
             assert!(!verifier.verify_signature("t", &EXPORTER, &signature[..63]));
             assert!(!verifier.verify_signature("t", &EXPORTER, &[]));
         }
-        assert!(
-            !JoinVerifier::Secret(*b"0123456789abcdeg")
-                .verify_signature("t", &EXPORTER, &signature)
-        );
-        // The stored public key cannot be used in place of the secret.
-        assert!(!hex(verifier.public_key()).contains(&hex(SECRET)));
-        let stolen: [u8; 16] = verifier.public_key()[..16].try_into().expect("sixteen bytes");
+
+        let other_secret = JoinVerifier::Secret(*b"0123456789abcdeg");
+        assert!(!other_secret.verify_signature("t", &EXPORTER, &signature));
+    }
+
+    #[test]
+    fn the_stored_public_key_cannot_replace_the_secret() {
+        let public_key = JoinVerifier::Secret(*SECRET).public_key();
+        let stored = JoinVerifier::PublicKey(public_key);
+        assert!(!hex(public_key).contains(&hex(SECRET)));
+
+        let stolen: [u8; 16] = public_key[..16].try_into().expect("sixteen bytes");
         assert!(!stored.verify_signature("t", &EXPORTER, &sign(&stolen, "t", &EXPORTER)));
-        assert!(!stored.verify_signature(
-            "t",
-            &EXPORTER,
-            &compute_mac(&verifier.public_key(), Role::Joiner, "t", &EXPORTER)
-        ));
+
+        let mac = compute_mac(&public_key, Role::Joiner, "t", &EXPORTER);
+        assert!(!stored.verify_signature("t", &EXPORTER, &mac));
     }
 }

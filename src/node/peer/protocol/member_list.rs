@@ -1,4 +1,5 @@
-//! The wire format of the member list.
+//! The wire format of the member list, from which a starting or joining board learns the cluster's
+//! members before it has a copy of the store.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ pub struct MemberList {
     pub member: NodeId,
     /// Ordered by ID. Empty if the responding board does not know the members yet.
     pub members: Vec<ListedMember>,
+    /// The IDs of former members, which are never accepted again.
     pub removed: BTreeSet<NodeId>,
 }
 

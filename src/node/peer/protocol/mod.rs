@@ -19,7 +19,12 @@ pub use self::greeting::{GREETING_BYTES, Greeting, GreetingError, Purpose};
 pub(super) use self::greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES};
 pub use self::join::{JoinFrame, JoinRequest, JoinResponse, ProofRejection};
 pub use self::limits::Limits;
-pub(super) use self::limits::*;
+pub(super) use self::limits::{
+    BYE_TIMEOUT, CA_FRAME_BYTES_MAX, IDLE_TICKS, JOIN_BYTES_MAX, JOINERS_MAX, LOOKUP_TIMEOUT,
+    LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX, PROBE_AFTER, READ_BYTES, READ_SHRINK_BYTES,
+    RESPONSE_TIMEOUT, SEND_BUFFER_BYTES, STABLE_AFTER, URGENT_BYTES_MAX, WARN_INTERVAL,
+    WRITE_BYTES, with_timeout,
+};
 pub use self::member_list::{ListedMember, MemberList};
 pub use self::rejection::PeerRejection;
 pub(super) use self::rejection::Refusal;

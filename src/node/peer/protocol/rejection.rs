@@ -1,4 +1,7 @@
 //! The reasons for rejecting a connection: their codes in a greeting, and their explanations.
+//!
+//! The *greeting* is the first message that each side of a connection sends. The *caller* is the
+//! board that dialled, and the *callee* is the board that it reached.
 
 use super::Greeting;
 
@@ -7,6 +10,7 @@ use super::Greeting;
 pub enum PeerRejection {
     /// There is no common version.
     VersionMismatch,
+    /// The two boards belong to different clusters.
     OtherCluster,
     /// The caller wanted to reach a different member.
     WrongMember,
@@ -58,8 +62,9 @@ impl PeerRejection {
         }
     }
 
+    /// Returns `None` for code 0, which means that the connection is not rejected.
     pub(super) fn from_code(code: u8) -> Option<PeerRejection> {
-        Some(match code {
+        let reason = match code {
             0 => return None,
             1 => PeerRejection::VersionMismatch,
             2 => PeerRejection::OtherCluster,
@@ -76,67 +81,74 @@ impl PeerRejection {
             13 => PeerRejection::NoCaKey,
             14 => PeerRejection::Restored,
             code => PeerRejection::Unknown(code),
-        })
+        };
+        Some(reason)
     }
 
     /// Explains the refusal to users of either board, with the next step. `caller` and `callee` are
     /// the two greetings.
     pub(in crate::peer) fn describe(self, caller: &Greeting, callee: &Greeting) -> String {
-        let Greeting { from: caller_id, min_version: caller_min, max_version: caller_max, .. } =
-            caller;
-        let Greeting { from: callee_id, min_version: callee_min, max_version: callee_max, .. } =
-            callee;
+        let caller_id = caller.from;
+        let callee_id = callee.from;
+
         match self {
             PeerRejection::VersionMismatch => format!(
-                "member {caller_id} supports protocol versions {caller_min} to {caller_max}, but member \
-                 {callee_id} supports {callee_min} to {callee_max}. Upgrade both boards to the same version, \
-                 one at a time"
+                "member {caller_id} supports protocol versions {} to {}, but member {callee_id} \
+                 supports {} to {}. Upgrade both boards to the same version, one at a time",
+                caller.min_version, caller.max_version, callee.min_version, callee.max_version
             ),
             PeerRejection::OtherCluster => format!(
-                "member {} belongs to cluster {}, but member {} belongs to cluster {}. Either a peer URL \
-                 points to a board in another cluster, or a board has data from an earlier cluster",
+                "member {} belongs to cluster {}, but member {} belongs to cluster {}. Either a \
+                 peer URL points to a board in another cluster, or a board has data from an \
+                 earlier cluster",
                 caller.from, caller.cluster, callee.from, callee.cluster
             ),
             PeerRejection::WrongMember => format!(
-                "the peer URL of member {} belongs to member {}. Correct the URL with `solder member update`",
+                "the peer URL of member {} belongs to member {}. Correct the URL with `solder \
+                 member update`",
                 caller.to, callee.from
             ),
             // `solder join` matches "was removed from the cluster".
             PeerRejection::Removed => format!(
-                "member {caller_id} was removed from the cluster. To add the board again, stop it, clear its \
-                 whole data directory, and start it with a URL from `solder invite`. If the cluster was set \
-                 up with --initial-cluster, use `solder member add` instead of a URL"
+                "member {caller_id} was removed from the cluster. To add the board again, stop it, \
+                 clear its whole data directory, and start it with a URL from `solder invite`. If \
+                 the cluster was set up with --initial-cluster, use `solder member add` instead of \
+                 a URL"
             ),
             PeerRejection::NotMember => format!(
-                "member {caller_id} is not in the cluster's member list. Start it with a URL from `solder \
-                 invite`. If the cluster was set up with --initial-cluster, use `solder member add` instead"
+                "member {caller_id} is not in the cluster's member list. Start it with a URL from \
+                 `solder invite`. If the cluster was set up with --initial-cluster, use `solder \
+                 member add` instead"
             ),
             PeerRejection::DuplicateId => format!(
-                "two boards claim to be member {caller_id}, but only one may run. Either a data directory \
-                 was copied, or a peer URL points back to the connecting board"
+                "two boards claim to be member {caller_id}, but only one may run. Either a data \
+                 directory was copied, or a peer URL points back to the connecting board"
             ),
             PeerRejection::Busy => {
                 format!(
-                    "member {callee_id} has too many connections from unknown boards. It will accept more \
-                     shortly"
+                    "member {callee_id} has too many connections from unknown boards. It will \
+                     accept more shortly"
                 )
             }
             // `solder join` matches "has already been bootstrapped".
             PeerRejection::WipedDisk => format!(
-                "member {caller_id} has already been bootstrapped with different data. The board has lost \
-                 its voting record, so it must not rejoin with its old ID. Run `solder member remove \
-                 {caller_id}`, clear the board's whole data directory, and start it with a URL from `solder \
-                 invite`. If the cluster was set up with --initial-cluster, use `solder member add` and \
-                 --initial-cluster-state existing instead of a URL"
+                "member {caller_id} has already been bootstrapped with different data. The board \
+                 has lost its voting record, so it must not rejoin with its old ID. Run `solder \
+                 member remove {caller_id}`, clear the board's whole data directory, and start it \
+                 with a URL from `solder invite`. If the cluster was set up with \
+                 --initial-cluster, use `solder member add` and --initial-cluster-state existing \
+                 instead of a URL"
             ),
             PeerRejection::WrongKey => format!(
-                "the board that connects as member {caller_id} presented neither that member's key nor a \
-                 certificate for that ID. It is a different board, or it has another board's tls directory. \
-                 Restore its original tls directory, or clear its data directory and join again"
+                "the board that connects as member {caller_id} presented neither that member's key \
+                 nor a certificate for that ID. It is a different board, or it has another board's \
+                 tls directory. Restore its original tls directory, or clear its data directory \
+                 and join again"
             ),
             PeerRejection::NoCertificate => format!(
-                "member {callee_id} only accepts boards that present a certificate from its cluster. Join \
-                 with a URL from `solder invite`, and connect to an https:// peer URL"
+                "member {callee_id} only accepts boards that present a certificate from its \
+                 cluster. Join with a URL from `solder invite`, and connect to an https:// peer \
+                 URL"
             ),
             PeerRejection::TlsRequired => {
                 "joining needs TLS. Use an https:// URL from `solder invite`".into()
@@ -155,8 +167,8 @@ impl PeerRejection {
             }
             PeerRejection::Unknown(code) => {
                 format!(
-                    "member {callee_id} rejected the connection with reason code {code}, which this \
-                    version does not know"
+                    "member {callee_id} rejected the connection with reason code {code}, which \
+                     this version does not know"
                 )
             }
         }

@@ -10,11 +10,11 @@
 
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
 
 use async_io::{Async, Timer};
-use futures_lite::future::or;
+use futures_lite::future::{self, or};
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -48,33 +48,39 @@ pub(crate) struct HandshakeThread {
 }
 
 impl HandshakeThread {
-    /// The thread also runs `background`.
+    /// Starts the thread, which runs `background` alongside the handshakes.
     pub(crate) fn start(
         background: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Self, PeerTlsError> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
-        let tasks = executor.clone();
-        // Nothing is ever sent, so `recv` waits until the sender is dropped. `async_io::block_on`
-        // would make async-io's thread poll constantly: see `Member::block_on`.
+
+        let thread_executor = executor.clone();
         let run = move || {
-            futures_lite::future::block_on(tasks.run(or(background, returning(stopped.recv(), ()))))
+            // Nothing is ever sent, so `recv` waits until the sender is dropped.
+            let until_dropped = returning(stopped.recv(), ());
+            // `async_io::block_on` would make async-io's thread poll constantly: see
+            // `Member::block_on`.
+            future::block_on(thread_executor.run(or(background, until_dropped)));
         };
-        let spawned = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run);
-        spawned.map_err(PeerTlsError::Thread)?;
+
+        let builder = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES);
+        builder.spawn(run).map_err(PeerTlsError::Thread)?;
         Ok(HandshakeThread { executor, _running: running })
     }
 
-    /// `prepare` runs on the thread, because it may read files.
-    fn connect_with(
-        &self,
-        socket: Async<TcpStream>,
-        prepare: impl FnOnce() -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> + Send + 'static,
-    ) -> Task<io::Result<PeerStream>> {
+    /// Performs a client handshake with the configuration and server name from `prepare`, which
+    /// runs on the thread because it may read files.
+    fn connect_with<F>(&self, socket: Async<TcpStream>, prepare: F) -> Task<io::Result<PeerStream>>
+    where
+        F: FnOnce() -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> + Send + 'static,
+    {
         self.executor.spawn(async move {
             let (config, host) = prepare()?;
             let mut stream = TlsConnector::from(config).connect(host, socket).await?;
-            stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
+
+            let (_socket, connection) = stream.get_mut();
+            connection.set_buffer_limit(Some(SEND_BUFFER_BYTES));
             established(TlsStream::Client(stream))
         })
     }
@@ -105,17 +111,21 @@ impl Handshaker {
             Tls::Board(dir) => Some(dir.clone()),
             Tls::Files(_) => None,
         };
+
         let credentials = Arc::new(Mutex::new(credentials::watch(tls, clock)?));
         let thread = HandshakeThread::start(reload_loop(credentials.clone()))?;
         Ok(Handshaker { thread, credentials, key_dir })
     }
 
+    /// Performs a server handshake.
     pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<PeerStream>> {
         let credentials = self.credentials.clone();
         self.thread.executor.spawn(async move {
             let acceptor = TlsAcceptor::from(current_configs(&credentials).server);
             let mut stream = acceptor.accept(socket).await?;
-            stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
+
+            let (_socket, connection) = stream.get_mut();
+            connection.set_buffer_limit(Some(SEND_BUFFER_BYTES));
             established(TlsStream::Server(stream))
         })
     }
@@ -127,10 +137,12 @@ impl Handshaker {
         socket: Async<TcpStream>,
         host: &str,
     ) -> Task<io::Result<PeerStream>> {
-        let host = if self.key_dir.is_some() { MEMBER_NAME } else { host }.to_owned();
+        let host = if self.key_dir.is_some() { MEMBER_NAME.to_owned() } else { host.to_owned() };
         let credentials = self.credentials.clone();
+
         self.thread.connect_with(socket, move || {
-            Ok((current_configs(&credentials).client, server_name(&host)?))
+            let config = current_configs(&credentials).client;
+            Ok((config, server_name(&host)?))
         })
     }
 }
@@ -141,15 +153,19 @@ pub(crate) async fn upgrade(
     socket: Async<TcpStream>,
     url: &Url,
 ) -> io::Result<PeerStream> {
-    match tls {
-        Some(tls) if url.is_tls => tls.connect(socket, &url.host).await,
-        None if url.is_tls => Err(missing_tls_error()),
-        Some(tls) if tls.key_dir.is_some() => Err(io::Error::other(
-            "this board authenticates with its TLS key, so it only connects to https:// peer URLs. Correct \
-             the URL with `solder member update`",
-        )),
-        _ => Ok(PeerStream::Plain(socket)),
+    if url.is_tls {
+        let tls = tls.ok_or_else(missing_tls_error)?;
+        return tls.connect(socket, &url.host).await;
     }
+
+    let is_identified_by_key = tls.is_some_and(|tls| tls.key_dir.is_some());
+    if is_identified_by_key {
+        return Err(io::Error::other(
+            "this board authenticates with its TLS key, so it only connects to https:// peer URLs. \
+             Correct the URL with `solder member update`",
+        ));
+    }
+    Ok(PeerStream::Plain(socket))
 }
 
 pub(crate) fn missing_tls_error() -> io::Error {
@@ -164,20 +180,28 @@ fn server_name(host: &str) -> io::Result<ServerName<'static>> {
 
 /// Wraps a session whose handshake is complete, and extracts the peer's keys from its certificates.
 fn established(session: TlsStream<Async<TcpStream>>) -> io::Result<PeerStream> {
-    let chain = session.get_ref().1.peer_certificates().unwrap_or_default();
+    let (_socket, state) = session.get_ref();
+    let chain = state.peer_certificates().unwrap_or_default();
     let peer_keys = PresentedKeys::from_chain(chain).map_err(io::Error::other)?;
     Ok(PeerStream::Tls(Box::new(TlsSession { session, peer_keys })))
 }
 
+/// Returns the configurations, after reloading the files if they have changed.
 fn current_configs(credentials: &Mutex<WatchedConfigs>) -> TlsConfigs {
-    credentials.lock().unwrap_or_else(PoisonError::into_inner).current()
+    lock(credentials).current()
+}
+
+fn lock(credentials: &Mutex<WatchedConfigs>) -> MutexGuard<'_, WatchedConfigs> {
+    credentials.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Periodically reloads changed certificate files, and warns before a certificate expires.
 async fn reload_loop(credentials: Arc<Mutex<WatchedConfigs>>) {
     loop {
         Timer::after(RELOAD_INTERVAL).await;
+
+        // Only the reload is needed here, not its result.
         current_configs(&credentials);
-        credentials.lock().unwrap_or_else(PoisonError::into_inner).warn_about_expiry();
+        lock(&credentials).warn_about_expiry();
     }
 }

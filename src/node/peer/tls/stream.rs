@@ -1,4 +1,7 @@
 //! A peer connection's byte stream, either plain TCP or TLS.
+//!
+//! `PeerStream` also exposes what the TLS handshake established about the other side. The functions
+//! below it configure a socket, and close a stream without losing the last bytes that were sent.
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
@@ -11,12 +14,16 @@ use futures_lite::future::yield_now;
 use futures_lite::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use futures_rustls::TlsStream;
 use rustix::net::sockopt;
+use rustls::CommonState;
 use solder_base::types::NodeId;
 
 use super::handshake::TlsSession;
 use super::verifier::JOIN_BY_SIGNATURE;
 use super::{PresentedKeys, identity};
 use crate::peer::protocol::{BYE_TIMEOUT, SEND_BUFFER_BYTES, with_timeout};
+
+/// How much input is discarded at a time while closing. Little or none is expected.
+const DISCARD_BYTES: usize = 256;
 
 pub(crate) enum PeerStream {
     Plain(Async<TcpStream>),
@@ -32,6 +39,12 @@ impl PeerStream {
         }
     }
 
+    /// What the TLS handshake negotiated, or `None` if the connection is not encrypted.
+    fn tls_state(&self) -> Option<&CommonState> {
+        let (_socket, state) = self.tls()?.session.get_ref();
+        Some(state)
+    }
+
     /// The key that the other side has proven to hold, and its predecessors.
     pub(crate) fn peer_keys(&self) -> Option<&PresentedKeys> {
         self.tls()?.peer_keys.as_ref()
@@ -39,32 +52,37 @@ impl PeerStream {
 
     /// Tells whether the other side's certificate is for this member.
     pub(crate) fn has_certificate_for(&self, member: NodeId) -> bool {
-        let leaf = self.tls().and_then(|tls| tls.session.get_ref().1.peer_certificates()?.first());
-        leaf.is_some_and(|certificate| identity::is_for_member(certificate, member))
+        match self.tls_state().and_then(CommonState::peer_certificates) {
+            Some([leaf, ..]) => identity::is_for_member(leaf, member),
+            _ => false,
+        }
     }
 
     pub(crate) fn is_tls(&self) -> bool {
         self.tls().is_some()
     }
 
-    /// Tells whether both sides support proving the secret by a signature.
+    /// Tells whether both sides support proving an invitation's secret by a signature.
     pub(crate) fn joins_by_signature(&self) -> bool {
-        let protocol = self.tls().and_then(|tls| tls.session.get_ref().1.alpn_protocol());
+        let protocol = self.tls_state().and_then(CommonState::alpn_protocol);
         protocol == Some(JOIN_BY_SIGNATURE)
     }
 
     /// Exports TLS keying material, which only the two ends of this connection know. It differs for
     /// each label.
     pub(crate) fn exporter(&self, label: &[u8]) -> io::Result<[u8; 32]> {
-        let tls = self.tls().ok_or_else(|| {
-            io::Error::other("the connection does not use TLS, so it has no keys")
-        })?;
+        let Some(tls) = self.tls() else {
+            return Err(io::Error::other("the connection does not use TLS, so it has no keys"));
+        };
+
         let exported = match &tls.session {
             TlsStream::Client(session) => {
-                session.get_ref().1.export_keying_material([0; 32], label, None)
+                let (_socket, connection) = session.get_ref();
+                connection.export_keying_material([0; 32], label, None)
             }
             TlsStream::Server(session) => {
-                session.get_ref().1.export_keying_material([0; 32], label, None)
+                let (_socket, connection) = session.get_ref();
+                connection.export_keying_material([0; 32], label, None)
             }
         };
         exported.map_err(io::Error::other)
@@ -74,17 +92,17 @@ impl PeerStream {
 /// Sets the socket's options; see `limits`. Frames are collected before a write, so Nagle's delay
 /// would gain nothing.
 pub(crate) fn configure_socket(socket: &Async<TcpStream>, ack_timeout: Duration) -> io::Result<()> {
+    let ack_timeout_ms = u32::try_from(ack_timeout.as_millis()).unwrap_or(u32::MAX);
+
     sockopt::set_tcp_nodelay(socket, true)?;
-    sockopt::set_tcp_user_timeout(
-        socket,
-        u32::try_from(ack_timeout.as_millis()).unwrap_or(u32::MAX),
-    )?;
-    Ok(sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?)
+    sockopt::set_tcp_user_timeout(socket, ack_timeout_ms)?;
+    sockopt::set_socket_send_buffer_size(socket, SEND_BUFFER_BYTES)?;
+    Ok(())
 }
 
 /// Closes the connection cleanly without a response, so that the other side logs no warning.
 pub(crate) async fn close_quietly(mut stream: PeerStream) {
-    // Errors of closing do not matter.
+    // The connection is abandoned anyway, so errors do not matter.
     let _ = with_timeout(BYE_TIMEOUT, stream.close()).await;
 }
 
@@ -105,7 +123,8 @@ pub(crate) async fn close_and_drain(mut stream: PeerStream) {
     if stream.close().await.is_err() {
         return;
     }
-    let mut discard = [0; 256];
+
+    let mut discard = [0; DISCARD_BYTES];
     while stream.read(&mut discard).await.is_ok_and(|bytes| bytes > 0) {
         yield_now().await;
     }

@@ -50,6 +50,7 @@ pub(super) fn build_configs(
         ONLY_TLS13,
         clock,
     )?;
+
     let client = ServerVerifier::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
     Ok((server, client))
 }
@@ -59,10 +60,13 @@ pub(super) fn check_member(
     ca: &CertificateDer<'static>,
     certificate: &CertificateDer<'_>,
 ) -> Result<(), Error> {
+    // A member both accepts and dials connections, so it must pass in both roles.
     check_server(ca, certificate, MEMBER_NAME)?;
+
     let allow_anonymous = false;
-    let clients = ClientVerifier::new(roots([ca.clone()])?, allow_anonymous)?;
-    clients.verify_client_cert(certificate, &[], FIXED_CLOCK.now()).map(drop)
+    let verifier = ClientVerifier::new(roots([ca.clone()])?, allow_anonymous)?;
+    verifier.verify_client_cert(certificate, &[], FIXED_CLOCK.now())?;
+    Ok(())
 }
 
 /// Checks that this certificate is signed by this CA, and is for this name.
@@ -72,16 +76,23 @@ pub(super) fn check_server(
     name: &str,
 ) -> Result<(), Error> {
     let name = ServerName::try_from(name).expect("a valid server name");
-    let servers = ServerVerifier::new(roots([ca.clone().into_owned()])?)?;
-    servers.verify_server_cert(certificate, &[], &name, &[], FIXED_CLOCK.now()).map(drop)
+    let authorities = roots([ca.clone().into_owned()])?;
+
+    let verifier = ServerVerifier::new(authorities)?;
+    verifier.verify_server_cert(certificate, &[], &name, &[], FIXED_CLOCK.now())?;
+    Ok(())
 }
 
 /// Builds the configuration for a joining board, which has no certificate. The server's CA must
 /// match `fingerprint`. Without a fingerprint any server is accepted, and the join protocol
 /// authenticates it.
 pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfig {
-    let trust = fingerprint
-        .map_or(Trust::Any, |hash| Trust::Pinned(hash[..].try_into().unwrap_or_default()));
+    let trust = match fingerprint {
+        // A fingerprint of the wrong length becomes all zeros, which matches no CA.
+        Some(hash) => Trust::Pinned(hash[..].try_into().unwrap_or_default()),
+        None => Trust::Any,
+    };
+
     let mut config =
         trust.config_with(None, ONLY_TLS13).expect("a configuration without files is always valid");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];

@@ -1,4 +1,9 @@
 //! The client side of the join protocol, run by the board that wants to join.
+//!
+//! 1. Connect with TLS, and check the member's CA against the fingerprint in the invite URL.
+//! 2. Exchange *greetings*, the first message of every peer connection.
+//! 3. Exchange *proofs* that both sides know the URL's secret (see `join_proof`).
+//! 4. Send the request, and receive the member's decision.
 
 use std::io;
 use std::net::{IpAddr, TcpStream};
@@ -14,7 +19,7 @@ use solder_base::tls::sha256;
 
 use super::error::Cause;
 use super::{JoinCredentials, JoinError};
-use crate::peer::link::{dial, greet_anonymously, read_frame, write_frame};
+use crate::peer::link::{greet_anonymously, read_frame, tcp, write_frame};
 use crate::peer::protocol::join_proof::{self, JoinVerifier, Role};
 use crate::peer::protocol::{
     Frame, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, LOOKUPS_MAX,
@@ -28,6 +33,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for the TLS handshake, including verification of the member's certificate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Text from an unauthenticated peer is cut to this length, so that it cannot flood the log.
+const UNTRUSTED_CHARS_MAX: usize = 300;
 
 /// Connects to members and sends join requests. It owns a thread, and is usually short-lived.
 pub struct JoinClient {
@@ -44,7 +52,8 @@ pub struct JoinConnection {
 impl JoinConnection {
     /// This board's address, as the other side sees it.
     pub fn local_ip(&self) -> Option<IpAddr> {
-        self.socket.get_ref().local_addr().ok().map(|address| address.ip().to_canonical())
+        let address = self.socket.get_ref().local_addr().ok()?;
+        Some(address.ip().to_canonical())
     }
 }
 
@@ -62,8 +71,8 @@ impl JoinClient {
         }
 
         let unreachable = |error| JoinError { url: url.clone(), cause: Cause::Connect(error) };
-        let addresses = dial::resolve(&self.lookups, url).await.map_err(unreachable)?;
-        let connecting = dial::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
+        let addresses = tcp::resolve(&self.lookups, url).await.map_err(unreachable)?;
+        let connecting = tcp::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
         let socket = connect_within(CONNECT_TIMEOUT, connecting).await.map_err(unreachable)?;
         Ok(JoinConnection { url: url.clone(), socket })
     }
@@ -80,21 +89,26 @@ impl JoinClient {
         let JoinConnection { url, socket } = connection;
         let attempt = JoinAttempt { url: &url, credentials };
 
-        with_timeout(timeout, attempt.run(self, socket, request))
-            .await
-            .unwrap_or(Err(Cause::NoResponse(timeout)))
-            .map_err(|cause| JoinError { url, cause })
+        match with_timeout(timeout, attempt.run(self, socket, request)).await {
+            Some(Ok(response)) => Ok(response),
+            Some(Err(cause)) => Err(JoinError { url, cause }),
+            None => Err(JoinError { url, cause: Cause::NoResponse(timeout) }),
+        }
     }
 }
 
+/// Runs a step of connecting, and reports a timeout as an I/O error.
 async fn connect_within<T>(
     timeout: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let timed_out = || {
-        io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"))
-    };
-    with_timeout(timeout, work).await.unwrap_or_else(|| Err(timed_out()))
+    match with_timeout(timeout, work).await {
+        Some(result) => result,
+        None => {
+            let message = format!("connection timed out after {timeout:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, message))
+        }
+    }
 }
 
 /// One join attempt: the member's URL and the credentials.
@@ -110,14 +124,7 @@ impl JoinAttempt<'_> {
         socket: Async<TcpStream>,
         request: &JoinRequest,
     ) -> Result<JoinResponse, Cause> {
-        let config =
-            Arc::new(verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone()));
-        let handshake =
-            connect_within(HANDSHAKE_TIMEOUT, client.thread.connect(socket, config)).await;
-        let mut stream = handshake.map_err(|error| {
-            if verifier::is_certificate_error(&error) { Cause::WrongCa } else { Cause::Io(error) }
-        })?;
-
+        let mut stream = self.handshake(client, socket).await?;
         greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
         if let Some(response) = self.exchange_proofs(&mut stream).await? {
             return Ok(response);
@@ -131,16 +138,32 @@ impl JoinAttempt<'_> {
 
         // The CA must match the URL's fingerprint, even though the member has proven that it knows
         // the secret.
-        if let (JoinResponse::Welcome { ca, .. }, Some(pin)) =
-            (&response, &self.credentials.ca_fingerprint)
-            && **pin != sha256(ca)
+        if let JoinResponse::Welcome { ca, .. } = &response
+            && let Some(fingerprint) = &self.credentials.ca_fingerprint
+            && **fingerprint != sha256(ca)
         {
             return Err(Cause::WrongCa);
         }
 
-        // The answer has arrived, so errors of closing do not matter.
+        // The response has arrived, so errors while closing do not matter.
         let _ = stream.close().await;
         Ok(response)
+    }
+
+    /// Starts TLS without a certificate, because this board has none yet.
+    async fn handshake(
+        &self,
+        client: &JoinClient,
+        socket: Async<TcpStream>,
+    ) -> Result<PeerStream, Cause> {
+        let config = verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone());
+        let handshake = client.thread.connect(socket, Arc::new(config));
+
+        match connect_within(HANDSHAKE_TIMEOUT, handshake).await {
+            Ok(stream) => Ok(stream),
+            Err(error) if verifier::is_certificate_error(&error) => Err(Cause::WrongCa),
+            Err(error) => Err(Cause::Io(error)),
+        }
     }
 
     /// Exchanges proofs of the secret. Returns `Some` if the member cannot admit boards right now.
@@ -150,28 +173,30 @@ impl JoinAttempt<'_> {
     ) -> Result<Option<JoinResponse>, Cause> {
         let JoinCredentials { token, secret, .. } = self.credentials;
         let exporter = stream.exporter(join_proof::EXPORTER_LABEL)?;
-        let (mac, key) = if stream.joins_by_signature() {
-            (
-                join_proof::sign(secret, token, &exporter),
-                JoinVerifier::Secret(*secret).public_key().to_vec(),
-            )
+
+        // `key` is the HMAC key for the member's proof.
+        let (our_proof, key) = if stream.joins_by_signature() {
+            let signature = join_proof::sign(secret, token, &exporter);
+            let public_key = JoinVerifier::Secret(*secret).public_key();
+            (signature, public_key.to_vec())
         } else {
             compat::hmac_join_proof(secret, token, &exporter)
         };
+        self.send(stream, JoinFrame::Proof { token: token.clone(), mac: our_proof }).await?;
 
-        self.send(stream, JoinFrame::Proof { token: token.clone(), mac }).await?;
         match self.receive(stream, JOIN_BYTES_MAX).await? {
-            JoinFrame::Proof { mac, .. }
-                if join_proof::verify_mac(&key, Role::Member, token, &exporter, &mac) =>
-            {
-                Ok(None)
+            JoinFrame::Proof { mac, .. } => {
+                let is_valid = join_proof::verify_mac(&key, Role::Member, token, &exporter, &mac);
+                if is_valid { Ok(None) } else { Err(Cause::InvalidMemberProof) }
             }
-            JoinFrame::Proof { .. } => Err(Cause::InvalidMemberProof),
-            JoinFrame::Refused { reason, why } => match (reason, sanitize(&why)) {
-                (ProofRejection::Later, why) => Ok(Some(JoinResponse::Later { why })),
-                (ProofRejection::Token, why) => Err(Cause::TokenRejected(why)),
-                (ProofRejection::Secret, why) => Err(Cause::SecretRejected(why)),
-            },
+            JoinFrame::Refused { reason, why } => {
+                let why = sanitize(&why);
+                match reason {
+                    ProofRejection::Later => Ok(Some(JoinResponse::Later { why })),
+                    ProofRejection::Token => Err(Cause::TokenRejected(why)),
+                    ProofRejection::Secret => Err(Cause::SecretRejected(why)),
+                }
+            }
             other => Err(self.unexpected_frame(&other)),
         }
     }
@@ -193,7 +218,7 @@ impl JoinAttempt<'_> {
     }
 }
 
-/// Sanitizes text from an unauthenticated peer.
+/// Makes text from an unauthenticated peer safe to print.
 fn sanitize(text: &str) -> String {
-    text.chars().take(300).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    text.chars().take(UNTRUSTED_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

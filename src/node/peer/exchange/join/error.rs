@@ -1,4 +1,5 @@
-//! The errors that a joining board reports.
+//! The errors that a joining board reports. Each has a detailed cause for the user, and a kind that
+//! tells the caller whether to retry.
 
 use std::io;
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //!   checks ca.crt against the URL's fingerprint, if it has one
 //!   greeting: join; no ids  ---------------->
 //!                         <-----------------   greeting
-//!   Proof: token, signature  --------------->  checks that it was made with the secret of that token
+//!   Proof: token, signature  --------------->  checks it against the secret of that token
 //!   checks it with the public key     <-----   Proof: HMAC, or Refused
 //!   JoinRequest  --------------------------->  admits the board, through Raft
 //!                         <-----------------   JoinResponse                            both close

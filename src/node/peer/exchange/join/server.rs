@@ -24,6 +24,10 @@ use crate::peer::protocol::{
 };
 use crate::peer::tls::{PeerStream, stream};
 
+/// The share of `Limits::join_timeout` that admitting a board may take. The remaining time is for
+/// sending the response.
+const ADMIT_TIMEOUT_SHARE: f32 = 0.8;
+
 /// Why a joining board was not admitted.
 #[derive(Debug, thiserror::Error)]
 enum JoinFailure {
@@ -110,8 +114,8 @@ impl JoinSession<'_> {
 
         if let Err(error) = result.unwrap_or(Err(JoinFailure::TimedOut)) {
             self.shared.incoming.metrics.borrow_mut().refused += 1;
-            self.shared
-                .warn_throttled(&format!("a board at {} could not join: {error}", self.address));
+            let message = format!("a board at {} could not join: {error}", self.address);
+            self.shared.warn_throttled(&message);
         }
     }
 
@@ -134,6 +138,7 @@ impl JoinSession<'_> {
             }
         };
         on_verified();
+
         let proof = JoinFrame::Proof { token: token.clone(), mac: verified.member_proof };
         self.send(stream, proof).await?;
 
@@ -144,17 +149,17 @@ impl JoinSession<'_> {
         self.send(stream, JoinFrame::Answer(response)).await
     }
 
+    /// Responds to the board's greeting. Fails if the response is a refusal.
     async fn send_greeting(&self, stream: &mut PeerStream) -> Result<(), JoinFailure> {
-        let greeting = |refusal| self.shared.greeting(self.theirs.from, Purpose::Join, refusal);
-        let refusal = if stream.is_tls() {
-            greeting_check::check_anonymous(&greeting(None), self.theirs)
+        let mut ours = self.shared.greeting(self.theirs.from, Purpose::Join, None);
+        ours.refusal = if stream.is_tls() {
+            greeting_check::check_anonymous(&ours, self.theirs)
         } else {
             Some(PeerRejection::TlsRequired)
         };
-        let ours = greeting(refusal);
         write_greeting(stream, &ours).await?;
 
-        match refusal {
+        match ours.refusal {
             Some(reason) => Err(JoinFailure::Refused(Refusal::new(reason, self.theirs, &ours))),
             None => Ok(()),
         }
@@ -178,10 +183,12 @@ impl JoinSession<'_> {
         // The proof is a signature if both sides support that, and otherwise an HMAC. `key` is the
         // HMAC key for this member's own proof.
         let (is_valid, key) = if stream.joins_by_signature() {
-            (verifier.verify_signature(token, exporter, mac), verifier.public_key().to_vec())
+            let is_valid = verifier.verify_signature(token, exporter, mac);
+            (is_valid, verifier.public_key().to_vec())
         } else {
             let key = compat::hmac_join_key(verifier).ok_or(ProofError::OlderVersion)?;
-            (join_proof::verify_mac(&key, Role::Joiner, token, exporter, mac), key.to_vec())
+            let is_valid = join_proof::verify_mac(&key, Role::Joiner, token, exporter, mac);
+            (is_valid, key.to_vec())
         };
         if !is_valid {
             return Err(ProofError::WrongSecret);
@@ -192,6 +199,7 @@ impl JoinSession<'_> {
         Ok(VerifiedJoin { handler, member_proof, _permit: permit })
     }
 
+    /// Passes the request to the handler, and logs its decision.
     async fn admit(
         &self,
         handler: &dyn JoinHandler,
@@ -199,38 +207,37 @@ impl JoinSession<'_> {
         request: JoinRequest,
     ) -> JoinResponse {
         let name = request.name.clone();
-        // The remaining time is for sending the answer.
-        let timeout = self.shared.limits.join_timeout.mul_f32(0.8);
-        let response =
-            with_timeout(timeout, handler.admit(token, request)).await.unwrap_or_else(|| {
-                JoinResponse::Later {
-                    why: "the cluster timed out while admitting the board. Try again".into(),
-                }
-            });
+        let timeout = self.shared.limits.join_timeout.mul_f32(ADMIT_TIMEOUT_SHARE);
+        let response = match with_timeout(timeout, handler.admit(token, request)).await {
+            Some(response) => response,
+            None => JoinResponse::Later {
+                why: "the cluster timed out while admitting the board. Try again".into(),
+            },
+        };
+
+        let address = self.address;
         match &response {
             JoinResponse::Welcome { member, name, .. } => {
-                log::info!(
-                    "{name} at {} joined with token {token} as member {member}",
-                    self.address
-                );
+                log::info!("{name} at {address} joined with token {token} as member {member}");
             }
             JoinResponse::Refused { why } | JoinResponse::Later { why } => {
-                log::info!("{name:?} at {} could not join: {why}", self.address);
+                log::info!("{name:?} at {address} could not join: {why}");
             }
             JoinResponse::Elsewhere { .. } => {
-                log::debug!("redirected {name:?} at {} to the voters", self.address)
+                log::debug!("redirected {name:?} at {address} to the voters");
             }
         }
+
         response
     }
 
     async fn receive(&self, stream: &mut PeerStream) -> Result<JoinFrame, JoinFailure> {
-        let frame =
-            with_timeout(self.shared.limits.greeting_timeout, read_frame(stream, JOIN_BYTES_MAX))
-                .await;
-        match frame.ok_or(JoinFailure::NoMessage)?? {
-            Frame::Join(frame) => Ok(*frame),
-            _ => Err(JoinFailure::NotJoinMessage),
+        let timeout = self.shared.limits.greeting_timeout;
+        match with_timeout(timeout, read_frame(stream, JOIN_BYTES_MAX)).await {
+            Some(Ok(Frame::Join(frame))) => Ok(*frame),
+            Some(Ok(_)) => Err(JoinFailure::NotJoinMessage),
+            Some(Err(error)) => Err(JoinFailure::Io(error)),
+            None => Err(JoinFailure::NoMessage),
         }
     }
 

@@ -8,7 +8,7 @@
 //!   identity: 5be0cd19137e2179 ..  the cluster's random numbers; absent before version 0.3
 //!   -----BEGIN CERTIFICATE-----    ca.crt
 //!   -----BEGIN PRIVATE KEY-----    ca.key
-//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 reads only the first two
+//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 stops before it
 //!   -----BEGIN PRIVATE KEY-----    https-ca.key
 //! ```
 //!
@@ -40,7 +40,7 @@ const IDENTITY_PREFIX: &str = "identity: ";
 /// A backup of a cluster's CA certificates and keys.
 pub struct CaBackup {
     cluster: ClusterId,
-    /// Empty if unknown.
+    /// The random numbers that tell this cluster from others with the same ID. Empty if unknown.
     cluster_identity: BTreeSet<u64>,
     ca: CertificateDer<'static>,
     key: KeyPair,
@@ -54,27 +54,27 @@ impl CaBackup {
         dir: &Path,
         cluster: ClusterId,
     ) -> Result<(CaBackup, Bytes), IdentityError> {
-        let identity = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
-        match identity
-            .map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https))
-        {
-            Some((hash, Some(ca), Some(key), https)) => {
-                Ok((CaBackup { cluster, cluster_identity: BTreeSet::new(), ca, key, https }, hash))
-            }
-            _ => Err(IdentityError::NoCaKeyToBackUp { dir: dir.to_owned() }),
+        let no_ca_key = || IdentityError::NoCaKeyToBackUp { dir: dir.to_owned() };
+        let identity = TlsIdentity::open(dir)?.ok_or_else(no_ca_key)?;
+        if !identity.has_ca_key() {
+            return Err(no_ca_key());
         }
+
+        let member_key_hash = identity.key_hash();
+        let backup = CaBackup {
+            cluster,
+            cluster_identity: BTreeSet::new(),
+            ca: identity.ca.ok_or_else(no_ca_key)?,
+            key: identity.ca_key.ok_or_else(no_ca_key)?,
+            https: identity.https,
+        };
+        Ok((backup, member_key_hash))
     }
 
     /// Reads a file that `write` has written.
     pub fn read(path: &Path) -> Result<CaBackup, IdentityError> {
-        let bytes = fs::metadata(path).and_then(|metadata| {
-            if metadata.len() > FILE_BYTES_MAX {
-                Err(io::Error::other(format!("the file is too large ({} bytes)", metadata.len())))
-            } else {
-                fs::read(path)
-            }
-        });
-        let bytes = bytes.map_err(|error| IdentityError::Read { path: path.to_owned(), error })?;
+        let bytes = read_small_file(path)
+            .map_err(|error| IdentityError::Read { path: path.to_owned(), error })?;
 
         CaBackup::parse(&bytes).map_err(|error| IdentityError::InvalidBackup {
             path: path.to_owned(),
@@ -84,17 +84,8 @@ impl CaBackup {
 
     fn parse(bytes: &[u8]) -> Result<CaBackup, BackupError> {
         let text = String::from_utf8_lossy(bytes);
-        let id = text.lines().find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
-        let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
-        let cluster = ClusterId(id.ok_or(BackupError::NoClusterId)?);
-
-        let numbers =
-            text.lines().find_map(|line| line.strip_prefix(IDENTITY_PREFIX)).unwrap_or_default();
-        let cluster_identity = numbers
-            .split_whitespace()
-            .map(|number| u64::from_str_radix(number, 16))
-            .collect::<Result<_, _>>()
-            .map_err(BackupError::ClusterIdentity)?;
+        let cluster = parse_cluster_id(&text).ok_or(BackupError::NoClusterId)?;
+        let cluster_identity = parse_cluster_identity(&text)?;
 
         let ca = CertificateDer::from_pem_slice(bytes).map_err(BackupError::Certificate)?;
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes)).map_err(BackupError::Key)?;
@@ -106,9 +97,8 @@ impl CaBackup {
 
     /// Parses the second certificate and key, if the file has them.
     fn parse_https_ca(bytes: &[u8]) -> Result<Option<HttpsAuthority>, BackupError> {
-        let mut pairs =
-            CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
-        let Some((ca, key)) = pairs.nth(1) else { return Ok(None) };
+        let Some(ca) = CertificateDer::pem_slice_iter(bytes).nth(1) else { return Ok(None) };
+        let Some(key) = PrivatePkcs8KeyDer::pem_slice_iter(bytes).nth(1) else { return Ok(None) };
 
         let ca = ca.map_err(BackupError::HttpsCertificate)?;
         let key = parse_key(key).map_err(BackupError::HttpsKey)?;
@@ -118,18 +108,16 @@ impl CaBackup {
 
     /// Writes the file atomically and durably, readable for this user alone.
     pub fn write(&self, path: &Path) -> Result<(), IdentityError> {
-        let encode = |ca: &[u8], key: &KeyPair| {
-            pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der())
-        };
         let numbers: Vec<String> =
             self.cluster_identity.iter().map(|number| format!("{number:x}")).collect();
 
         let mut text = format!("{HEADER}\n{CLUSTER_PREFIX}{}\n", self.cluster);
         text += &format!("{IDENTITY_PREFIX}{}\n", numbers.join(" "));
-        text += &encode(&self.ca, &self.key);
+        text += &encode_ca(&self.ca, &self.key);
         if let Some(HttpsAuthority { ca, key: Some(key) }) = &self.https {
-            text += &encode(ca, key);
+            text += &encode_ca(ca, key);
         }
+
         write_atomic(path, &text)
             .map_err(|error| IdentityError::Write { path: path.to_owned(), error })
     }
@@ -138,7 +126,8 @@ impl CaBackup {
     /// so a member may include invitations in its snapshot. The proof reveals nothing about the key
     /// and has no other use.
     pub fn proof(&self) -> Bytes {
-        Bytes::from(hmac::sign(&proof_key(&self.key), &proof_message(self.cluster)).as_ref())
+        let mac = hmac::sign(&proof_key(&self.key), &proof_message(self.cluster));
+        Bytes::from(mac.as_ref())
     }
 
     /// The cluster of this CA.
@@ -154,7 +143,8 @@ impl CaBackup {
     /// Whether this is the CA of the cluster with this ID and identity.
     pub fn belongs_to(&self, cluster: ClusterId, identity: &BTreeSet<u64>) -> bool {
         let is_unknown = self.cluster_identity.is_empty() || identity.is_empty();
-        self.cluster == cluster && (is_unknown || !self.cluster_identity.is_disjoint(identity))
+        let shares_a_number = !self.cluster_identity.is_disjoint(identity);
+        self.cluster == cluster && (is_unknown || shares_a_number)
     }
 
     /// SHA-256 of the CA certificate, as in invitation URLs.
@@ -162,13 +152,18 @@ impl CaBackup {
         fingerprint(&self.ca)
     }
 
-    /// Makes the keys of a board that founds a cluster with this CA. The folder must not exist yet.
+    /// Creates the keys of a board that founds a cluster with this CA. `dir` must not exist yet.
     pub fn found_cluster(&self, dir: &Path) -> Result<(), IdentityError> {
         let identity = TlsIdentity::open_or_create(dir)?;
         identity.dir.write_key(CA_KEY, &self.key)?;
         identity.dir.write_certificate(CA_CERTIFICATE, &self.ca)?;
-        self.https.as_ref().map_or(Ok(()), |https| https.save(&identity.dir))?;
-        TlsIdentity::open(dir)?.unwrap_or(identity).found_cluster()
+        if let Some(https) = &self.https {
+            https.save(&identity.dir)?;
+        }
+
+        // Reload the directory, so that this CA signs the board's certificate.
+        let mut identity = TlsIdentity::open(dir)?.unwrap_or(identity);
+        identity.found_cluster()
     }
 }
 
@@ -179,6 +174,37 @@ impl TlsIdentity {
         let key = self.ca_key.as_ref()?;
         Some(hmac::verify(&proof_key(key), &proof_message(cluster), proof).is_ok())
     }
+}
+
+fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = fs::metadata(path)?.len();
+    if bytes > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("the file is too large ({bytes} bytes)")));
+    }
+    fs::read(path)
+}
+
+fn parse_cluster_id(text: &str) -> Option<ClusterId> {
+    let digits = header_value(text, CLUSTER_PREFIX)?;
+    let id = u64::from_str_radix(digits.trim(), 16).ok()?;
+    Some(ClusterId(id))
+}
+
+fn parse_cluster_identity(text: &str) -> Result<BTreeSet<u64>, BackupError> {
+    let numbers = header_value(text, IDENTITY_PREFIX).unwrap_or_default();
+    numbers
+        .split_whitespace()
+        .map(|number| u64::from_str_radix(number, 16).map_err(BackupError::ClusterIdentity))
+        .collect()
+}
+
+/// Returns the rest of the first line that starts with `prefix`.
+fn header_value<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(prefix))
+}
+
+fn encode_ca(certificate: &[u8], key: &KeyPair) -> String {
+    pem("CERTIFICATE", certificate) + &pem("PRIVATE KEY", key.serialized_der())
 }
 
 fn proof_key(ca_key: &KeyPair) -> hmac::Key {

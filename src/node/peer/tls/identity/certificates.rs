@@ -1,5 +1,10 @@
 //! Creates and verifies member certificates. Each has a name that all boards share and a name with
 //! the member's ID, and never expires.
+//!
+//! This module also generates keys and the cluster's self-signed CA certificate. It reads and
+//! writes no files.
+
+use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
@@ -23,11 +28,23 @@ pub(crate) const MEMBER_NAME: &str = "member.solder.internal";
 
 const CA_NAME: &str = "solder cluster authority";
 
-/// The DER prefix of a P-256 key (RFC 5480), before the 65 bytes of the point.
-const P256_PREFIX: &[u8] = b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
+/// The DER prefix of a P-256 key (RFC 5480), which precedes the curve point.
+const P256_PREFIX: &[u8] = b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\
+                             \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
 
-/// The DER prefix of an Ed25519 key (RFC 8410), before its 32 bytes.
+/// An uncompressed point is this tag, followed by two coordinates of 32 bytes.
+const P256_UNCOMPRESSED_TAG: u8 = 4;
+const P256_POINT_BYTES: usize = 65;
+
+/// The DER prefix of an Ed25519 key (RFC 8410), which precedes the key itself.
 const ED25519_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
+const ED25519_KEY_BYTES: usize = 32;
+
+/// Serial numbers are random, and long enough to be unique without coordination between voters.
+const SERIAL_BYTES: usize = 16;
+
+/// The time from midnight to 23:59:59.
+const END_OF_DAY: Duration = Duration::from_secs(86_399);
 
 /// A public key that may be certified.
 struct PublicKey<'a> {
@@ -38,10 +55,20 @@ struct PublicKey<'a> {
 impl<'a> PublicKey<'a> {
     /// Parses a SubjectPublicKeyInfo, which has one form for each kind of key.
     fn parse(der: &'a [u8]) -> Option<PublicKey<'a>> {
-        let p256 = der.strip_prefix(P256_PREFIX).filter(|bytes| bytes.len() == 65 && bytes[0] == 4);
-        let ed25519 = der.strip_prefix(ED25519_PREFIX).filter(|bytes| bytes.len() == 32);
-        let p256 = p256.map(|bytes| PublicKey { bytes, algorithm: &PKCS_ECDSA_P256_SHA256 });
-        p256.or(ed25519.map(|bytes| PublicKey { bytes, algorithm: &PKCS_ED25519 }))
+        if let Some(bytes) = der.strip_prefix(P256_PREFIX)
+            && bytes.len() == P256_POINT_BYTES
+            && bytes[0] == P256_UNCOMPRESSED_TAG
+        {
+            return Some(PublicKey { bytes, algorithm: &PKCS_ECDSA_P256_SHA256 });
+        }
+
+        if let Some(bytes) = der.strip_prefix(ED25519_PREFIX)
+            && bytes.len() == ED25519_KEY_BYTES
+        {
+            return Some(PublicKey { bytes, algorithm: &PKCS_ED25519 });
+        }
+
+        None
     }
 }
 
@@ -55,6 +82,7 @@ impl PublicKeyData for PublicKey<'_> {
     }
 }
 
+/// A CA certificate with its private key, which together can issue certificates.
 pub(super) struct CaSigner<'a> {
     pub(super) ca: &'a CertificateDer<'static>,
     pub(super) key: &'a KeyPair,
@@ -70,9 +98,14 @@ impl CaSigner<'_> {
         let mut params = params(MEMBER_NAME)?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+
         // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it
         // holds the CA key.
-        let name = id.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
+        let name = match id {
+            Some(id) => member_name(id),
+            None => format!("*.{MEMBER_NAME}"),
+        };
+
         let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), name], public_key)?;
         verify(self.ca, certificate.der(), public_key).map_err(IdentityError::IssuedCertificate)?;
         Ok(certificate.der().to_vec())
@@ -87,15 +120,19 @@ impl CaSigner<'_> {
         public_key: &[u8],
     ) -> Result<Certificate, IdentityError> {
         let key = PublicKey::parse(public_key).ok_or(IdentityError::UnsupportedKey)?;
+
         let mut ca = ca_params()?;
         if let Some(id) = subject_key_id(self.ca) {
             ca.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
         }
+
         params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(&key, &Issuer::from_params(&ca, self.key))?)
+
+        let issuer = Issuer::from_params(&ca, self.key);
+        Ok(params.signed_by(&key, &issuer)?)
     }
 }
 
@@ -110,14 +147,18 @@ fn ca_params() -> Result<CertificateParams, IdentityError> {
     Ok(params)
 }
 
+/// Returns the parameters that every certificate starts from: this common name, no expiry, and a
+/// random serial number.
 pub(super) fn params(name: &str) -> Result<CertificateParams, IdentityError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
+
     params.not_before = date_time_ymd(1970, 1, 1);
     // RFC 5280, 4.1.2.5: 99991231235959Z means no expiry.
-    params.not_after = date_time_ymd(9999, 12, 31) + std::time::Duration::from_secs(86_399);
-    let mut serial = [0; 16];
+    params.not_after = date_time_ymd(9999, 12, 31) + END_OF_DAY;
+
+    let mut serial = [0; SERIAL_BYTES];
     SystemRandom::new().fill(&mut serial).map_err(|_| IdentityError::Random)?;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     Ok(params)
@@ -141,7 +182,8 @@ pub(super) fn verify(
 
 /// The hash of the key that a certificate is for.
 pub(crate) fn subject_key_hash(certificate: &CertificateDer<'_>) -> Result<KeyHash, rustls::Error> {
-    Ok(key_hash(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    Ok(key_hash(&parsed.subject_public_key_info()))
 }
 
 /// Tells whether a certificate is for this key.
@@ -161,7 +203,8 @@ pub(crate) fn is_for_member(certificate: &CertificateDer<'_>, member: NodeId) ->
 /// Tells whether the certificate is valid for this DNS name or IP address.
 pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
-    ServerName::try_from(name).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
+    let Ok(name) = ServerName::try_from(name) else { return false };
+    verify_server_name(&parsed, &name).is_ok()
 }
 
 pub(super) fn generate_key() -> Result<KeyPair, IdentityError> {

@@ -2,6 +2,7 @@
 //! leaves either the old file or the new one.
 
 use std::fs::{self, DirBuilder};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -17,19 +18,24 @@ use super::error::{IdentityError, KeyDirError, KeyError};
 /// Keys and certificates take a few hundred bytes, so a larger file must be the wrong file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
+/// Only the owner may access the directory, because it holds private keys.
+const DIR_MODE: u32 = 0o700;
+
 /// The certificates of one PEM file, in order.
 pub(super) type Chain = Vec<CertificateDer<'static>>;
 
 /// The directory that holds a board's keys and certificates.
-pub(super) struct KeyDir(PathBuf);
+pub(super) struct KeyDir {
+    root: PathBuf,
+}
 
 impl KeyDir {
     pub(super) fn new(path: &Path) -> KeyDir {
-        KeyDir(path.to_owned())
+        KeyDir { root: path.to_owned() }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.root.join(name)
     }
 
     pub(super) fn exists(&self, name: &str) -> bool {
@@ -38,26 +44,26 @@ impl KeyDir {
 
     /// Adds the directory's path and recovery advice to an error.
     pub(super) fn damaged(&self, error: KeyDirError) -> IdentityError {
-        IdentityError::Damaged { dir: self.0.clone(), error: Box::new(error) }
+        IdentityError::Damaged { dir: self.root.clone(), error: Box::new(error) }
     }
 
-    /// Creates the folder, readable for this user alone.
+    /// Creates the directory, readable only by this user.
     pub(super) fn create(&self) -> Result<(), IdentityError> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
-        created
-            .and_then(|()| fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)))
-            .and_then(|()| sync_directory(self.0.parent().unwrap_or(Path::new("/"))))
-            .map_err(|error| IdentityError::Create { path: self.0.clone(), error })
+        create_private_dir(&self.root)
+            .map_err(|error| IdentityError::Create { path: self.root.clone(), error })
     }
 
+    /// Returns the first certificate in a file, or `None` if the file does not exist.
     pub(super) fn read_certificate(
         &self,
         name: &'static str,
     ) -> Result<Option<CertificateDer<'static>>, IdentityError> {
-        Ok(self.read_certificates(name)?.and_then(|all| all.into_iter().next()))
+        let Some(chain) = self.read_certificates(name)? else { return Ok(None) };
+        Ok(chain.into_iter().next())
     }
 
-    /// The certificates of a file, at least one.
+    /// Returns the certificates in a file, or `None` if the file does not exist. A file without
+    /// certificates is an error.
     pub(super) fn read_certificates(
         &self,
         name: &'static str,
@@ -79,7 +85,7 @@ impl KeyDir {
         Ok(Some(key))
     }
 
-    /// `None`: there is no such file.
+    /// Returns `None` if the file does not exist.
     fn read(&self, name: &'static str) -> Result<Option<Vec<u8>>, IdentityError> {
         let path = self.path(name);
         let unreadable = |error| IdentityError::Read { path: path.clone(), error };
@@ -130,11 +136,22 @@ impl KeyDir {
         rename_durably(&from, &to).map_err(|error| IdentityError::Rename { from, to, error })
     }
 
+    /// Removes a file durably. A missing file is not an error.
     pub(super) fn remove(&self, name: &str) -> Result<(), IdentityError> {
         let path = self.path(name);
-        let removed = if_exists(fs::remove_file(&path).and_then(|()| sync_directory(&self.0)));
-        removed.map(drop).map_err(|error| IdentityError::Remove { path, error })
+        let removed = fs::remove_file(&path).and_then(|()| sync_directory(&self.root));
+        if_exists(removed).map_err(|error| IdentityError::Remove { path, error })?;
+        Ok(())
     }
+}
+
+fn create_private_dir(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
+    // The directory may have existed already, with another mode.
+    fs::set_permissions(path, fs::Permissions::from_mode(DIR_MODE))?;
+
+    let parent = path.parent().unwrap_or(Path::new("/"));
+    sync_directory(parent)
 }
 
 /// Converts the result of decoding a PEM section to a key pair.

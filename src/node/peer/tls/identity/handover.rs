@@ -2,7 +2,9 @@
 //! older key.
 //!
 //! ```text
-//!   member.crt   | CA: key 3 is member 7's | key 2: my successor is 3 | key 1: my successor is 2 | ..
+//!   member.crt   signed by the CA:  key 3 belongs to member 7
+//!                signed by key 2:   my successor is key 3
+//!                signed by key 1:   my successor is key 2
 //! ```
 //!
 //! A handover is a certificate that is self-signed by the older key. Its only name is the hash of
@@ -48,11 +50,17 @@ impl PresentedKeys {
         chain: &[CertificateDer<'_>],
     ) -> Result<Option<PresentedKeys>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
-        let mut keys = vec![subject_key_hash(first)?];
+        let mut oldest = subject_key_hash(first)?;
+        let mut keys = vec![oldest];
+
         // Allow one extra certificate: the CA's. Files from an administrator may add several.
         for certificate in rest.iter().take(HANDOVERS_MAX + 1) {
-            keys.extend(verify_handover(certificate, &keys[keys.len() - 1]));
+            if let Some(predecessor) = verify_handover(certificate, &oldest) {
+                keys.push(predecessor);
+                oldest = predecessor;
+            }
         }
+
         Ok(Some(PresentedKeys(keys.into())))
     }
 
@@ -73,16 +81,19 @@ pub(super) fn sign_handover(
         CertificateParams::new(vec![successor_name(next)])?.subject_alt_names;
     params.is_ca = IsCa::ExplicitNoCa;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
     Ok(params.self_signed(old)?.into())
 }
 
 /// The key that has signed this handover, if it names `next` as its successor.
 fn verify_handover(certificate: &CertificateDer<'_>, next: &KeyHash) -> Option<KeyHash> {
+    // A handover is self-signed, so it serves as its own CA.
     verifier::check_server(certificate, certificate, &successor_name(next)).ok()?;
     subject_key_hash(certificate).ok()
 }
 
 fn successor_name(next: &KeyHash) -> String {
+    // A DNS label has at most 63 characters, so the 64 digits need two labels.
     let digits = hex(next);
     let (first, second) = digits.split_at(digits.len() / 2);
     format!("{first}.{second}.next.solder.internal")
@@ -91,57 +102,92 @@ fn successor_name(next: &KeyHash) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::tls::identity::certificates::public_key;
+    use crate::peer::tls::identity::certificates::{generate_key, public_key};
     use crate::peer::tls::identity::key_hash;
 
-    fn key() -> (KeyPair, KeyHash) {
-        let key = crate::peer::tls::identity::certificates::generate_key().expect("chance");
-        let hash = key_hash(&public_key(&key));
-        (key, hash)
+    struct TestKey {
+        pair: KeyPair,
+        hash: KeyHash,
+    }
+
+    fn key() -> TestKey {
+        let pair = generate_key().expect("generate a key");
+        let hash = key_hash(&public_key(&pair));
+        TestKey { pair, hash }
+    }
+
+    fn handover(old: &TestKey, next: &TestKey) -> CertificateDer<'static> {
+        sign_handover(&old.pair, &next.hash).expect("sign a handover")
+    }
+
+    /// Returns the keys of a chain that has a certificate for `current`, followed by `handovers`.
+    fn presented(current: &TestKey, handovers: &[CertificateDer<'static>]) -> Vec<KeyHash> {
+        // Only the key of the first certificate is read, so any certificate for that key will do.
+        let mut chain = vec![handover(current, &key())];
+        chain.extend_from_slice(handovers);
+
+        let keys = PresentedKeys::from_chain(&chain).expect("parse the chain");
+        keys.expect("the chain is not empty").0.to_vec()
     }
 
     #[test]
     fn only_the_older_key_can_name_its_successor() {
-        let [(one, first), (two, second), (_, third)] = [key(), key(), key()];
-        let good = sign_handover(&one, &second).expect("a certificate");
-        assert_eq!(verify_handover(&good, &second), Some(first));
-        assert_eq!(verify_handover(&good, &third), None, "it names another");
-        assert_eq!(verify_handover(&good, &first), None);
-        let next = sign_handover(&two, &third).expect("a certificate");
-        assert_eq!(verify_handover(&next, &third), Some(second));
-        let mut forged = good.to_vec();
-        for offset in 0..forged.len() {
+        let first = key();
+        let second = key();
+        let third = key();
+
+        let to_second = handover(&first, &second);
+        assert_eq!(verify_handover(&to_second, &second.hash), Some(first.hash));
+        assert_eq!(verify_handover(&to_second, &third.hash), None);
+        assert_eq!(verify_handover(&to_second, &first.hash), None);
+
+        let to_third = handover(&second, &third);
+        assert_eq!(verify_handover(&to_third, &third.hash), Some(second.hash));
+    }
+
+    #[test]
+    fn rejects_a_handover_with_any_changed_byte() {
+        let next = key();
+        let valid = handover(&key(), &next);
+
+        for offset in 0..valid.len() {
+            let mut forged = valid.to_vec();
             forged[offset] ^= 1;
-            let found = verify_handover(&CertificateDer::from(forged.clone()), &second);
-            assert!(found.is_none(), "byte {offset} is another");
-            forged[offset] ^= 1;
+
+            let signer = verify_handover(&CertificateDer::from(forged), &next.hash);
+            assert_eq!(signer, None, "byte {offset} is changed");
         }
     }
 
     #[test]
-    fn the_chain_has_no_gaps() {
-        let [(one, first), (two, second), (three, third), (four, fourth)] =
-            [key(), key(), key(), key()];
-        let leaf = sign_handover(&four, &first).expect("any certificate");
-        let sign = |key: &KeyPair, next: &KeyHash| sign_handover(key, next).expect("a certificate");
-        let shown = |rest: &[CertificateDer<'static>]| {
-            let chain = [std::slice::from_ref(&leaf), rest].concat();
-            PresentedKeys::from_chain(&chain)
-                .expect("it can be read")
-                .expect("not empty")
-                .0
-                .to_vec()
-        };
-        let (to_four, to_three, to_two) =
-            (sign(&three, &fourth), sign(&two, &third), sign(&one, &second));
-        assert_eq!(shown(&[]), [fourth]);
-        let all = [to_four.clone(), to_three.clone(), to_two.clone()];
-        assert_eq!(shown(&all), [fourth, third, second, first]);
-        assert_eq!(shown(&[to_four.clone(), to_two.clone()]), [fourth, third], "a link is missing");
-        assert_eq!(shown(&[to_three, to_four.clone()]), [fourth, third], "the order is another");
-        let many: Vec<_> = std::iter::repeat_n(to_two, HANDOVERS_MAX).chain([to_four]).collect();
-        assert_eq!(shown(&many), [fourth, third]);
-        let more: Vec<_> = std::iter::once(many[0].clone()).chain(many).collect();
-        assert_eq!(shown(&more), [fourth], "no more is looked at");
+    fn follows_the_chain_only_up_to_a_gap() {
+        let first = key();
+        let second = key();
+        let third = key();
+        let fourth = key();
+        assert_eq!(presented(&fourth, &[]), [fourth.hash]);
+
+        let all = [handover(&third, &fourth), handover(&second, &third), handover(&first, &second)];
+        assert_eq!(presented(&fourth, &all), [fourth.hash, third.hash, second.hash, first.hash]);
+
+        let with_gap = [handover(&third, &fourth), handover(&first, &second)];
+        assert_eq!(presented(&fourth, &with_gap), [fourth.hash, third.hash]);
+
+        let out_of_order = [handover(&second, &third), handover(&third, &fourth)];
+        assert_eq!(presented(&fourth, &out_of_order), [fourth.hash, third.hash]);
+    }
+
+    #[test]
+    fn ignores_certificates_beyond_the_limit() {
+        let old = key();
+        let current = key();
+        let unrelated = handover(&key(), &key());
+
+        let mut handovers = vec![unrelated.clone(); HANDOVERS_MAX];
+        handovers.push(handover(&old, &current));
+        assert_eq!(presented(&current, &handovers), [current.hash, old.hash]);
+
+        handovers.insert(0, unrelated);
+        assert_eq!(presented(&current, &handovers), [current.hash]);
     }
 }

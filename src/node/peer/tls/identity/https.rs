@@ -2,8 +2,8 @@
 //! for peers.
 //!
 //! ```text
-//! data-dir/tls    client.key, client.crt      signed by the same CA, for this board's names and addresses,
-//!                                             valid for at most 825 days
+//! data-dir/tls    client.key, client.crt      signed by the cluster's CA, for this board's names
+//!                                             and addresses, valid for at most 825 days
 //! ```
 //!
 //! - The certificate is for server authentication only. It cannot be used to connect to a peer or
@@ -47,32 +47,39 @@ const RENEW_BEFORE_S: u64 = 275 * DAY_S;
 const NAME_BYTES_MAX: usize = 253;
 
 impl TlsIdentity {
-    /// Makes a certificate (DER) for a listener. Needs the CA key.
+    /// Issues a certificate (DER) for a board's HTTPS listener. Needs the CA key.
     pub fn issue_https_certificate(
         &self,
         request: &HttpsCertRequest,
     ) -> Result<Bytes, IdentityError> {
         let signer = self.https_signer().ok_or(IdentityError::NoHttpsCaKey)?;
+
         let HttpsCertRequest { public_key, names, now_s } = request;
-        let is_name = |name: &String| {
-            name.len() <= NAME_BYTES_MAX && ServerName::try_from(name.as_str()).is_ok()
-        };
-        if names.is_empty()
-            || names.len() > HttpsCertRequest::NAMES_MAX
-            || !names.iter().all(is_name)
-        {
+        let has_valid_count = (1..=HttpsCertRequest::NAMES_MAX).contains(&names.len());
+        if !has_valid_count || !names.iter().all(|name| is_valid_name(name)) {
             return Err(IdentityError::InvalidNames(names.clone()));
         }
+
         let mut params = certificates::params(&names[0])?;
         params.distinguished_name.push(DnType::OrganizationName, "solder");
-        let start_s = now_s.saturating_sub(BACKDATE_S);
-        let at = |seconds| date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
-        (params.not_before, params.not_after) =
-            (at(start_s), at(start_s + VALIDITY_DAYS * DAY_S - 1));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let names = names.iter().cloned().chain([BOARD_NAME.to_owned()]).collect();
-        Ok(Bytes::from(signer.issue(params, names, public_key)?.der().as_ref()))
+
+        // The validity period includes its last second.
+        let start_s = now_s.saturating_sub(BACKDATE_S);
+        let epoch = date_time_ymd(1970, 1, 1);
+        params.not_before = epoch + Duration::from_secs(start_s);
+        params.not_after = epoch + Duration::from_secs(start_s + VALIDITY_DAYS * DAY_S - 1);
+
+        let mut names = names.clone();
+        names.push(BOARD_NAME.to_owned());
+        let certificate = signer.issue(params, names, public_key)?;
+        Ok(Bytes::from(certificate.der().as_ref()))
     }
+}
+
+/// Whether `name` is a DNS name or an IP address.
+fn is_valid_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX && ServerName::try_from(name).is_ok()
 }
 
 /// A board's HTTPS key and certificate, and the CA that signs the certificate.
@@ -88,18 +95,24 @@ impl HttpsIdentity {
     pub fn open(dir: &Path) -> Result<HttpsIdentity, IdentityError> {
         let dir = KeyDir::new(dir);
         let ca = match HttpsAuthority::read(&dir)? {
-            Some(https) => Some(https.ca),
-            None => dir.read_certificate(CA_CERTIFICATE)?,
+            Some(https) => https.ca,
+            None => dir.read_certificate(CA_CERTIFICATE)?.ok_or(IdentityError::NoCa)?,
         };
-        let ca = ca.ok_or(IdentityError::NoCa)?;
+
         // The key and certificate can be recreated, so a damaged file is treated as missing.
-        let key =
-            dir.read_key(KEY_FILE).ok().flatten().map_or_else(|| dir.generate_key(KEY_FILE), Ok)?;
-        let certificate = dir.read_certificate(CERTIFICATE_FILE).ok().flatten();
-        let certificate = certificate.filter(|der| certificates::matches_key(der, &key));
+        let key = match dir.read_key(KEY_FILE) {
+            Ok(Some(key)) => key,
+            Ok(None) | Err(_) => dir.generate_key(KEY_FILE)?,
+        };
+        let certificate = match dir.read_certificate(CERTIFICATE_FILE) {
+            Ok(Some(der)) if certificates::matches_key(&der, &key) => Some(der),
+            _ => None,
+        };
+
         Ok(HttpsIdentity { dir, key, ca, certificate })
     }
 
+    /// Returns a request for a certificate that binds this key to `names`.
     pub fn request(&self, names: Vec<String>, now_s: u64) -> HttpsCertRequest {
         HttpsCertRequest { public_key: certificates::public_key(&self.key).into(), names, now_s }
     }
@@ -109,20 +122,20 @@ impl HttpsIdentity {
     pub fn is_current_for(&self, names: &[String], now_s: u64) -> bool {
         let Some(certificate) = &self.certificate else { return false };
         let Some(validity) = Validity::parse(certificate) else { return false };
-        let is_fresh = validity.not_before_s <= now_s
-            && now_s.saturating_add(RENEW_BEFORE_S) <= validity.not_after_s;
+
+        let has_begun = validity.not_before_s <= now_s;
+        let needs_renewal = now_s.saturating_add(RENEW_BEFORE_S) > validity.not_after_s;
         let has_names = names.iter().all(|name| certificates::has_name(certificate, name));
-        is_fresh && has_names && self.is_signed_by_ca(certificate)
+        has_begun && !needs_renewal && has_names && self.is_signed_by_ca(certificate)
     }
 
     /// Whether the certificate would be current, except that it begins after `now_s`. Most likely
     /// the clock is behind.
     pub fn is_ahead_of_clock(&self, names: &[String], now_s: u64) -> bool {
-        let validity =
-            self.certificate.as_ref().and_then(|certificate| Validity::parse(certificate));
-        validity.is_some_and(|validity| {
-            now_s < validity.not_before_s && self.is_current_for(names, validity.not_before_s)
-        })
+        let Some(certificate) = &self.certificate else { return false };
+        let Some(validity) = Validity::parse(certificate) else { return false };
+
+        now_s < validity.not_before_s && self.is_current_for(names, validity.not_before_s)
     }
 
     /// Whether the certificate has an authority key identifier.
@@ -137,11 +150,11 @@ impl HttpsIdentity {
     /// Verifies and stores a certificate (DER) for this key.
     pub fn install_certificate(&mut self, certificate: &[u8]) -> Result<(), IdentityError> {
         let certificate = CertificateDer::from(certificate.to_vec());
-        if !certificates::matches_key(&certificate, &self.key)
-            || !self.is_signed_by_ca(&certificate)
-        {
+        let is_for_this_key = certificates::matches_key(&certificate, &self.key);
+        if !is_for_this_key || !self.is_signed_by_ca(&certificate) {
             return Err(IdentityError::ReceivedHttpsCertificate);
         }
+
         self.dir.write_certificate(CERTIFICATE_FILE, &certificate)?;
         self.certificate = Some(certificate);
         Ok(())
@@ -155,8 +168,9 @@ impl HttpsIdentity {
     /// Returns the listener's chain and key. The chain includes the CA certificate, so that a
     /// client can compare it with the fingerprint in its URL.
     pub fn chain_and_key(&self) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
+        let chain = vec![self.certificate.clone()?, self.ca.clone()];
         let key = PrivatePkcs8KeyDer::from(self.key.serialized_der().to_vec());
-        Some((vec![self.certificate.clone()?, self.ca.clone()], key.into()))
+        Some((chain, key.into()))
     }
 }
 
@@ -164,8 +178,10 @@ impl HttpsIdentity {
 mod tests {
     use solder_base::tls::subject_key_id;
     use solder_base::types::NodeId;
+    use tempfile::TempDir;
 
     use super::*;
+    use crate::peer::tls::identity::tests::create_founder;
 
     const NOW_S: u64 = 1_800_000_000;
 
@@ -174,65 +190,61 @@ mod tests {
     }
 
     #[test]
-    fn a_listeners_certificate() {
-        let dir = tempfile::TempDir::new().expect("room");
-        let mut board = TlsIdentity::open_or_create(dir.path()).expect("room");
-        board.found_cluster().expect("room");
-        let here = names(&["kitchen", "kitchen.local", "10.0.0.5", "fd00::5"]);
-        let mut listener = HttpsIdentity::open(dir.path()).expect("it has a CA");
-        assert!(listener.chain_and_key().is_none() && !listener.is_current_for(&here, NOW_S));
-        let certificate = board
-            .issue_https_certificate(&listener.request(here.clone(), NOW_S))
-            .expect("it has the CA key");
-        listener.install_certificate(&certificate).expect("it fits");
-        let listener = HttpsIdentity::open(dir.path()).expect("it was kept");
+    fn a_certificate_is_current_only_for_its_names_and_dates() {
+        let dir = TempDir::new().expect("create a directory");
+        let board = create_founder(dir.path());
+        let hosts = names(&["kitchen", "kitchen.local", "10.0.0.5", "fd00::5"]);
+
+        let mut listener = HttpsIdentity::open(dir.path()).expect("open");
+        assert!(listener.chain_and_key().is_none());
+        assert!(!listener.is_current_for(&hosts, NOW_S));
+
+        let request = listener.request(hosts.clone(), NOW_S);
+        let certificate = board.issue_https_certificate(&request).expect("issue");
+        listener.install_certificate(&certificate).expect("install");
+
+        let listener = HttpsIdentity::open(dir.path()).expect("reopen");
         assert!(listener.has_authority_key_id());
-        let ca_key = subject_key_id(&listener.ca).expect("a CA's certificate has it");
-        assert_eq!(authority_key_id(&certificate), Some(ca_key));
-        assert!(
-            listener.is_current_for(&here, NOW_S)
-                && listener.is_current_for(&here[..2], NOW_S + 500 * DAY_S)
-        );
-        assert!(
-            !listener.is_current_for(&here, NOW_S + 600 * DAY_S),
-            "it is to be renewed in time"
-        );
-        assert!(
-            !listener.is_current_for(&here, NOW_S - 2 * DAY_S),
-            "the clock was ahead when it was made"
-        );
+        assert!(listener.is_current_for(&hosts, NOW_S));
+        assert!(listener.is_current_for(&hosts[..2], NOW_S + 500 * DAY_S));
+        assert!(!listener.is_current_for(&hosts, NOW_S + 600 * DAY_S), "due for renewal");
+        assert!(!listener.is_current_for(&hosts, NOW_S - 2 * DAY_S), "not valid yet");
         assert!(!listener.is_current_for(&names(&["10.0.0.6"]), NOW_S), "the board has moved");
-        let validity = Validity::parse(&certificate).expect("a certificate");
+
+        let validity = Validity::parse(&certificate).expect("parse the certificate");
         assert!(validity.not_after_s - validity.not_before_s < VALIDITY_DAYS * DAY_S);
-        let shown = CertificateDer::from(certificate.to_vec());
-        assert!(
-            certificates::verify(&listener.ca, &shown, &listener.request(here, 0).public_key)
-                .is_err(),
-            "it is no member's"
-        );
-        let member = board
-            .issue_certificate(&listener.request(names(&["a"]), 0).public_key, NodeId(1))
-            .expect("it is a key");
-        assert_eq!(authority_key_id(&member), Some(ca_key));
-        let mut again = HttpsIdentity::open(dir.path()).expect("it is there");
-        assert!(
-            again.install_certificate(&member).is_err(),
-            "a member certificate is not for clients"
-        );
     }
 
     #[test]
-    fn what_is_not_certified() {
-        let dir = tempfile::TempDir::new().expect("room");
-        let mut board = TlsIdentity::open_or_create(dir.path()).expect("room");
-        board.found_cluster().expect("room");
-        let listener = HttpsIdentity::open(dir.path()).expect("it has a CA");
-        for bad in [vec![], names(&["*.example"]), names(&["a b"]), names(&["a"; 33])] {
-            assert!(
-                board.issue_https_certificate(&listener.request(bad.clone(), NOW_S)).is_err(),
-                "{bad:?}"
-            );
+    fn https_and_member_certificates_share_a_ca_but_are_not_interchangeable() {
+        let dir = TempDir::new().expect("create a directory");
+        let board = create_founder(dir.path());
+        let mut listener = HttpsIdentity::open(dir.path()).expect("open");
+
+        let request = listener.request(names(&["kitchen"]), NOW_S);
+        let https = board.issue_https_certificate(&request).expect("issue");
+        let member = board.issue_certificate(&request.public_key, NodeId(1)).expect("issue");
+
+        let ca_key_id = subject_key_id(&listener.ca).expect("a CA has a key identifier");
+        assert_eq!(authority_key_id(&https), Some(ca_key_id));
+        assert_eq!(authority_key_id(&member), Some(ca_key_id));
+
+        let https = CertificateDer::from(https.to_vec());
+        assert!(certificates::verify(&listener.ca, &https, &request.public_key).is_err());
+        assert!(listener.install_certificate(&member).is_err());
+    }
+
+    #[test]
+    fn rejects_requests_with_invalid_names_or_keys() {
+        let dir = TempDir::new().expect("create a directory");
+        let board = create_founder(dir.path());
+        let listener = HttpsIdentity::open(dir.path()).expect("open");
+
+        for invalid in [vec![], names(&["*.example"]), names(&["a b"]), names(&["a"; 33])] {
+            let request = listener.request(invalid, NOW_S);
+            assert!(board.issue_https_certificate(&request).is_err(), "{:?}", request.names);
         }
+
         let request =
             HttpsCertRequest { public_key: b"no key".into(), names: names(&["a"]), now_s: NOW_S };
         assert!(board.issue_https_certificate(&request).is_err());

@@ -2,7 +2,7 @@
 //! holds the original CA key.
 //!
 //! ```text
-//! data-dir/tls    https-ca.crt, https-ca.key      like ca.crt and ca.key, but only for HTTPS certificates
+//! data-dir/tls    https-ca.crt, https-ca.key      like ca.crt and ca.key, but only for HTTPS
 //! ```
 //!
 //! Peer connections keep the original CA, because they identify a board by its key and reject
@@ -21,6 +21,7 @@ use super::{
 const CERTIFICATE_FILE: &str = "https-ca.crt";
 const KEY_FILE: &str = "https-ca.key";
 
+/// The CA that signs HTTPS certificates instead of the members' CA.
 pub(super) struct HttpsAuthority {
     pub(super) ca: CertificateDer<'static>,
     /// The CA's private key, which only voters have.
@@ -32,6 +33,7 @@ impl HttpsAuthority {
     /// too.
     pub(super) fn read(dir: &KeyDir) -> Result<Option<HttpsAuthority>, IdentityError> {
         let Some(ca) = dir.read_certificate(CERTIFICATE_FILE)? else { return Ok(None) };
+
         // The key file may be left over from an earlier CA.
         let key = dir.read_key(KEY_FILE)?.filter(|key| check_ca_key(&ca, key).is_ok());
         Ok(Some(HttpsAuthority { ca, key }))
@@ -58,7 +60,10 @@ impl TlsIdentity {
 
     /// SHA-256 of the CA certificate that clients trust.
     pub fn https_ca_fingerprint(&self) -> Option<Bytes> {
-        self.https.as_ref().map(|https| fingerprint(&https.ca)).or_else(|| self.ca_fingerprint())
+        match &self.https {
+            Some(https) => Some(fingerprint(&https.ca)),
+            None => self.ca_fingerprint(),
+        }
     }
 
     /// Returns the signer for HTTPS certificates, or `None` if this board does not have its key.
@@ -69,11 +74,12 @@ impl TlsIdentity {
         }
     }
 
-    /// Makes a new CA for https, and returns its certificate, for the other members.
+    /// Creates a new CA for HTTPS. Returns its certificate, which the other members must install.
     pub fn renew_https_ca(&mut self) -> Result<Bytes, IdentityError> {
         let key = certificates::generate_key()?;
         let https = HttpsAuthority { ca: certificates::self_signed_ca(&key)?, key: Some(key) };
         https.save(&self.dir)?;
+
         let ca = Bytes::from(https.ca.as_ref());
         self.https = Some(https);
         Ok(ca)
@@ -83,8 +89,11 @@ impl TlsIdentity {
     /// from a voter.
     pub fn install_https_ca(&mut self, ca: &[u8]) -> Result<(), IdentityError> {
         let https = HttpsAuthority { ca: CertificateDer::from(ca.to_vec()), key: None };
+        // The hash is not needed: computing it checks that the certificate can be parsed.
         certificates::subject_key_hash(&https.ca)
             .map_err(|error| IdentityError::ReceivedHttpsCa(error.into()))?;
+
+        // Reading the files back picks up the key, if this board already has it.
         https.save(&self.dir)?;
         self.https = HttpsAuthority::read(&self.dir)?;
         Ok(())
@@ -92,7 +101,9 @@ impl TlsIdentity {
 
     /// Returns the HTTPS CA key to send to another voter (PKCS #8, DER).
     pub fn https_ca_key(&self) -> Option<Bytes> {
-        Some(Bytes::from(self.https.as_ref()?.key.as_ref()?.serialized_der()))
+        let https = self.https.as_ref()?;
+        let key = https.key.as_ref()?;
+        Some(Bytes::from(key.serialized_der()))
     }
 
     /// Verifies and stores the HTTPS CA key from another voter. If it belongs to a CA that this
@@ -106,63 +117,62 @@ impl TlsIdentity {
 
 #[cfg(test)]
 mod tests {
-    use solder_base::types::{ClusterId, NodeId};
+    use solder_base::types::ClusterId;
+    use tempfile::TempDir;
 
     use super::*;
+    use crate::peer::tls::identity::tests::{create_founder, create_member, reopen};
     use crate::peer::tls::identity::{CaBackup, HttpsIdentity};
 
     #[test]
-    fn a_new_ca_signs_listeners_and_no_members() {
-        let dir = tempfile::TempDir::new().expect("room");
-        let folder = |name: &str| dir.path().join(name);
-        let mut founder = TlsIdentity::open_or_create(&folder("1")).expect("room");
-        founder.found_cluster().expect("room");
-        let mut voter = TlsIdentity::open_or_create(&folder("2")).expect("room");
-        let certificate =
-            founder.issue_certificate(&voter.public_key(), NodeId(2)).expect("it founded");
-        voter
-            .install_certificates(&founder.ca().expect("it founded"), &certificate)
-            .expect("it fits");
-        voter.install_ca_key(&founder.ca_key().expect("it founded")).expect("it fits");
-        let old = voter.https_ca_fingerprint();
-        assert_eq!(old, voter.ca_fingerprint());
+    fn a_new_ca_signs_https_certificates_but_not_members() {
+        let dir = TempDir::new().expect("create a directory");
+        let voter_dir = dir.path().join("voter");
+        let mut founder = create_founder(&dir.path().join("founder"));
+        let mut voter = create_member(&voter_dir, &founder);
+        voter.install_ca_key(&founder.ca_key().expect("a CA key")).expect("install the key");
+        let original = voter.ca_fingerprint();
+        assert_eq!(voter.https_ca_fingerprint(), original);
 
-        let ca = founder.renew_https_ca().expect("room");
-        voter.install_https_ca(&ca).expect("room");
-        assert!(
-            founder.https_ca_fingerprint() == voter.https_ca_fingerprint()
-                && voter.https_ca_fingerprint() != old
-        );
-        assert_eq!(founder.ca_fingerprint(), old);
-        assert!(founder.has_ca_key() && !voter.has_ca_key(), "the voter still lacks the new key");
-        let mut listener = HttpsIdentity::open(&folder("2")).expect("it has a CA");
+        // Only the HTTPS CA changes.
+        let ca = founder.renew_https_ca().expect("renew the CA");
+        voter.install_https_ca(&ca).expect("install the CA");
+        assert_eq!(voter.https_ca_fingerprint(), founder.https_ca_fingerprint());
+        assert_ne!(voter.https_ca_fingerprint(), original);
+        assert_eq!(founder.ca_fingerprint(), original);
+
+        // At first, only the founder can issue certificates.
+        assert!(founder.has_ca_key());
+        assert!(!voter.has_ca_key());
+        let mut listener = HttpsIdentity::open(&voter_dir).expect("open");
         let request = listener.request(vec!["hall".into()], 1_800_000_000);
         assert!(voter.issue_https_certificate(&request).is_err());
-        listener
-            .install_certificate(
-                &founder.issue_https_certificate(&request).expect("it has the key"),
-            )
-            .expect("it fits");
-        voter.install_https_ca_key(&founder.https_ca_key().expect("it made it")).expect("it fits");
-        let voter = TlsIdentity::open(&folder("2")).expect("readable").expect("it has a key");
-        assert!(voter.has_ca_key() && voter.issue_https_certificate(&request).is_ok());
+        let certificate = founder.issue_https_certificate(&request).expect("issue");
+        listener.install_certificate(&certificate).expect("install the certificate");
+
+        // The voter can too, once it has the new key.
+        let key = founder.https_ca_key().expect("an HTTPS CA key");
+        voter.install_https_ca_key(&key).expect("install the key");
+        let mut voter = reopen(&voter_dir);
+        assert!(voter.has_ca_key());
+        assert!(voter.issue_https_certificate(&request).is_ok());
+
         // A backup includes both CAs.
-        let (copy, _) =
-            CaBackup::from_key_dir(&folder("2"), ClusterId(7)).expect("it has all keys");
-        copy.write(&dir.path().join("copy")).expect("room");
-        CaBackup::read(&dir.path().join("copy"))
-            .expect("readable")
-            .found_cluster(&folder("3"))
-            .expect("room");
-        let restored = TlsIdentity::open(&folder("3")).expect("readable").expect("it has a key");
-        assert!(
-            restored.https_ca_fingerprint() == voter.https_ca_fingerprint()
-                && restored.ca_fingerprint() == old
-                && restored.has_ca_key()
-        );
+        let backup_file = dir.path().join("backup");
+        let restored_dir = dir.path().join("restored");
+        let (backup, _) = CaBackup::from_key_dir(&voter_dir, ClusterId(7)).expect("back up");
+        backup.write(&backup_file).expect("write the backup");
+        let backup = CaBackup::read(&backup_file).expect("read the backup");
+        backup.found_cluster(&restored_dir).expect("restore");
+
+        let restored = reopen(&restored_dir);
+        assert_eq!(restored.https_ca_fingerprint(), voter.https_ca_fingerprint());
+        assert_eq!(restored.ca_fingerprint(), original);
+        assert!(restored.has_ca_key());
+
         // After a second theft, the previous HTTPS CA key no longer counts.
-        let mut voter = voter;
-        voter.install_https_ca(&founder.renew_https_ca().expect("room")).expect("room");
+        let ca = founder.renew_https_ca().expect("renew the CA");
+        voter.install_https_ca(&ca).expect("install the CA");
         assert!(!voter.has_ca_key());
     }
 }

@@ -4,17 +4,19 @@
 //! ```text
 //! data-dir/tls  0700
 //!   member.key      created here, never leaves the board
-//!   member.crt      the CA's certificate for this key, followed by handovers after a renewal (see `handover`)
+//!   member.crt      the CA's certificate for this key, followed by any handovers (see `handover`)
 //!   ca.crt          the cluster's CA certificate
 //!   ca.key          the CA key; all voters hold it, so that any of them can admit boards
 //!   former-ca.crt   the CA certificate from before a recovery that created a new CA
 //!
-//!   client.key, client.crt      for serving HTTPS: see `https`, and `https_ca` for a separate HTTPS CA
-//!   next.key, next.crt          exist during a key renewal: see `renewal`
-//!
-//!   open_or_create --> a key --.-- found_cluster ---------> a new CA, and a certificate from it    (the founder)
-//!                              '-- install_certificates --> ca.crt and member.crt from a join      (all others)
+//!   client.key, client.crt          for serving HTTPS: see `https`
+//!   https-ca.key, https-ca.crt      a separate CA for HTTPS, if any: see `https_ca`
+//!   next.key, next.crt              exist during a key renewal: see `renewal`
 //! ```
+//!
+//! `open_or_create` creates the key. The *founder*, a cluster's first board, then calls
+//! `found_cluster` to create the CA and its own certificate. Every other board receives `ca.crt`
+//! and `member.crt` when it joins, and stores them with `install_certificates`.
 //!
 //! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync
 //!   it, rename it, and sync the directory. An interrupted step is simply repeated.
@@ -89,18 +91,23 @@ impl TlsIdentity {
     fn read(dir: &Path) -> Result<Option<TlsIdentity>, IdentityError> {
         let dir = KeyDir::new(dir);
         let Some(key) = dir.read_key(MEMBER_KEY)? else {
-            let others = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
-            return match others.iter().find(|name| dir.exists(name)) {
-                None => Ok(None),
-                Some(present) => {
-                    Err(dir.damaged(KeyDirError::Incomplete { present, missing: MEMBER_KEY }))
+            // The key is created first, so the other files cannot exist without it.
+            for present in [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY] {
+                if dir.exists(present) {
+                    let error = KeyDirError::Incomplete { present, missing: MEMBER_KEY };
+                    return Err(dir.damaged(error));
                 }
-            };
+            }
+            return Ok(None);
         };
-        let mut chain = match renewal::committed_chain(&dir)? {
-            Some(chain) => chain.into_iter(),
-            None => dir.read_certificates(MEMBER_CERTIFICATE)?.unwrap_or_default().into_iter(),
+
+        // After an interrupted renewal, the chain for this key may still be staged.
+        let chain = match renewal::committed_chain(&dir)? {
+            Some(chain) => chain,
+            None => dir.read_certificates(MEMBER_CERTIFICATE)?.unwrap_or_default(),
         };
+
+        let mut chain = chain.into_iter();
         let identity = TlsIdentity {
             key,
             ca: dir.read_certificate(CA_CERTIFICATE)?,
@@ -110,6 +117,7 @@ impl TlsIdentity {
             https: HttpsAuthority::read(&dir)?,
             dir,
         };
+
         identity.validate().map_err(|error| identity.dir.damaged(error))?;
         Ok(Some(identity))
     }
@@ -119,10 +127,12 @@ impl TlsIdentity {
         if let Some(identity) = TlsIdentity::open(dir)? {
             return Ok(identity);
         }
+
         let dir = KeyDir::new(dir);
         let key = certificates::generate_key()?;
         dir.create()?;
         dir.write_key(MEMBER_KEY, &key)?;
+
         Ok(TlsIdentity {
             dir,
             key,
@@ -134,24 +144,26 @@ impl TlsIdentity {
         })
     }
 
+    /// Checks that the CA key and this board's certificate, if present, belong to the CA.
     fn validate(&self) -> Result<(), KeyDirError> {
-        match (&self.ca, &self.ca_key) {
-            (Some(ca), Some(ca_key)) => check_ca_key(ca, ca_key)?,
-            (None, _) if self.certificate.is_some() => {
+        let Some(ca) = &self.ca else {
+            if self.certificate.is_some() {
                 return Err(KeyDirError::Incomplete {
                     present: MEMBER_CERTIFICATE,
                     missing: CA_CERTIFICATE,
                 });
             }
-            _ => {}
+            return Ok(());
+        };
+
+        if let Some(ca_key) = &self.ca_key {
+            check_ca_key(ca, ca_key)?;
         }
-        match (&self.ca, &self.certificate) {
-            (Some(ca), Some(certificate)) => {
-                certificates::verify(ca, certificate, &self.public_key())
-                    .map_err(KeyDirError::MemberCertificate)
-            }
-            _ => Ok(()),
+        if let Some(certificate) = &self.certificate {
+            certificates::verify(ca, certificate, &self.public_key())
+                .map_err(KeyDirError::MemberCertificate)?;
         }
+        Ok(())
     }
 
     /// SubjectPublicKeyInfo, DER.
@@ -178,7 +190,8 @@ impl TlsIdentity {
     /// renewed.
     pub fn derive_secret(&self, purpose: &[u8]) -> [u8; 16] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.serialized_der());
-        *hmac::sign(&key, purpose).as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
+        let mac = hmac::sign(&key, purpose);
+        *mac.as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
     }
 
     /// The CA's fingerprint: the SHA-256 of its certificate.
@@ -188,7 +201,10 @@ impl TlsIdentity {
 
     /// SHA-256 of the CA certificate that `refound_cluster` has replaced. Reads a file.
     pub fn former_ca_fingerprint(&self) -> Option<Bytes> {
-        Some(fingerprint(&self.dir.read_certificate(FORMER_CA_CERTIFICATE).ok()??))
+        match self.dir.read_certificate(FORMER_CA_CERTIFICATE) {
+            Ok(Some(former_ca)) => Some(fingerprint(&former_ca)),
+            Ok(None) | Err(_) => None,
+        }
     }
 
     /// The CA certificate, DER.
@@ -202,14 +218,19 @@ impl TlsIdentity {
         if self.ca.is_some() && self.ca_key.is_none() {
             return Err(IdentityError::ForeignCa { path: self.dir.path(CA_CERTIFICATE) });
         }
+
         if self.ca_key.is_none() {
             self.ca_key = Some(self.dir.generate_key(CA_KEY)?);
         }
-        if let (None, Some(key)) = (&self.ca, &self.ca_key) {
+
+        if self.ca.is_none()
+            && let Some(key) = &self.ca_key
+        {
             let ca = certificates::self_signed_ca(key)?;
             self.dir.write_certificate(CA_CERTIFICATE, &ca)?;
             self.ca = Some(ca);
         }
+
         if self.certificate.is_none() {
             let certificate = CertificateDer::from(self.sign(&self.public_key(), None)?);
             self.dir.write_certificate(MEMBER_CERTIFICATE, &certificate)?;
@@ -223,15 +244,16 @@ impl TlsIdentity {
     /// which invalidates the old certificates. Call it again to resume after an interruption.
     pub fn refound_cluster(&mut self) -> Result<(), IdentityError> {
         if self.ca.is_none() || self.ca_key.is_none() {
-            self.ca
-                .iter()
-                .try_for_each(|ca| self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca))?;
+            if let Some(ca) = &self.ca {
+                self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca)?;
+            }
             self.remove_ca_files()?;
         } else if !self.has_ca_key() {
             // No remaining member has the HTTPS CA key.
             HttpsAuthority::remove(&self.dir)?;
             self.https = None;
         }
+
         self.found_cluster()
     }
 
@@ -258,17 +280,20 @@ impl TlsIdentity {
         ca: &[u8],
         certificate: &[u8],
     ) -> Result<(), IdentityError> {
-        let (ca, certificate) =
-            (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
+        let ca = CertificateDer::from(ca.to_vec());
+        let certificate = CertificateDer::from(certificate.to_vec());
         certificates::verify(&ca, &certificate, &self.public_key())
             .map_err(IdentityError::ReceivedCertificate)?;
+
         if self.ca.as_ref() != Some(&ca) {
             self.remove_ca_files()?;
             self.dir.write_certificate(CA_CERTIFICATE, &ca)?;
             self.ca = Some(ca);
         }
+
         self.dir.write_certificate(MEMBER_CERTIFICATE, &certificate)?;
-        (self.certificate, self.handovers) = (Some(certificate), Vec::new());
+        self.certificate = Some(certificate);
+        self.handovers = Vec::new();
         Ok(())
     }
 
@@ -279,17 +304,21 @@ impl TlsIdentity {
             self.dir.remove(name)?;
         }
         HttpsAuthority::remove(&self.dir)?;
-        (self.certificate, self.ca_key, self.ca, self.https) = (None, None, None, None);
+
+        self.certificate = None;
+        self.ca_key = None;
+        self.ca = None;
+        self.https = None;
         self.handovers.clear();
         Ok(())
     }
 
     /// The CA key for another voter (PKCS #8, DER). `None`: this board does not have all keys.
     pub fn ca_key(&self) -> Option<Bytes> {
-        self.ca_key
-            .as_ref()
-            .filter(|_| self.has_ca_key())
-            .map(|key| Bytes::from(key.serialized_der()))
+        if !self.has_ca_key() {
+            return None;
+        }
+        self.ca_key.as_ref().map(|key| Bytes::from(key.serialized_der()))
     }
 
     /// Verifies a CA key from another voter against `ca.crt`, and stores it.
@@ -315,13 +344,15 @@ fn store_ca_key(
 
 /// Checks that `ca_key` is the private key of the certificate `ca`.
 fn check_ca_key(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), CaKeyError> {
-    match certificates::subject_key_hash(ca) {
-        Ok(key) if key == key_hash(&certificates::public_key(ca_key)) => Ok(()),
-        Ok(_) => Err(CaKeyError::Mismatch),
-        Err(error) => Err(CaKeyError::UnreadableCa(error.into())),
+    let certified = certificates::subject_key_hash(ca)
+        .map_err(|error| CaKeyError::UnreadableCa(error.into()))?;
+    if certified != key_hash(&certificates::public_key(ca_key)) {
+        return Err(CaKeyError::Mismatch);
     }
+    Ok(())
 }
 
+/// SHA-256 of a certificate or a public key.
 fn fingerprint(bytes: &[u8]) -> Bytes {
     Bytes::from(&key_hash(bytes))
 }
@@ -330,54 +361,73 @@ fn fingerprint(bytes: &[u8]) -> Bytes {
 mod tests {
     use std::fs;
 
+    use tempfile::TempDir;
+
     use super::*;
 
-    /// After an interruption at any step, `refound_cluster` ends with a CA and a matching
-    /// certificate. It creates a new CA only if the CA key is missing.
-    #[test]
-    fn a_new_ca_replaces_the_old_one() {
-        let dir = tempfile::TempDir::new().expect("room");
-        let [one, two] = ["1", "2"].map(|name| dir.path().join(name));
-        let mut founder = TlsIdentity::open_or_create(&one).expect("room");
-        founder.found_cluster().expect("room");
-        let mut identity = TlsIdentity::open_or_create(&two).expect("room");
+    pub(super) fn create_founder(dir: &Path) -> TlsIdentity {
+        let mut founder = TlsIdentity::open_or_create(dir).expect("create a key");
+        founder.found_cluster().expect("found a cluster");
+        founder
+    }
+
+    /// Creates member 2 of the founder's cluster, without the CA key.
+    pub(super) fn create_member(dir: &Path, founder: &TlsIdentity) -> TlsIdentity {
+        let mut member = TlsIdentity::open_or_create(dir).expect("create a key");
+        let ca = founder.ca().expect("a founder has a CA");
         let certificate =
-            founder.issue_certificate(&identity.public_key(), NodeId(2)).expect("it founded");
-        identity
-            .install_certificates(&founder.ca().expect("it founded"), &certificate)
-            .expect("it fits");
-        let key = identity.key_hash();
-        let after = |removed: &[&str]| {
-            let files = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
-            let before = files.map(|name| fs::read(two.join(name)).ok());
-            removed.iter().for_each(|name| fs::remove_file(two.join(name)).expect("it is there"));
-            let mut identity =
-                TlsIdentity::open(&two).expect("each step fits").expect("it has a key");
-            identity.refound_cluster().expect("room");
-            let identity = TlsIdentity::open(&two).expect("it fits").expect("it has a key");
-            assert!(
-                identity.has_certificate() && identity.has_ca_key() && identity.key_hash() == key
-            );
-            for (name, before) in files.iter().zip(before) {
-                before
-                    .into_iter()
-                    .for_each(|bytes| fs::write(two.join(name), bytes).expect("room"));
-            }
-            identity.ca_fingerprint()
-        };
-        let of_old = founder.ca_fingerprint();
-        assert_ne!(after(&[]), of_old);
-        fs::remove_file(two.join(CA_KEY)).expect("of the new one");
-        let mut identity = TlsIdentity::open(&two).expect("it fits").expect("it has a key");
-        identity.refound_cluster().expect("room");
-        let new = identity.ca_fingerprint();
-        assert!(new != of_old && after(&[]) == new, "what is there stays");
+            founder.issue_certificate(&member.public_key(), NodeId(2)).expect("issue");
+        member.install_certificates(&ca, &certificate).expect("install the certificates");
+        member
+    }
+
+    pub(super) fn reopen(dir: &Path) -> TlsIdentity {
+        TlsIdentity::open(dir).expect("the files are consistent").expect("a key exists")
+    }
+
+    /// Deletes the files `missing`, and refounds the cluster. Checks that the board keeps its key
+    /// and can admit boards. Returns the fingerprint of the resulting CA.
+    fn refound_without(dir: &Path, missing: &[&str]) -> Option<Bytes> {
+        let original_key = reopen(dir).key_hash();
+        for name in missing {
+            fs::remove_file(dir.join(name)).expect("remove the file");
+        }
+
+        let mut identity = reopen(dir);
+        identity.refound_cluster().expect("refound the cluster");
+
+        let stored = reopen(dir);
+        assert!(stored.has_certificate());
+        assert!(stored.has_ca_key());
+        assert_eq!(stored.key_hash(), original_key);
+        assert_eq!(stored.ca_fingerprint(), identity.ca_fingerprint());
+        stored.ca_fingerprint()
+    }
+
+    #[test]
+    fn refounding_creates_a_new_ca_only_if_the_ca_key_is_missing() {
+        let dir = TempDir::new().expect("create a directory");
+        let member_dir = dir.path().join("member");
+        let founder = create_founder(&dir.path().join("founder"));
+        create_member(&member_dir, &founder);
+
+        let new_ca = refound_without(&member_dir, &[]);
+        assert_ne!(new_ca, founder.ca_fingerprint());
+        assert_eq!(refound_without(&member_dir, &[]), new_ca);
+
         // Each step on the way can be the last one before an interruption.
-        assert_eq!(after(&[MEMBER_CERTIFICATE]), new);
-        assert_ne!(after(&[MEMBER_CERTIFICATE, CA_KEY]), new);
-        fs::remove_dir_all(&two).expect("it is there");
-        let mut blank = TlsIdentity::open_or_create(&two).expect("room");
-        blank.refound_cluster().expect("room");
-        assert!(blank.has_ca_key() && blank.has_certificate());
+        assert_eq!(refound_without(&member_dir, &[MEMBER_CERTIFICATE]), new_ca);
+        assert_ne!(refound_without(&member_dir, &[MEMBER_CERTIFICATE, CA_KEY]), new_ca);
+    }
+
+    #[test]
+    fn refounding_needs_no_earlier_ca() {
+        let dir = TempDir::new().expect("create a directory");
+        let mut identity = TlsIdentity::open_or_create(dir.path()).expect("create a key");
+
+        identity.refound_cluster().expect("refound the cluster");
+
+        assert!(identity.has_ca_key());
+        assert!(identity.has_certificate());
     }
 }

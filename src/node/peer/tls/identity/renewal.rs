@@ -8,7 +8,7 @@
 //!   step                                   if the power fails after it, `recover_renewal` ...
 //!   1. write the new key to next.key       deletes the staged files; the old key stays in use
 //!   2. write its chain to next.crt         deletes the staged files; the old key stays in use
-//!   3. rename next.key to member.key       performs step 4; the new key is in use (the commit point)
+//!   3. rename next.key to member.key       performs step 4; the new key is in use
 //!   4. rename next.crt to member.crt       has nothing to do
 //! ```
 //!
@@ -17,7 +17,7 @@
 //! followed by the *handovers*: statements in which each earlier key vouches for its successor, for
 //! peers that do not know the new key yet (see `handover`).
 //!
-//! The calls with a "renewal: ..." label are crash points, at which tests abort the process.
+//! Each step ends with a `crash_point`, at which tests abort the process.
 
 use std::path::Path;
 
@@ -25,6 +25,7 @@ use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
 use solder_base::types::{Bytes, crash_point};
 
+use super::files::Chain;
 use super::handover::{HANDOVERS_MAX, sign_handover};
 use super::{
     IdentityError, KeyDir, MEMBER_CERTIFICATE, MEMBER_KEY, TlsIdentity, certificates, key_hash,
@@ -50,6 +51,7 @@ impl TlsIdentity {
         // The previous renewal may be incomplete after a disk error.
         TlsIdentity::recover_renewal(dir)?;
         let identity = TlsIdentity::open(dir)?.ok_or(IdentityError::NoKeyToRenew)?;
+
         let key = identity.dir.generate_key(STAGED_KEY_FILE)?;
         crash_point("renewal: made");
         Ok((identity, StagedKey(key)))
@@ -64,22 +66,32 @@ impl TlsIdentity {
         certificate: &[u8],
     ) -> Result<(), IdentityError> {
         let ca = self.ca.as_ref().ok_or(IdentityError::NoCa)?;
-        let (certificate, public_key) =
-            (CertificateDer::from(certificate.to_vec()), new_key.public_key());
+        let certificate = CertificateDer::from(certificate.to_vec());
+        let public_key = new_key.public_key();
         certificates::verify(ca, &certificate, &public_key)
             .map_err(IdentityError::RenewedCertificate)?;
+
         let mut handovers = vec![sign_handover(&self.key, &key_hash(&public_key))?];
         handovers.extend(self.handovers.iter().cloned());
         handovers.truncate(HANDOVERS_MAX);
-        let chain: Vec<&[u8]> =
-            std::iter::once(&certificate).chain(&handovers).map(|der| &**der).collect();
+
+        let mut chain: Vec<&[u8]> = vec![certificate.as_ref()];
+        for handover in &handovers {
+            chain.push(handover.as_ref());
+        }
         self.dir.write_certificates(STAGED_CHAIN_FILE, &chain)?;
         crash_point("renewal: certified");
+
+        // This rename is the commit point.
         self.dir.rename(STAGED_KEY_FILE, MEMBER_KEY)?;
         crash_point("renewal: half");
+
         self.dir.rename(STAGED_CHAIN_FILE, MEMBER_CERTIFICATE)?;
         crash_point("renewal: kept");
-        (self.key, self.certificate, self.handovers) = (new_key.0, Some(certificate), handovers);
+
+        self.key = new_key.0;
+        self.certificate = Some(certificate);
+        self.handovers = handovers;
         Ok(())
     }
 
@@ -90,6 +102,7 @@ impl TlsIdentity {
         if !dir.exists(STAGED_KEY_FILE) && !dir.exists(STAGED_CHAIN_FILE) {
             return Ok(());
         }
+
         match committed_chain(&dir)? {
             Some(_) => dir.rename(STAGED_CHAIN_FILE, MEMBER_CERTIFICATE)?,
             None => dir.remove(STAGED_CHAIN_FILE)?,
@@ -100,13 +113,13 @@ impl TlsIdentity {
 
 /// Returns the chain in `next.crt` if it belongs to `member.key`, which means that a renewal
 /// stopped after step 3.
-pub(super) fn committed_chain(
-    dir: &KeyDir,
-) -> Result<Option<Vec<CertificateDer<'static>>>, IdentityError> {
+pub(super) fn committed_chain(dir: &KeyDir) -> Result<Option<Chain>, IdentityError> {
     let Some(key) = dir.read_key(MEMBER_KEY)? else { return Ok(None) };
     // An unreadable file is from an interrupted write, and was never used.
     let Ok(Some(chain)) = dir.read_certificates(STAGED_CHAIN_FILE) else { return Ok(None) };
-    let matches_key =
-        chain.first().is_some_and(|certificate| certificates::matches_key(certificate, &key));
-    Ok(matches_key.then_some(chain))
+
+    match chain.first() {
+        Some(certificate) if certificates::matches_key(certificate, &key) => Ok(Some(chain)),
+        _ => Ok(None),
+    }
 }
